@@ -499,7 +499,8 @@ fn links(page: &Tracked) -> Vec<(usize, String)> {
     links
 }
 
-/// The pages that a file names by their path in the repository or in the Debian package, with their line numbers.
+/// The pages that a file names by their path in the repository or in the Debian package, with their line
+/// numbers.
 fn mentions(file: &Tracked) -> Vec<(usize, String)> {
     let mut mentions = Vec::new();
     for (index, line) in file.text.lines().enumerate().filter(|(_, line)| line.contains(".md")) {

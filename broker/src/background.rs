@@ -1,5 +1,5 @@
-//! The broker's background tasks. If one panics, the broker must stop: nothing would be uploaded any more, or no timer would
-//! fire. What it acknowledged is safe in its WAL.
+//! The broker's background tasks. If one panics, the broker must stop: nothing would be uploaded any more, or
+//! no timer would fire. What it acknowledged is safe in its WAL.
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
@@ -60,7 +60,8 @@ impl Background {
 
     /// Runs a task; `name` is reported if it panics.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        // The compiler generates Tokio's task machinery for each type of future, so all tasks get the same type.
+        // The compiler generates Tokio's task machinery for each type of future, so all tasks get the same
+        // type.
         let task: BoxFuture<'static, ()> = Box::pin(task);
         self.supervise(name, task);
     }

@@ -1,6 +1,6 @@
-//! The valid ranges of the numbers in a configuration. A limit of zero, or one that is too small to work, is a typing error that
-//! would show as clients that can't connect or producers that wait forever. So the broker rejects it at startup, and names the
-//! key.
+//! The valid ranges of the numbers in a configuration. A limit of zero, or one that is too small to work, is
+//! a typing error that would show as clients that can't connect or producers that wait forever. So the broker
+//! rejects it at startup, and names the key.
 
 use towpath_env::Problem;
 

@@ -1,4 +1,5 @@
-//! A broker from its start to its stop: opens the store, the metadata, the partitions and the groups, and serves clients.
+//! A broker from its start to its stop: opens the store, the metadata, the partitions and the groups, and
+//! serves clients.
 //!
 //! The only module that knows all others. Tests, the demo and the CLI embed a [`Broker`].
 
@@ -177,8 +178,8 @@ impl Broker {
         self.process.http_address
     }
 
-    /// Resolves with the reason when the broker can't go on: its WAL has failed for good, or a background task has
-    /// panicked. What it acknowledged is safe, and it must be stopped and started again.
+    /// Resolves with the reason when the broker can't go on: its WAL has failed for good, or a background
+    /// task has panicked. What it acknowledged is safe, and it must be stopped and started again.
     pub fn failed(&self) -> impl Future<Output = Failed> + Send + use<> {
         let (shared, listener, pages) =
             (Arc::clone(&self.shared), self.listener.clone(), self.process.http_tasks.clone());
@@ -202,7 +203,8 @@ impl Broker {
         }
     }
 
-    /// Serves until `stop` is cancelled or the broker fails, and stops the broker. A broker that is declared down joins again.
+    /// Serves until `stop` is cancelled or the broker fails, and stops the broker. A broker that is declared
+    /// down joins again.
     pub fn run_until(mut self, stop: CancellationToken) -> BoxFuture<'static, Result<(), Failed>> {
         async move {
             loop {
@@ -218,11 +220,13 @@ impl Broker {
         .boxed()
     }
 
-    /// Discards all state, and recovers from the store as a new process would. `None` if `stop` is cancelled first.
+    /// Discards all state, and recovers from the store as a new process would. `None` if `stop` is cancelled
+    /// first.
     fn rejoin(self, stop: CancellationToken) -> BoxFuture<'static, Option<Result<Broker, Failed>>> {
         tracing::warn!("this broker was declared down or has lost its store; recovering in the same process");
         async move {
-            // Never interrupted, because it may upload the only copy of records after the loss of the WAL store.
+            // Never interrupted, because it may upload the only copy of records after the loss of the WAL
+            // store.
             let process = self.close().await;
             // A start may be interrupted at any point: the next one continues from what is in the store.
             stop.run_until_cancelled(process.start()).await
@@ -230,7 +234,8 @@ impl Broker {
         .boxed()
     }
 
-    /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes everything durable, and closes.
+    /// Transfers its partitions if it is in a cluster, stops taking requests, finishes those in flight, makes
+    /// everything durable, and closes.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         async move {
             self.close().await.end().await;
@@ -271,7 +276,8 @@ async fn shut_down(shared: &Shared, connections: Option<&TaskTracker>) {
     shared.forwarding.close();
 }
 
-/// Whether another process has replaced a fenced broker of a cluster shows when the broker tries to join again.
+/// Whether another process has replaced a fenced broker of a cluster shows when the broker tries to join
+/// again.
 fn wal_failure(shared: &Shared, error: WalError) -> Failed {
     match &shared.cluster {
         Some(cluster) if matches!(error, WalError::Fenced(_)) || cluster.evicted.is_cancelled() => {
@@ -282,8 +288,9 @@ fn wal_failure(shared: &Shared, error: WalError) -> Failed {
     }
 }
 
-/// Removes the incomplete uploads that a crash left in a store that is a folder. Those of the latest crash are too young
-/// at the start, so the removal is repeated. Ends early when the broker stops: the folder may be large.
+/// Removes the incomplete uploads that a crash left in a store that is a folder. Those of the latest crash
+/// are too young at the start, so the removal is repeated. Ends early when the broker stops: the folder may
+/// be large.
 async fn remove_incomplete_uploads(store_url: String, env: Env, stopping: CancellationToken) {
     let hourly = async {
         loop {

@@ -1,8 +1,8 @@
 //! The broker's configuration: addresses, folders, and the limits of connections, requests and responses.
 //!
-//! Owns: the shape and the defaults of the broker's configuration file and of its embedding ([`BrokerConfig`]). Never reads files
-//! itself: the CLI does, and hands the value to [`crate::Broker::start`]. Unknown keys are rejected, so that a typing error is
-//! not a silent default.
+//! Owns: the shape and the defaults of the broker's configuration file and of its embedding
+//! ([`BrokerConfig`]). Never reads files itself: the CLI does, and hands the value to
+//! [`crate::Broker::start`]. Unknown keys are rejected, so that a typing error is not a silent default.
 
 mod cluster;
 mod listeners;
@@ -39,42 +39,44 @@ const IDLE_TIMEOUT_MS: u64 = 600_000;
 /// The default of `inflight_produces_max`.
 const INFLIGHT_PRODUCES: usize = 64;
 
-/// The configuration of one broker. The first paragraph of each key's comment, here and in the nested types, is published
-/// in `docs/reference/broker-config.md`.
+/// The configuration of one broker. The first paragraph of each key's comment, here and in the nested types,
+/// is published in `docs/reference/broker-config.md`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BrokerConfig {
     /// The address of the plaintext Kafka listener (`--listen`). Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// Allows a listener without authentication on an address other than loopback (`--trust-network`). Without an
-    /// authorizer, every host that reaches the port can read, write and delete data, and send the linking service's private
-    /// requests.
+    /// Allows a listener without authentication on an address other than loopback (`--trust-network`).
+    /// Without an authorizer, every host that reaches the port can read, write and delete data, and send the
+    /// linking service's private requests.
     pub trust_network: bool,
     /// `acls` authorizes requests by ACLs, and `none` allows all requests (Kafka's `authorizer.class.name`).
     pub authorizer: AuthorizerKind,
-    /// Principals that may perform all operations regardless of ACLs, for example `User:admin` (Kafka's `super.users`).
+    /// Principals that may perform all operations regardless of ACLs, for example `User:admin` (Kafka's
+    /// `super.users`).
     pub super_users: Vec<Principal>,
-    /// Allows all operations on a resource that has no matching ACL (Kafka's `allow.everyone.if.no.acl.found`).
+    /// Allows all operations on a resource that has no matching ACL (Kafka's
+    /// `allow.everyone.if.no.acl.found`).
     pub allow_everyone_if_no_acl_found: bool,
-    /// With an authorizer, the only principals that may send the linking service's private requests. ACLs and `super_users`
-    /// do not grant this permission.
+    /// With an authorizer, the only principals that may send the linking service's private requests. ACLs and
+    /// `super_users` do not grant this permission.
     pub link_principals: Vec<Principal>,
-    /// The address that clients connect to (`--advertise`). If unset, the broker advertises the listening address, or the
-    /// host name if it listens on a wildcard address.
+    /// The address that clients connect to (`--advertise`). If unset, the broker advertises the listening
+    /// address, or the host name if it listens on a wildcard address.
     #[serde(with = "host_port")]
     pub advertised: Option<(String, u16)>,
     /// Listeners with TLS and authentication. They replace `listen` and `advertised`.
     pub listeners: Vec<ListenerConfig>,
-    /// The initial SASL users and their passwords, read at startup. Credentials that are set with `kafka-configs.sh` take
-    /// precedence.
+    /// The initial SASL users and their passwords, read at startup. Credentials that are set with
+    /// `kafka-configs.sh` take precedence.
     pub users: BTreeMap<String, Secret>,
     /// How the broker validates the access tokens of SASL/OAUTHBEARER clients.
     pub oauth: Option<OauthConfig>,
-    /// Rules that map the subject of a client certificate to a user name, for example `RULE:^CN=(.*?),.*$/$1/L, DEFAULT`
-    /// (Kafka's `ssl.principal.mapping.rules`).
+    /// Rules that map the subject of a client certificate to a user name, for example
+    /// `RULE:^CN=(.*?),.*$/$1/L, DEFAULT` (Kafka's `ssl.principal.mapping.rules`).
     pub principal_mapping_rules: String,
-    /// The lifetime of a SASL session. The broker closes a connection that does not re-authenticate in time; 0 disables the
-    /// limit (Kafka's `connections.max.reauth.ms`, KIP-368).
+    /// The lifetime of a SASL session. The broker closes a connection that does not re-authenticate in time;
+    /// 0 disables the limit (Kafka's `connections.max.reauth.ms`, KIP-368).
     pub connections_max_reauth_ms: u64,
     /// The directory of the disk write-ahead log (WAL), and of the store if `store` is unset (`--data`).
     pub data: PathBuf,
@@ -84,12 +86,14 @@ pub struct BrokerConfig {
     pub store: Option<String>,
     /// The location of the WAL: `disk` for the local disk, or `object` for the object store (`--wal`).
     pub wal: WalKind,
-    /// A faster store for the object WAL, in the same form as `store` (`--wal-store`): for example an S3 Express bucket, a premium
-    /// blob container, or a folder on a shared file system. Every broker of a cluster must be able to write to it.
+    /// A faster store for the object WAL, in the same form as `store` (`--wal-store`): for example an S3
+    /// Express bucket, a premium blob container, or a folder on a shared file system. Every broker of a
+    /// cluster must be able to write to it.
     pub wal_store: Option<String>,
-    /// The address that serves `/healthz`, `/readyz` and `/metrics` (`--http`); disabled if unset. `/readyz` returns 200
-    /// from the end of startup until shutdown begins, even while the store is unavailable; the metric `wal_held` reports a
-    /// blocked WAL. While the broker starts or joins its cluster again, `/readyz` returns 503 with the cause.
+    /// The address that serves `/healthz`, `/readyz` and `/metrics` (`--http`); disabled if unset. `/readyz`
+    /// returns 200 from the end of startup until shutdown begins, even while the store is unavailable; the
+    /// metric `wal_held` reports a blocked WAL. While the broker starts or joins its cluster again, `/readyz`
+    /// returns 503 with the cause.
     pub http: Option<SocketAddr>,
     /// Enables HTTPS for the `http` address. Renewed files take effect without a restart.
     pub http_tls: Option<towpath_http::TlsFiles>,
@@ -97,30 +101,32 @@ pub struct BrokerConfig {
     pub node_id: i32,
     /// The rack or availability zone that the broker reports (Kafka's `broker.rack`).
     pub rack: Option<String>,
-    /// Makes the broker one of several that share the store. Requires `wal: object`. Once a store has run as a cluster, each of its
-    /// brokers needs this key.
+    /// Makes the broker one of several that share the store. Requires `wal: object`. Once a store has run as
+    /// a cluster, each of its brokers needs this key.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterConfig>,
-    /// The clusters that topics are mirrored from, by name. The broker forwards produce requests for a mirror topic to the
-    /// topic's source, and rejects them if the source is not listed here.
+    /// The clusters that topics are mirrored from, by name. The broker forwards produce requests for a mirror
+    /// topic to the topic's source, and rejects them if the source is not listed here.
     pub sources: BTreeMap<String, SourceConfig>,
-    /// Kafka's `auto.create.topics.enable`. Unlike in Kafka, it is disabled by default: a consumer that connects before its
-    /// topic is mirrored would create an empty topic, and receive neither records nor an error.
+    /// Kafka's `auto.create.topics.enable`. Unlike in Kafka, it is disabled by default: a consumer that
+    /// connects before its topic is mirrored would create an empty topic, and receive neither records nor an
+    /// error.
     pub auto_create_topics: bool,
-    /// The number of partitions of a topic that is created without a partition count (Kafka's `num.partitions`).
+    /// The number of partitions of a topic that is created without a partition count (Kafka's
+    /// `num.partitions`).
     pub partitions_default: i32,
-    /// Rejects a replication factor above the number of brokers, as Kafka does. It is disabled by default because the
-    /// object store provides the redundancy, and many applications request 3 replicas.
+    /// Rejects a replication factor above the number of brokers, as Kafka does. It is disabled by default
+    /// because the object store provides the redundancy, and many applications request 3 replicas.
     pub strict_replication_factor: bool,
-    /// Allocates producer IDs from 0, as Kafka does, instead of from 2^62. Use it only for a broker that acts as the source
-    /// in a demo or test: such a broker cannot be a target afterwards.
+    /// Allocates producer IDs from 0, as Kafka does, instead of from 2^62. Use it only for a broker that acts
+    /// as the source in a demo or test: such a broker cannot be a target afterwards.
     pub producer_ids_from_zero: bool,
     /// Limits and timeouts of the group coordinator.
     pub groups: GroupConfig,
     /// Limits and timeouts of the transaction coordinator.
     pub transactions: TransactionConfig,
-    /// Starts the broker even if the WAL that the store refers to is missing or damaged (`--accept-wal-loss`). Records that
-    /// were not uploaded from that WAL are lost.
+    /// Starts the broker even if the WAL that the store refers to is missing or damaged
+    /// (`--accept-wal-loss`). Records that were not uploaded from that WAL are lost.
     pub accept_wal_loss: bool,
     /// Settings of the WAL, uploads, caches, merging and compaction.
     pub storage: StorageConfig,
@@ -181,8 +187,9 @@ impl BrokerConfig {
         }
     }
 
-    /// The effective `inflight_produces_max`. The object WAL acknowledges in batches, by default four times per second.
-    /// At that pace 64 requests of 16 KiB would cap a connection at 4 MB/s, so more small requests may wait.
+    /// The effective `inflight_produces_max`. The object WAL acknowledges in batches, by default four times
+    /// per second. At that pace 64 requests of 16 KiB would cap a connection at 4 MB/s, so more small
+    /// requests may wait.
     pub(crate) fn produce_window(&self) -> ProduceWindow {
         let window = ProduceWindow::of(self.limits.inflight_produces());
         match (self.limits.inflight_produces_max, self.wal) {
@@ -199,48 +206,52 @@ impl BrokerConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// The maximum number of client connections. The broker closes further connections immediately. Metric: `connections`.
+    /// The maximum number of client connections. The broker closes further connections immediately. Metric:
+    /// `connections`.
     pub connections_max: usize,
     /// The maximum number of connections from one IP address (Kafka's `max.connections.per.ip`).
     pub connections_per_address_max: usize,
-    /// The maximum number of connections of one principal. The broker closes further connections after they authenticate.
+    /// The maximum number of connections of one principal. The broker closes further connections after they
+    /// authenticate.
     pub connections_per_principal_max: usize,
-    /// The maximum number of unauthenticated connections, in addition to `connections_max`. At the limit, the broker closes
-    /// the oldest one from the address that has the most.
+    /// The maximum number of unauthenticated connections, in addition to `connections_max`. At the limit, the
+    /// broker closes the oldest one from the address that has the most.
     pub connections_before_login_max: usize,
     /// The time in which a connection must complete its TLS handshake and authentication.
     pub authentication_timeout_ms: u64,
-    /// The maximum size of a request (Kafka's `socket.request.max.bytes`); 512 KiB until the client has authenticated. A
-    /// larger request closes the connection.
+    /// The maximum size of a request (Kafka's `socket.request.max.bytes`); 512 KiB until the client has
+    /// authenticated. A larger request closes the connection.
     pub request_bytes_max: usize,
-    /// The maximum memory that one decoded request may use in addition to its own bytes. The broker rejects a request that
-    /// needs more.
+    /// The maximum memory that one decoded request may use in addition to its own bytes. The broker rejects a
+    /// request that needs more.
     pub decoded_bytes_max: usize,
-    /// The maximum memory of all decoded requests in progress; further requests wait. Requests of up to 16 KiB, and
-    /// requests that wait for a rebalance, do not count. Metric: `decoded_bytes_inflight`.
+    /// The maximum memory of all decoded requests in progress; further requests wait. Requests of up to 16
+    /// KiB, and requests that wait for a rebalance, do not count. Metric: `decoded_bytes_inflight`.
     pub inflight_decoded_bytes_max: usize,
-    /// The maximum total size of the requests in progress. At the limit, the broker stops reading from connections.
-    /// Unauthenticated connections share a separate 64 MiB. Metric: `request_bytes_inflight`.
+    /// The maximum total size of the requests in progress. At the limit, the broker stops reading from
+    /// connections. Unauthenticated connections share a separate 64 MiB. Metric: `request_bytes_inflight`.
     ///
     /// One frame at a time may exceed the limit, so that waiting cannot become a deadlock.
     pub inflight_request_bytes_max: usize,
-    /// The maximum number of produce requests per connection that wait for the WAL. At the limit, the broker stops reading
-    /// from the connection. If unset, the limit is 64; with the object WAL, it is 1,024 while the requests total less than 8 MiB.
+    /// The maximum number of produce requests per connection that wait for the WAL. At the limit, the broker
+    /// stops reading from the connection. If unset, the limit is 64; with the object WAL, it is 1,024 while
+    /// the requests total less than 8 MiB.
     pub inflight_produces_max: Option<usize>,
-    /// The maximum total size of the fetch responses that have not been sent yet. At the limit, fetches return less data or
-    /// wait. Metric: `fetch_bytes_inflight`.
+    /// The maximum total size of the fetch responses that have not been sent yet. At the limit, fetches
+    /// return less data or wait. Metric: `fetch_bytes_inflight`.
     pub inflight_fetch_bytes_max: usize,
     /// The maximum size of a fetch response, unless a single batch is larger (Kafka's `fetch.max.bytes`).
     pub fetch_bytes_max: usize,
     /// The upper limit for a client's `fetch.max.wait.ms`.
     pub fetch_wait_max_ms: u64,
-    /// The maximum number of incremental fetch sessions (KIP-227). At the limit, the broker evicts idle or smaller
-    /// sessions. Metric: `fetch_sessions`.
+    /// The maximum number of incremental fetch sessions (KIP-227). At the limit, the broker evicts idle or
+    /// smaller sessions. Metric: `fetch_sessions`.
     pub fetch_sessions_max: usize,
-    /// The maximum number of partitions in all fetch sessions. At the limit, new fetches are served without a session.
-    /// Metric: `fetch_session_partitions`.
+    /// The maximum number of partitions in all fetch sessions. At the limit, new fetches are served without a
+    /// session. Metric: `fetch_session_partitions`.
     pub fetch_session_partitions_max: usize,
-    /// The broker closes a connection that sends no request for this long (Kafka's `connections.max.idle.ms`).
+    /// The broker closes a connection that sends no request for this long (Kafka's
+    /// `connections.max.idle.ms`).
     pub idle_timeout_ms: u64,
     /// The broker closes a connection whose partly received request makes no progress for this long.
     pub frame_timeout_ms: u64,

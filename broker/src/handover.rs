@@ -1,8 +1,9 @@
-//! Buffers produce requests while the producers of a link's topics change the cluster that they write to, so that they see no
-//! error.
+//! Buffers produce requests while the producers of a link's topics change the cluster that they write to, so
+//! that they see no error.
 //!
-//! Each Produce request for such a topic passes the topic's gate. [`Handover::hold`] closes the gate of a single broker, and in a cluster
-//! a gate is closed while the image has a hold for its topic. An opened gate resumes its requests in arrival order, before any new one.
+//! Each Produce request for such a topic passes the topic's gate. [`Handover::hold`] closes the gate of a
+//! single broker, and in a cluster a gate is closed while the image has a hold for its topic. An opened gate
+//! resumes its requests in arrival order, before any new one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -184,7 +185,8 @@ impl Handover {
         }
     }
 
-    /// Whether all gates have been closed since the hold of this attempt. Then they stay closed until [`Handover::release`].
+    /// Whether all gates have been closed since the hold of this attempt. Then they stay closed until
+    /// [`Handover::release`].
     pub fn keep(&self, topics: &[String], attempt: u64) -> bool {
         let mut gates = self.gates.lock();
         let is_held = |topic: &String| {

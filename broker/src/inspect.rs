@@ -1,5 +1,6 @@
-//! Searches stored bytes for a key, including bytes that no fetch returns any more: segments that await deletion, ranges before the
-//! log start offset, and write-ahead log files that have not been overwritten yet.
+//! Searches stored bytes for a key, including bytes that no fetch returns any more: segments that await
+//! deletion, ranges before the log start offset, and write-ahead log files that have not been overwritten
+//! yet.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -76,7 +77,8 @@ impl Stored<'_> {
                 Err(error) => return Err(failed(format!("{object}: {error}"))),
             }
         } else if let Some((url, slot)) = object.rsplit_once("/wal/") {
-            // The request must not make the broker open any other store. One that was listed earlier has been emptied since.
+            // The request must not make the broker open any other store. One that was listed earlier has been
+            // emptied since.
             if !wanted.image.wal_stores().contains(url) {
                 return Ok(GONE);
             }

@@ -1,9 +1,10 @@
 //! The bundled broker: Apache Kafka's protocol in front, one object store behind.
 //!
-//! `broker` assembles everything. `server` reads frames from connections and hands each request to its file in `api`. Handlers
-//! use `metadata` (topics, configs), `partition` (append, read), `group` (members, offsets) and `transaction`. `storage` makes
-//! appends durable; `maintenance` uploads, merges, compacts and deletes in the background. `quota` throttles clients. `forward`
-//! sends produce requests for mirror topics to their source. `cluster` shares the partitions of a store among several brokers.
+//! `broker` assembles everything. `server` reads frames from connections and hands each request to its file
+//! in `api`. Handlers use `metadata` (topics, configs), `partition` (append, read), `group` (members,
+//! offsets) and `transaction`. `storage` makes appends durable; `maintenance` uploads, merges, compacts and
+//! deletes in the background. `quota` throttles clients. `forward` sends produce requests for mirror topics
+//! to their source. `cluster` shares the partitions of a store among several brokers.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! The safeguards of the cluster's protocol. A test build can switch one off, to show that the simulation notices its absence. In every
-//! other build, all of them are constants.
+//! The safeguards of the cluster's protocol. A test build can switch one off, to show that the simulation
+//! notices its absence. In every other build, all of them are constants.
 
 /// `broker::tests::cluster::safeguards` names the faults that make each one necessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,8 @@ pub(crate) enum Safeguard {
     MarkerOrder,
     /// A marker is valid for one tenure.
     MarkerTenure,
-    /// A takeover requires the WAL's ID in a separate store, so that it does not mistake a missing WAL for an empty one.
+    /// A takeover requires the WAL's ID in a separate store, so that it does not mistake a missing WAL for an
+    /// empty one.
     WalFound,
     /// A WAL changes its store only after it was sealed.
     UnsealedWalStays,

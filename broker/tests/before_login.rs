@@ -1,5 +1,6 @@
-//! What clients send before they have logged in, valid or not: the broker answers or disconnects them, lets in nobody without a
-//! password, and takes little more memory than they send. This test's own allocator counts memory.
+//! What clients send before they have logged in, valid or not: the broker answers or disconnects them, lets
+//! in nobody without a password, and takes little more memory than they send. This test's own allocator
+//! counts memory.
 #![allow(unsafe_code, reason = "an allocator that counts is unsafe by its trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -83,8 +83,8 @@ impl At {
         format!("{year}-{:02}-{day:02}", u8::from(month))
     }
 
-    /// The same day and time in the 400 years from 1970. `time` supports only years up to 9999, but a timestamp can be
-    /// any `i64`.
+    /// The same day and time in the 400 years from 1970. `time` supports only years up to 9999, but a
+    /// timestamp can be any `i64`.
     fn in_first_cycle(self) -> OffsetDateTime {
         OffsetDateTime::UNIX_EPOCH + Duration::milliseconds(self.0.rem_euclid(CYCLE_MS))
     }

@@ -1,5 +1,5 @@
-//! The evidence report: one self-contained HTML file for screen, phone or print, without scripts, external fonts or external
-//! images.
+//! The evidence report: one self-contained HTML file for screen, phone or print, without scripts, external
+//! fonts or external images.
 
 use askama::Template;
 use serde::{Deserialize, Serialize};
@@ -145,7 +145,8 @@ pub struct Compared {
     pub ranges_equal: Count,
     /// How far each partition was compared.
     pub partitions: Vec<Partition>,
-    /// The sums of all partitions, for the source and for the target. Empty for the evidence of earlier versions.
+    /// The sums of all partitions, for the source and for the target. Empty for the evidence of earlier
+    /// versions.
     #[serde(default)]
     pub sums: Vec<Account>,
     /// Each side of each partition.

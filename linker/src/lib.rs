@@ -1,7 +1,7 @@
 //! The linking service: mirrors, compares, moves consumer groups.
 //!
-//! Executes what the `towpath_plans` crate decides. Speaks the Kafka protocol to both clusters and never depends on
-//! the broker's crate.
+//! Executes what the `towpath_plans` crate decides. Speaks the Kafka protocol to both clusters and never
+//! depends on the broker's crate.
 
 #![forbid(unsafe_code)]
 

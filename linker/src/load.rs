@@ -1,7 +1,8 @@
 //! How many bytes the source stores for a plan's topics, and how fast they grow: the input of an estimate.
 //!
-//! Queries each source broker for the sizes of the partitions that it leads (DescribeLogDirs), twice: the difference is what
-//! producers add. Batches count as they are stored, compressed ones with their compressed size.
+//! Queries each source broker for the sizes of the partitions that it leads (DescribeLogDirs), twice: the
+//! difference is what producers add. Batches count as they are stored, compressed ones with their compressed
+//! size.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

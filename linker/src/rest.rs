@@ -1,6 +1,7 @@
 //! A JSON client for the REST APIs beside a cluster: its schema registry and its Kafka Connect clusters.
 //!
-//! No error of this module contains a request or response body, because a connector's config and offsets can contain secrets.
+//! No error of this module contains a request or response body, because a connector's config and offsets can
+//! contain secrets.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -24,7 +25,8 @@ const THROTTLED_MAX: Duration = Duration::from_secs(60);
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// A client of one REST API. It reads its certificates at the first request, so that a wrong file never stops a mirror.
+/// A client of one REST API. It reads its certificates at the first request, so that a wrong file never stops
+/// a mirror.
 pub struct Rest {
     config: RestConfig,
     /// Its key in the service configuration.
@@ -76,8 +78,8 @@ impl Rest {
         self.attempt(method, path, query, body).await?
     }
 
-    /// As [`Rest::send`], but repeats a request that the server has throttled. After a lost connection or a gateway's error, it
-    /// repeats only a GET, because any other request may have had its effect.
+    /// As [`Rest::send`], but repeats a request that the server has throttled. After a lost connection or a
+    /// gateway's error, it repeats only a GET, because any other request may have had its effect.
     ///
     /// # Errors
     /// As [`Rest::send`], for the last attempt.

@@ -1,4 +1,5 @@
-//! Decodes the records of a sample. A sample may be incomplete, so batches that cannot be decoded are skipped.
+//! Decodes the records of a sample. A sample may be incomplete, so batches that cannot be decoded are
+//! skipped.
 
 use towpath_wire::batch::{Batch, RecordView};
 

@@ -1,5 +1,5 @@
-//! The documents that `towpath status` shows: built from what link, diff and movers have observed, without a request
-//! to a cluster.
+//! The documents that `towpath status` shows: built from what link, diff and movers have observed, without a
+//! request to a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,8 @@ pub fn mirrored_bytes(running: &Running) -> u64 {
     running.link.mirror.metrics.mirrored_bytes.get()
 }
 
-/// The permission to write back is not reported before the producers have moved; the gate of their cutover names it.
+/// The permission to write back is not reported before the producers have moved; the gate of their cutover
+/// names it.
 fn missing_permissions(running: &Running) -> Vec<CheckedPermission> {
     let is_written_back = running.link.mirror.origin() == Side::Target;
     let mut missing = running.rights.missing();

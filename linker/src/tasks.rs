@@ -1,6 +1,6 @@
-//! Tasks that can be stopped: they are signalled first, and dropped at their next await when the grace period ends. Dropping a
-//! task has the effect of a crash there: its work resumes from the journal. A panic is reported, because the service must then
-//! stop as if it had crashed.
+//! Tasks that can be stopped: they are signalled first, and dropped at their next await when the grace period
+//! ends. Dropping a task has the effect of a crash there: its work resumes from the journal. A panic is
+//! reported, because the service must then stop as if it had crashed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Lists the clients of a family that a cluster throttles: the service's own, and the producers that the bundled broker forwards.
+//! Lists the clients of a family that a cluster throttles: the service's own, and the producers that the
+//! bundled broker forwards.
 
 use std::collections::BTreeMap;
 

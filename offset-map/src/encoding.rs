@@ -1,5 +1,5 @@
-//! The compact form of a map: a version byte, the two topic ids, then varints (LEB128) of the bounds and of each run's
-//! distance from the previous one. The map of an identity mirror stays at about 45 bytes.
+//! The compact form of a map: a version byte, the two topic ids, then varints (LEB128) of the bounds and of
+//! each run's distance from the previous one. The map of an identity mirror stays at about 45 bytes.
 
 use crate::map::{PartitionMap, Run};
 use crate::offset::{Incarnation, SourceOffset, TargetOffset, TopicId};

@@ -1,12 +1,12 @@
-//! Exact two-way maps between source and target offsets. Pure logic, without I/O or dependencies on other crates of
-//! Towpath.
+//! Exact two-way maps between source and target offsets. Pure logic, without I/O or dependencies on other
+//! crates of Towpath.
 //!
-//! A [`PartitionMap`] holds the runs `(source base, target base, length)` of one partition of one incarnation of a
-//! topic. Runs are appended in order on both sides, so a lookup in either direction is one binary search. The map of
-//! an identity mirror is a single run that grows ([`PartitionMap::identity_through`]).
+//! A [`PartitionMap`] holds the runs `(source base, target base, length)` of one partition of one incarnation
+//! of a topic. Runs are appended in order on both sides, so a lookup in either direction is one binary
+//! search. The map of an identity mirror is a single run that grows ([`PartitionMap::identity_through`]).
 //!
-//! There are two lookups, in both directions. Each returns [`Lookup::Exact`], or [`Lookup::Unmappable`] with the
-//! reason, and never an approximate or clamped offset:
+//! There are two lookups, in both directions. Each returns [`Lookup::Exact`], or [`Lookup::Unmappable`] with
+//! the reason, and never an approximate or clamped offset:
 //!
 //! | lookup                                               | source → target                   | target → source                   |
 //! | ---------------------------------------------------- | --------------------------------- | --------------------------------- |

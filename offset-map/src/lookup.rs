@@ -69,8 +69,8 @@ impl<Here: std::fmt::Display, There: std::fmt::Display> std::fmt::Display for Re
 }
 
 impl PartitionMap {
-    /// The target offset of the record at `offset` on the source. `source_id` is the id of the topic that `offset`
-    /// belongs to.
+    /// The target offset of the record at `offset` on the source. `source_id` is the id of the topic that
+    /// `offset` belongs to.
     pub fn target_record(
         &self,
         source_id: TopicId,
@@ -94,9 +94,9 @@ impl PartitionMap {
         self.view_from_target().record(offset)
     }
 
-    /// The offset to commit on the target for a group that committed `offset` on the source: the next record it reads
-    /// is the same on both sides. The start, the end of any run and the end of the map have exact counterparts, also
-    /// when the partition is empty or fully expired.
+    /// The offset to commit on the target for a group that committed `offset` on the source: the next record
+    /// it reads is the same on both sides. The start, the end of any run and the end of the map have exact
+    /// counterparts, also when the partition is empty or fully expired.
     pub fn target_position(
         &self,
         source_id: TopicId,
@@ -184,8 +184,8 @@ impl<Here: Offset, There: Offset> View<'_, Here, There> {
         if let Some(there) = self.inside(next, offset) {
             return Lookup::Exact(there);
         }
-        // No record has this offset. At a run's end, at the start and at the end, the next record to read is certainly
-        // the next mapped one. Anywhere else in a gap the caller has to decide.
+        // No record has this offset. At a run's end, at the start and at the end, the next record to read is
+        // certainly the next mapped one. Anywhere else in a gap the caller has to decide.
         let ends_a_run = next.checked_sub(1).is_some_and(|before| {
             let run = &self.runs[before];
             (self.here)(run).raw() + run.length as i64 == offset.raw()

@@ -1,7 +1,8 @@
 //! The map of one partition: its runs, and how they are appended and trimmed.
 //!
 //! Invariants, kept by every method and checked when a map is decoded:
-//! - runs are sorted and disjoint on both sides, and never contiguous on both sides at once (they are merged);
+//! - runs are sorted and disjoint on both sides, and never contiguous on both sides at once (they are
+//!   merged);
 //! - `source_start <= first run` and `last run's end <= source_end`; the same on the target;
 //! - offsets between two runs, and between the last run and the end, hold no mapped record.
 
@@ -93,8 +94,8 @@ pub struct PartitionMap {
 }
 
 impl PartitionMap {
-    /// An empty map: the next source record, at or after `source_start`, will have a target offset at or after
-    /// `target_start`.
+    /// An empty map: the next source record, at or after `source_start`, will have a target offset at or
+    /// after `target_start`.
     pub fn new(incarnation: Incarnation, source_start: SourceOffset, target_start: TargetOffset) -> Self {
         Self {
             incarnation,
@@ -139,7 +140,8 @@ impl PartitionMap {
         PartitionMap { runs: self.runs[first..].to_vec(), ..*self }
     }
 
-    /// The inverse of [`Self::with_runs_after`]: takes the runs that it left out from an earlier state of the same map.
+    /// The inverse of [`Self::with_runs_after`]: takes the runs that it left out from an earlier state of the
+    /// same map.
     pub fn take_earlier_runs(&mut self, earlier: &mut PartitionMap) {
         if earlier.incarnation != self.incarnation {
             return;
@@ -152,8 +154,8 @@ impl PartitionMap {
         self.advance_start(self.source_start, self.target_start);
     }
 
-    /// Adds a run after the last one, or extends that one. Appending is idempotent, so that a replay after a crash is
-    /// harmless: only the part of the run that the map does not have is appended.
+    /// Adds a run after the last one, or extends that one. Appending is idempotent, so that a replay after a
+    /// crash is harmless: only the part of the run that the map does not have is appended.
     pub fn append(&mut self, run: Run) -> Result<Appended, AppendError> {
         let fits = |base: i64| {
             base >= 0 && i64::try_from(run.length).is_ok_and(|length| base.checked_add(length).is_some())
@@ -203,8 +205,8 @@ impl PartitionMap {
         Some(run.length.min(holder.length - inside as u64))
     }
 
-    /// Extends the map of an identity mirror to `end` (exclusive), across gaps too: both sides have the same gaps, so
-    /// one run is enough. Does nothing when the map already reaches `end`.
+    /// Extends the map of an identity mirror to `end` (exclusive), across gaps too: both sides have the same
+    /// gaps, so one run is enough. Does nothing when the map already reaches `end`.
     pub fn identity_through(&mut self, end: i64) -> Result<Appended, AppendError> {
         let from = self.source_end.0;
         if end <= from {
@@ -217,8 +219,8 @@ impl PartitionMap {
         })
     }
 
-    /// Moves the end past offsets without records to map: control batches or compacted records on the source, the
-    /// target's own markers.
+    /// Moves the end past offsets without records to map: control batches or compacted records on the source,
+    /// the target's own markers.
     pub fn advance_end(&mut self, source: SourceOffset, target: TargetOffset) -> Result<(), AppendError> {
         if source < self.source_end {
             return Err(AppendError::Backward { what: "source end", from: self.source_end.0, to: source.0 });
@@ -231,9 +233,9 @@ impl PartitionMap {
         Ok(())
     }
 
-    /// Moves the start to the log starts: records that either side has deleted leave the map. A start past the end
-    /// empties the map and moves the end along, so that the end of a fully expired partition keeps its counterpart.
-    /// Starts before the map's own are ignored (a log start never goes back).
+    /// Moves the start to the log starts: records that either side has deleted leave the map. A start past
+    /// the end empties the map and moves the end along, so that the end of a fully expired partition keeps
+    /// its counterpart. Starts before the map's own are ignored (a log start never goes back).
     pub fn advance_start(&mut self, source_log_start: SourceOffset, target_log_start: TargetOffset) {
         let mut source = source_log_start.max(self.source_start);
         let mut target = target_log_start.max(self.target_start);

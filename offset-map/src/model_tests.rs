@@ -1,4 +1,5 @@
-//! Compares the map with a naive model that holds every pair of offsets, in both directions, over random histories.
+//! Compares the map with a naive model that holds every pair of offsets, in both directions, over random
+//! histories.
 
 use proptest::prelude::*;
 

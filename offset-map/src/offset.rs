@@ -51,8 +51,8 @@ impl Offset for TargetOffset {
     }
 }
 
-/// A topic's id (KIP-516), which differs from that of a later topic of the same name. All zero on clusters without
-/// topic ids (before Apache Kafka 2.8).
+/// A topic's id (KIP-516), which differs from that of a later topic of the same name. All zero on clusters
+/// without topic ids (before Apache Kafka 2.8).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId(pub [u8; 16]);
 
@@ -111,8 +111,8 @@ impl<'de> Deserialize<'de> for TopicId {
     }
 }
 
-/// The topic that a map is about, by its ids on both sides. A topic that is deleted and created again under the same
-/// name is another incarnation: its offsets belong to other records.
+/// The topic that a map is about, by its ids on both sides. A topic that is deleted and created again under
+/// the same name is another incarnation: its offsets belong to other records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Incarnation {
     /// The topic's id on the source cluster.

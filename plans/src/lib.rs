@@ -1,6 +1,6 @@
-//! Plan model, validation, steps, transitions, gates, diff and evidence: every decision of a migration. Pure: no
-//! I/O, no clock, no randomness, no dependency on another crate of Towpath. The linker observes and executes; what
-//! it may do next, and whether it may, is decided here.
+//! Plan model, validation, steps, transitions, gates, diff and evidence: every decision of a migration. Pure:
+//! no I/O, no clock, no randomness, no dependency on another crate of Towpath. The linker observes and
+//! executes; what it may do next, and whether it may, is decided here.
 //!
 //! | module         | owns                                                                                     |
 //! | -------------- | ---------------------------------------------------------------------------------------- |
@@ -24,10 +24,10 @@
 //! 1. load the group's [`transition::GroupMove`] from the journal (or [`transition::GroupMove::new`]);
 //! 2. after a start, call [`transition::resume`] first, whatever the state says;
 //! 3. feed an [`transition::Event`] to [`transition::transition`]; it returns the next `GroupMove` and the
-//!    [`transition::Effect`]s to carry out; **write the `GroupMove` to the journal before the first effect**, and what
-//!    [`evidence::Body::of_change`] says about the change to the evidence;
-//! 4. carry out the effects in order (each is safe to repeat; [`gates::evaluate`] and [`transition::final_positions`] do the
-//!    deciding in two of them), report the outcome as the next event.
+//!    [`transition::Effect`]s to carry out; **write the `GroupMove` to the journal before the first effect**,
+//!    and what [`evidence::Body::of_change`] says about the change to the evidence;
+//! 4. carry out the effects in order (each is safe to repeat; [`gates::evaluate`] and
+//!    [`transition::final_positions`] do the deciding in two of them), report the outcome as the next event.
 #![forbid(unsafe_code)]
 
 pub mod acls;

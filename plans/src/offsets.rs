@@ -1,6 +1,7 @@
 //! The limits and the cost of `offsets: identical`, which `discover`, `link` and the mirror share.
 
-/// The longest gap that the link pads, and the most offsets without a record in a compacted partition that keeps its offsets.
+/// The longest gap that the link pads, and the most offsets without a record in a compacted partition that
+/// keeps its offsets.
 pub const PADDING_MAX: i64 = 100_000;
 /// A cautious rate of filling for a whole family.
 const FILLED_PER_S: u64 = 2_000_000;
@@ -23,7 +24,8 @@ pub fn padding_ms(offsets: u64) -> u64 {
     offsets.saturating_mul(1_000 / PADDED_PER_S)
 }
 
-/// Whether an empty transaction takes two offsets on this cluster, so that it cannot pad the offset of a single marker.
+/// Whether an empty transaction takes two offsets on this cluster, so that it cannot pad the offset of a
+/// single marker.
 pub fn pads_inexactly(cluster_id: &str) -> bool {
     cluster_id.starts_with("redpanda.")
 }

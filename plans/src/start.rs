@@ -55,7 +55,8 @@ impl fmt::Display for Start {
     }
 }
 
-/// Whether Kafka Streams, Faust or Quix Streams would restore state from a topic with this name, even if it is not compacted.
+/// Whether Kafka Streams, Faust or Quix Streams would restore state from a topic with this name, even if it
+/// is not compacted.
 pub fn is_changelog(topic: &str) -> bool {
     topic.ends_with("-changelog") || topic.starts_with("changelog__")
 }

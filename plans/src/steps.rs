@@ -1,5 +1,5 @@
-//! The steps of a command, as data. A dry run prints this list; a run executes the same effects, because both come from
-//! [`crate::transition::effects_of`].
+//! The steps of a command, as data. A dry run prints this list; a run executes the same effects, because both
+//! come from [`crate::transition::effects_of`].
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -237,7 +237,8 @@ pub struct ProducersStep {
     pub inverse: Inverse,
 }
 
-/// The steps that move the producers of a family over, or back. `is_kafka`: the target is not the bundled broker.
+/// The steps that move the producers of a family over, or back. `is_kafka`: the target is not the bundled
+/// broker.
 pub fn producers_steps(plan: &Plan, verb: MoveKind, is_kafka: bool) -> Vec<ProducersStep> {
     let (family, source, target) = (&plan.family, &plan.source, &plan.target);
     let (from, to, back) = match verb {
@@ -325,8 +326,8 @@ impl Steps {
         self.of("drain", GroupState::Draining, description.into(), fence, Inverse::Nothing)
     }
 
-    /// The journal entry of `Recorded` is the step: the executor writes it as it writes every state, before the
-    /// effects of the switch.
+    /// The journal entry of `Recorded` is the step: the executor writes it as it writes every state, before
+    /// the effects of the switch.
     fn record(&self) -> Step {
         Step {
             name: "record".into(),
@@ -341,7 +342,8 @@ impl Steps {
     }
 }
 
-/// What a group does when it enters `state`. `because` is omitted where it only says that the previous step has ended.
+/// What a group does when it enters `state`. `because` is omitted where it only says that the previous step
+/// has ended.
 pub fn describe_change(state: GroupState, because: &str) -> String {
     use GroupState as S;
     match state {

@@ -1,4 +1,5 @@
-//! The order in which the groups of a family move: which groups move concurrently, and how long each wave soaks before the next.
+//! The order in which the groups of a family move: which groups move concurrently, and how long each wave
+//! soaks before the next.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use crate::gates::{GateReport, Verdict};
 use crate::model::{GroupPlan, Plan};
 use crate::transition::{GroupMove, GroupState, MoveKind};
 
-/// What a gate does not meet may pass by itself for so long during a soak, ms: a consumer restarts, a mirror catches up.
+/// What a gate does not meet may pass by itself for so long during a soak, ms: a consumer restarts, a mirror
+/// catches up.
 pub const PATIENCE_MS: i64 = 20_000;
 
 /// Groups that move at the same time.
@@ -18,8 +20,9 @@ pub struct Wave<'a> {
     pub is_canary: bool,
 }
 
-/// The waves of a verb on all groups of a plan, first one first. A group never moves in the same wave as one that it comes
-/// `after`. Groups without members (`has_members`) disturb nobody: any number of them go together.
+/// The waves of a verb on all groups of a plan, first one first. A group never moves in the same wave as one
+/// that it comes `after`. Groups without members (`has_members`) disturb nobody: any number of them go
+/// together.
 pub fn waves<'a>(plan: &'a Plan, verb: MoveKind, has_members: impl Fn(&str) -> bool) -> Vec<Wave<'a>> {
     let is_canary = |group: &&GroupPlan| plan.waves.canary.as_deref() == Some(group.name.as_str());
     let (canary, others): (Vec<_>, Vec<_>) = plan.move_order().into_iter().partition(is_canary);
@@ -53,8 +56,8 @@ pub fn waves<'a>(plan: &'a Plan, verb: MoveKind, has_members: impl Fn(&str) -> b
     waves
 }
 
-/// Until when what has moved must prove itself before the next wave, ms since the epoch: it counts from the last group that
-/// moved. `None`: nothing has.
+/// Until when what has moved must prove itself before the next wave, ms since the epoch: it counts from the
+/// last group that moved. `None`: nothing has.
 pub fn soaks_until_ms<'r>(plan: &Plan, records: impl IntoIterator<Item = &'r GroupMove>) -> Option<i64> {
     let moved = records.into_iter().filter(|record| record.state == GroupState::OnTarget);
     let last_ms = moved.map(|record| record.since_ms).max()?;

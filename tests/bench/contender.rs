@@ -118,8 +118,8 @@ enum Broker {
 }
 
 impl Contender {
-    /// Apache Kafka with the settings of its distribution's `server.properties`, and the options of the JVM that its
-    /// start script gives.
+    /// Apache Kafka with the settings of its distribution's `server.properties`, and the options of the JVM
+    /// that its start script gives.
     pub async fn kafka(settings: &Settings, parent: &Path) -> Result<Contender> {
         let mut options =
             as_shipped(KafkaOptions { parent: parent.to_owned(), ..KafkaOptions::new(&settings.kafka) });
@@ -201,7 +201,8 @@ impl Contender {
         }
     }
 
-    /// SIGKILL, and a start on the same data; returns the time until every partition of the topic has its end again.
+    /// SIGKILL, and a start on the same data; returns the time until every partition of the topic has its end
+    /// again.
     pub async fn kill_and_start(&mut self, topic: &str, expected: &[i64]) -> Result<Duration> {
         let env = match &mut self.broker {
             Broker::Kafka(kafka) => {
@@ -227,8 +228,8 @@ impl Contender {
         Ok(env.elapsed())
     }
 
-    /// Ends Towpath's broker and starts it again on the same data; returns the time from the start of the process until
-    /// it has listed this many topics.
+    /// Ends Towpath's broker and starts it again on the same data; returns the time from the start of the
+    /// process until it has listed this many topics.
     pub async fn start_until_listed(&mut self, ended: Ended, topics: usize) -> Result<Duration> {
         let Broker::Towpath(daemon) = &mut self.broker else { bail!("of Towpath's broker only") };
         match ended {
@@ -264,8 +265,8 @@ impl Contender {
         Ok(Some(by_kind(&text)))
     }
 
-    /// Waits until nothing waits for the object store any more, at most as long as a segment may wait and a little; of
-    /// Kafka, until it is quiet.
+    /// Waits until nothing waits for the object store any more, at most as long as a segment may wait and a
+    /// little; of Kafka, until it is quiet.
     pub async fn uploaded(&self) -> Result<()> {
         if let Broker::Towpath(daemon) = &self.broker {
             wait::until("everything to be uploaded", UPLOADED_MAX, async || {

@@ -31,7 +31,8 @@ pub async fn on_broker_cores<T>(
     started
 }
 
-/// Lets this process use all cores of the run, so that the servers which it starts next are not pinned to the clients' cores.
+/// Lets this process use all cores of the run, so that the servers which it starts next are not pinned to the
+/// clients' cores.
 pub async fn on_all_cores(pinned: Option<&Pinned>) -> Result<()> {
     let Some(Pinned { broker_cores, client_cores }) = pinned else { return Ok(()) };
     pin(std::process::id(), &format!("{broker_cores},{client_cores}")).await

@@ -1,4 +1,5 @@
-//! What the device itself takes: write and `fdatasync` at the pace of a load, in a file as a write-ahead log has it.
+//! What the device itself takes: write and `fdatasync` at the pace of a load, in a file as a write-ahead log
+//! has it.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -13,8 +14,8 @@ use towpath_env::Env;
 /// Written once with zeros, so that a later `fdatasync` writes data and no file's length.
 const FILE_BYTES: usize = 64 << 20;
 
-/// Milliseconds of each write with its `fdatasync`. A device that is slower than the pace is asked without a pause:
-/// unlike a broker's, its queue is not counted. Blocks.
+/// Milliseconds of each write with its `fdatasync`. A device that is slower than the pace is asked without a
+/// pause: unlike a broker's, its queue is not counted. Blocks.
 pub fn syncs_ms(folder: &Path, bytes: usize, mb_s: f64, length: Duration) -> Result<Vec<f64>> {
     let path = folder.join("device");
     let mut file = OpenOptions::new().create(true).truncate(true).write(true).open(&path)?;
@@ -42,8 +43,9 @@ pub fn syncs_ms(folder: &Path, bytes: usize, mb_s: f64, length: Duration) -> Res
     Ok(took)
 }
 
-/// Waits until the disk has not stalled for a few seconds, but no longer than a minute. A virtual machine that returns freed memory
-/// to its host stalls its disk every few seconds after a bulk load, whichever process writes next. Blocks.
+/// Waits until the disk has not stalled for a few seconds, but no longer than a minute. A virtual machine
+/// that returns freed memory to its host stalls its disk every few seconds after a bulk load, whichever
+/// process writes next. Blocks.
 pub fn await_calm(folder: &Path) -> Result<()> {
     const STALL_MS: f64 = 30.0;
     let env = Env::real();

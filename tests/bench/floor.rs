@@ -1,7 +1,8 @@
-//! What the kernel itself takes of a core for the bytes that a broker moves, without a broker: the floor under its
-//! CPU-seconds per GB. One thread does only what every byte needs, and only its CPU time counts; its sender or reader
-//! is another thread. The first runs on the brokers' cores and the other on the clients': on one shared core the bytes
-//! would still be in its cache, and no thread would have to be woken on another core.
+//! What the kernel itself takes of a core for the bytes that a broker moves, without a broker: the floor
+//! under its CPU-seconds per GB. One thread does only what every byte needs, and only its CPU time counts;
+//! its sender or reader is another thread. The first runs on the brokers' cores and the other on the
+//! clients': on one shared core the bytes would still be in its cache, and no thread would have to be woken
+//! on another core.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -35,8 +36,8 @@ pub async fn measure(work: impl FnOnce() -> Result<f64> + Send + 'static) -> Res
     measured.await.context("the device's thread")?
 }
 
-/// CPU-seconds per GB to receive batches of `batch_bytes` over loopback, to write each group over what a file holds, with
-/// `fdatasync`, and to write all of it once more into new files, with `fsync`.
+/// CPU-seconds per GB to receive batches of `batch_bytes` over loopback, to write each group over what a file
+/// holds, with `fdatasync`, and to write all of it once more into new files, with `fsync`.
 pub fn produce(folder: &Path, bytes: usize, batch_bytes: usize, pinned: Option<&Pinned>) -> Result<f64> {
     let (mut receiver, mut sender) = loopback()?;
     let wal = filled(&folder.join("floor-wal"), WAL_BYTES)?;

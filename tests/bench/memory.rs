@@ -49,9 +49,9 @@ pub async fn settle(folder: &Path, fills: bool) -> Result<()> {
     tokio::task::spawn_blocking(fill).await.context("the thread that fills the page cache")?
 }
 
-/// Fills what memory is free with page cache, as it is on a machine that has been up for a while: reads as much of a
-/// file of holes, which grows each time. On a virtual machine the host takes back what is free, and the first touch of
-/// each page then costs more than everything that is measured here. Blocks.
+/// Fills what memory is free with page cache, as it is on a machine that has been up for a while: reads as
+/// much of a file of holes, which grows each time. On a virtual machine the host takes back what is free, and
+/// the first touch of each page then costs more than everything that is measured here. Blocks.
 fn fill() -> Result<()> {
     // Open for the whole run: deleting the file would free its pages again.
     static HOLES: Mutex<Option<File>> = Mutex::new(None);
@@ -74,7 +74,8 @@ fn parse_free_bytes(meminfo: &str) -> Option<u64> {
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }
 
-/// Writes all files under a folder and takes them out of the page cache, as far as the kernel follows the advice.
+/// Writes all files under a folder and takes them out of the page cache, as far as the kernel follows the
+/// advice.
 pub async fn drop_cached(folder: &Path) -> Result<()> {
     sync(folder).await?;
     let mut command = Command::new("find");

@@ -1,4 +1,5 @@
-//! Towpath's linking service beside MirrorMaker 2, in one run: `tests/bench/run-mirror`. Each table says how it is measured.
+//! Towpath's linking service beside MirrorMaker 2, in one run: `tests/bench/run-mirror`. Each table says how
+//! it is measured.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the figures are this command's result")]
@@ -59,8 +60,9 @@ struct Options {
     /// Replaces the table in docs/benchmarks.md.
     #[arg(long, conflicts_with_all = ["guest", "forward"])]
     publish: bool,
-    /// Both catch up on the small batches of a librdkafka producer, in these cases or else in the published ones. A case is
-    /// named {orders|clicks}-CODEC, followed by any of -kafka, -tls, -distant, -unlimited, and -1core or -2cores.
+    /// Both catch up on the small batches of a librdkafka producer, in these cases or else in the published
+    /// ones. A case is named {orders|clicks}-CODEC, followed by any of -kafka, -tls, -distant, -unlimited,
+    /// and -1core or -2cores.
     #[arg(long, group = "kind", value_name = "CASE", num_args = 0..=1, value_delimiter = ',')]
     #[arg(default_missing_value = PUBLISHED_CASES)]
     traffic: Vec<Case>,

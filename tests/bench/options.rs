@@ -26,7 +26,8 @@ pub struct Cli {
 pub enum Command {
     /// Measures three bundled brokers beside three brokers of Apache Kafka: transfers, failures and growth.
     Cluster(crate::cluster::Options),
-    /// Measures default Java clients on three bundled brokers with an S3 store, and on three brokers of Apache Kafka.
+    /// Measures default Java clients on three bundled brokers with an S3 store, and on three brokers of
+    /// Apache Kafka.
     Clients(crate::cluster::clients::Options),
     /// Object requests per GiB written, against write rate and against the values of one key of the storage.
     Requests(RequestsOptions),
@@ -68,7 +69,8 @@ pub struct RunOptions {
     /// Small loads, to see that it works: the figures mean nothing.
     #[arg(long)]
     pub quick: bool,
-    /// Does not fill free memory with page cache. For a machine that trims its page cache by itself, and stalls while it does.
+    /// Does not fill free memory with page cache. For a machine that trims its page cache by itself, and
+    /// stalls while it does.
     #[arg(long)]
     pub keep_memory_free: bool,
     /// Without Apache Kafka: to see what a change does to Towpath.
@@ -99,8 +101,8 @@ pub struct Brokers {
     /// Towpath's write-ahead log: `disk` or `object`.
     #[arg(long, default_value = "disk")]
     pub wal: String,
-    /// Towpath's object store, as for `towpath broker`; each broker of a run has a prefix of its own in it. Without
-    /// it, a folder beside the write-ahead log.
+    /// Towpath's object store, as for `towpath broker`; each broker of a run has a prefix of its own in it.
+    /// Without it, a folder beside the write-ahead log.
     #[arg(long)]
     pub store: Option<String>,
     /// Cores of the brokers, as for `taskset -c`.
@@ -120,14 +122,15 @@ pub struct RequestsOptions {
     /// MB/s, written in batches of 16 KB to six partitions.
     #[arg(long, value_delimiter = ',', default_values_t = [1.0, 10.0, 50.0])]
     pub rates: Vec<f64>,
-    /// A key under `storage:` and the values that it is given in turn: `segment_age_max_ms=1000,10000`. Without it,
-    /// the defaults.
+    /// A key under `storage:` and the values that it is given in turn: `segment_age_max_ms=1000,10000`.
+    /// Without it, the defaults.
     #[arg(long, value_parser = key_and_values)]
     pub key: Option<(String, Vec<u64>)>,
     /// Seconds of each.
     #[arg(long, default_value_t = 20)]
     pub seconds: u64,
-    /// Measures with SeaweedFS, every request to which takes this much longer, as if it were in another region.
+    /// Measures with SeaweedFS, every request to which takes this much longer, as if it were in another
+    /// region.
     #[arg(long, conflicts_with = "store")]
     pub round_trip_ms: Option<u64>,
     /// Where the table goes.

@@ -1,5 +1,5 @@
-//! Requests to the object store for each GiB written: by write rate, and by one key of the storage (how long a flush
-//! waits, how large a segment is). Towpath alone: Apache Kafka has no object store.
+//! Requests to the object store for each GiB written: by write rate, and by one key of the storage (how long
+//! a flush waits, how large a segment is). Towpath alone: Apache Kafka has no object store.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -82,7 +82,8 @@ pub enum Who {
     Towpath,
     /// Apache Kafka as its distribution tunes it: no `fsync` before an acknowledgement.
     Kafka,
-    /// The same process, topics with `flush.messages=1`: an `fsync` before each acknowledgement, as Towpath's.
+    /// The same process, topics with `flush.messages=1`: an `fsync` before each acknowledgement, as
+    /// Towpath's.
     KafkaFsync,
     /// No broker: write and `fdatasync`, in the same folder.
     Device,

@@ -1,5 +1,5 @@
-//! A whole run: both brokers are started and warmed, scenarios follow each other, and within one the contenders take
-//! turns, so that whatever else the machine does meets all of them.
+//! A whole run: both brokers are started and warmed, scenarios follow each other, and within one the
+//! contenders take turns, so that whatever else the machine does meets all of them.
 
 use std::path::Path;
 use std::process::Command;

@@ -29,8 +29,8 @@ impl Spread {
     }
 }
 
-/// The value that a share of all values do not exceed (nearest rank): `share` 0.99 is the 99th percentile. `NaN`
-/// of no values.
+/// The value that a share of all values do not exceed (nearest rank): `share` 0.99 is the 99th percentile.
+/// `NaN` of no values.
 pub fn percentile(sorted: &[f64], share: f64) -> f64 {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     sorted.get(rank.clamp(1, sorted.len().max(1)) - 1).copied().unwrap_or(f64::NAN)
@@ -53,8 +53,8 @@ impl Latency {
     }
 }
 
-/// How many times better `ours` is than `theirs`, round by round: rounds that ran next to each other met the same
-/// machine. Rounds that one side lacks are left out.
+/// How many times better `ours` is than `theirs`, round by round: rounds that ran next to each other met the
+/// same machine. Rounds that one side lacks are left out.
 pub fn times_better(ours: &[Option<f64>], theirs: &[Option<f64>], more_is_better: bool) -> Option<Spread> {
     let pairs = ours.iter().zip(theirs).filter_map(|(ours, theirs)| Some(((*ours)?, (*theirs)?)));
     let ratios: Vec<f64> =

@@ -1,5 +1,6 @@
-//! Decides when the next scenario starts. Up to one per core starts at once; more start only while the cores have idle time. On
-//! saturated cores another scenario gains no time, and makes the others miss their deadlines.
+//! Decides when the next scenario starts. Up to one per core starts at once; more start only while the cores
+//! have idle time. On saturated cores another scenario gains no time, and makes the others miss their
+//! deadlines.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -58,8 +59,8 @@ fn idle_cores() -> Option<f64> {
     Some((idle_seconds()? - before) / MEASURED_FOR.as_secs_f64())
 }
 
-/// The idle time of all cores since boot: the second field of `/proc/uptime`. A container with a CPU quota may see the
-/// host's cores here, and then admits everything.
+/// The idle time of all cores since boot: the second field of `/proc/uptime`. A container with a CPU quota
+/// may see the host's cores here, and then admits everything.
 fn idle_seconds() -> Option<f64> {
     std::fs::read_to_string("/proc/uptime").ok()?.split_whitespace().nth(1)?.parse().ok()
 }

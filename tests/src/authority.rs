@@ -26,8 +26,8 @@ impl Authority {
         Ok(Authority { issuer, folder: folder.to_owned() })
     }
 
-    /// Writes a certificate of `name` for localhost: `NAME.pem` and `NAME.key`, and `NAME.keystore` with both, as Java
-    /// wants them.
+    /// Writes a certificate of `name` for localhost: `NAME.pem` and `NAME.key`, and `NAME.keystore` with
+    /// both, as Java wants them.
     ///
     /// # Errors
     /// The file system's.

@@ -41,8 +41,8 @@ impl Brokers {
         Ok(brokers)
     }
 
-    /// Adds a broker without starting it. The keys of `config` replace the defaults: a plaintext listener at `port`,
-    /// `cluster: {}`, and the store `folder/data/store`.
+    /// Adds a broker without starting it. The keys of `config` replace the defaults: a plaintext listener at
+    /// `port`, `cluster: {}`, and the store `folder/data/store`.
     ///
     /// # Errors
     /// When its file cannot be written.

@@ -214,8 +214,8 @@ impl Client {
     }
 }
 
-/// Reads a client's lines as they come, so that a client never blocks on a full pipe: one that can't report its
-/// acknowledgements would not read its commands.
+/// Reads a client's lines as they come, so that a client never blocks on a full pipe: one that can't report
+/// its acknowledgements would not read its commands.
 fn events_of(output: ChildStdout) -> UnboundedReceiver<Result<Event>> {
     let (sender, events) = unbounded_channel();
     tokio::spawn(async move {

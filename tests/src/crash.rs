@@ -1,10 +1,10 @@
-//! The kill checker: a real broker under load is killed at random moments, and every acknowledgement is checked
-//! against what an independent reader gets afterwards.
+//! The kill checker: a real broker under load is killed at random moments, and every acknowledgement is
+//! checked against what an independent reader gets afterwards.
 //!
-//! Idempotent producers and one without an id write to several partitions, readers follow the tail. Small limits
-//! trim the write-ahead log, upload segments and delete objects within the run. After every kill, and at the end,
-//! [`check`] reports what is lost, duplicated, altered, out of order, or was never sent. The broker's own audit of its
-//! store must find nothing, during the run and after it.
+//! Idempotent producers and one without an id write to several partitions, readers follow the tail. Small
+//! limits trim the write-ahead log, upload segments and delete objects within the run. After every kill, and
+//! at the end, [`check`] reports what is lost, duplicated, altered, out of order, or was never sent. The
+//! broker's own audit of its store must find nothing, during the run and after it.
 //!
 //! [`transactions`] is a second workload for the same [`victim`], and [`cluster`] checks several brokers.
 
@@ -38,7 +38,8 @@ use victim::Victim;
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
 /// At least this many records are acknowledged between a restart and the next kill.
 const PROGRESS_RECORDS: usize = 100;
-/// Every this many kills everything is read back and the store is audited; otherwise only new records are read.
+/// Every this many kills everything is read back and the store is audited; otherwise only new records are
+/// read.
 const WHOLE_EVERY: usize = 10;
 
 /// Limits so small that everything happens within seconds.
@@ -125,8 +126,8 @@ struct Run<'a> {
 /// Runs it with all data in `folder`; reports its progress to `progress`.
 ///
 /// # Errors
-/// When something does not start, does not resume in time, or logs an unexpected warning; findings of the checker are
-/// in the outcome.
+/// When something does not start, does not resume in time, or logs an unexpected warning; findings of the
+/// checker are in the outcome.
 pub async fn run(settings: &CrashSettings, folder: &Path, progress: impl Fn(&Outcome)) -> Result<Outcome> {
     let victim = Victim::start(settings, SMALL_LIMITS, folder).await?;
     let mut run = Run { settings, victim, checked: BTreeMap::new(), outcome: Outcome::default() };
@@ -186,8 +187,8 @@ impl Run<'_> {
         });
         progress.await?;
         self.victim.kill_soon_and_restart().await?;
-        // Only the first second of a check runs under load. Records sent during one check lengthen the next, so the run
-        // would otherwise grow exponentially.
+        // Only the first second of a check runs under load. Records sent during one check lengthen the next,
+        // so the run would otherwise grow exponentially.
         load.pause_after(self.settings.rate);
         // A round can have several kills.
         let whole = self.victim.report.kills / WHOLE_EVERY > kills_before / WHOLE_EVERY;

@@ -1,4 +1,5 @@
-//! A real Apache Kafka and a mirror of it whose content a test decides, record by record, for tests of the diff.
+//! A real Apache Kafka and a mirror of it whose content a test decides, record by record, for tests of the
+//! diff.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A cluster of franz-go's kfake, an implementation of the Kafka protocol that shares no code with Apache Kafka or Towpath.
+//! A cluster of franz-go's kfake, an implementation of the Kafka protocol that shares no code with Apache
+//! Kafka or Towpath.
 
 use std::path::Path;
 use std::process::Command;

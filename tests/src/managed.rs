@@ -1,7 +1,8 @@
-//! Makes an Apache Kafka look like a managed service, as a profile in `tests/profiles/` describes that service.
+//! Makes an Apache Kafka look like a managed service, as a profile in `tests/profiles/` describes that
+//! service.
 //!
-//! Only Towpath connects through the proxy. Applications and tools use Kafka's plaintext listener as super users, like identities
-//! that have access without an ACL.
+//! Only Towpath connects through the proxy. Applications and tools use Kafka's plaintext listener as super
+//! users, like identities that have access without an ACL.
 
 mod proxy;
 

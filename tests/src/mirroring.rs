@@ -1,5 +1,5 @@
-//! A mirror without a service around it: the linker's data path from a real Kafka into an embedded broker, and
-//! the raw logs of both sides to compare.
+//! A mirror without a service around it: the linker's data path from a real Kafka into an embedded broker,
+//! and the raw logs of both sides to compare.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Programs that some tests need beyond the prerequisites of the build, and how a test reports that it was skipped.
+//! Programs that some tests need beyond the prerequisites of the build, and how a test reports that it was
+//! skipped.
 //!
-//! `tests/run` counts the lines `skip NAME (REASON)` and prints the install command. In CI, a reason that begins with
-//! `needs` fails the run.
+//! `tests/run` counts the lines `skip NAME (REASON)` and prints the install command. In CI, a reason that
+//! begins with `needs` fails the run.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -30,8 +31,8 @@ fn is_installed(program: &str) -> bool {
     std::env::split_paths(&path).chain(["/usr/sbin".into()]).any(|folder| folder.join(program).exists())
 }
 
-/// Reports the calling test as skipped; the test must then return. Rust's test harness cannot skip a test at run time
-/// and counts it as passed, so `tests/run` corrects the counts.
+/// Reports the calling test as skipped; the test must then return. Rust's test harness cannot skip a test at
+/// run time and counts it as passed, so `tests/run` corrects the counts.
 pub fn report_skipped(reason: &str) {
     // The harness names each thread after its test. It captures `eprintln!`, but not a direct write.
     let line = format!("skip {} ({reason})\n", std::thread::current().name().unwrap_or("a test"));

@@ -1,5 +1,5 @@
-//! Child processes: started so that they die with the harness, signalled, waited for with a deadline, and with
-//! their output in a file or in pipes.
+//! Child processes: started so that they die with the harness, signalled, waited for with a deadline, and
+//! with their output in a file or in pipes.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -201,8 +201,8 @@ fn dying_with_us(command: Command) -> Command {
 
 type Order = (Command, mpsc::Sender<std::io::Result<Child>>);
 
-/// The parent that the kernel watches is a thread, not a process: children are started on one that lasts as long
-/// as the harness, because tokio ends its own threads when they idle.
+/// The parent that the kernel watches is a thread, not a process: children are started on one that lasts as
+/// long as the harness, because tokio ends its own threads when they idle.
 fn spawn_on_lasting_thread(command: Command) -> Result<Child> {
     static ORDERS: OnceLock<mpsc::Sender<Order>> = OnceLock::new();
     let orders = ORDERS.get_or_init(|| {

@@ -3,7 +3,8 @@
 //! A folder has a `scenario.yaml` ([`model::Scenario`]: what it starts, does and expects) and any files the
 //! steps need (plans, for example), which are copied to the scenario's own folder. `${NAME}` is replaced in
 //! both: by a value of the scenario's `matrix`, or, in commands and files, by what the world knows:
-//! `${dir}`, and for each node `${NODE.bootstrap}` and `${NODE.http}`, and `${NODE.sasl_ssl}` if it has users.
+//! `${dir}`, and for each node `${NODE.bootstrap}` and `${NODE.http}`, and `${NODE.sasl_ssl}` if it has
+//! users.
 
 mod applications;
 mod commands;
@@ -144,7 +145,8 @@ impl Case {
         }
     }
 
-    /// Downloads and compiles what the case needs. The first time, that can take longer than the case's limit.
+    /// Downloads and compiles what the case needs. The first time, that can take longer than the case's
+    /// limit.
     ///
     /// # Errors
     /// When a download or a compiler fails.

@@ -1,5 +1,6 @@
-//! Object stores for tests: a folder, memory, Azurite, and four servers that speak S3: MinIO, Moto, SeaweedFS, and s3rver, which
-//! ignores put-if-absent. A server runs on free ports, with a bucket made, until its [`Store`] is dropped.
+//! Object stores for tests: a folder, memory, Azurite, and four servers that speak S3: MinIO, Moto,
+//! SeaweedFS, and s3rver, which ignores put-if-absent. A server runs on free ports, with a bucket made, until
+//! its [`Store`] is dropped.
 
 pub mod proxy;
 mod servers;

@@ -1,7 +1,7 @@
 //! A transactional producer that sends each request itself, in the protocol before or after KIP-890 part 2.
 //!
-//! Unlike a client library, it needs no JVM for the newer protocol, and it reports whether a request was rejected or
-//! has an unknown outcome. All partitions of one call must have the same leader.
+//! Unlike a client library, it needs no JVM for the newer protocol, and it reports whether a request was
+//! rejected or has an unknown outcome. All partitions of one call must have the same leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -67,7 +67,8 @@ impl std::error::Error for Failure {}
 /// The keys and values of one batch.
 pub type Records = Vec<(Bytes, Bytes)>;
 
-/// One instance of a transactional id. After a [`Failure`], call [`Producer::init`] or [`Producer::bump_epoch`].
+/// One instance of a transactional id. After a [`Failure`], call [`Producer::init`] or
+/// [`Producer::bump_epoch`].
 pub struct Producer {
     client: Client,
     transactional_id: String,

@@ -285,7 +285,8 @@ async fn the_diff_proves_the_gaps_of_many_partitions_over_the_connections_that_t
     };
     comparison.compare(&partition_ranges, &terms, &mut tell).await.unwrap();
     assert_eq!(equal, PARTITIONS);
-    // Each side has librdkafka's three (bootstrap address, broker, coordinator) and the batch reader's; one is the raw client's.
+    // Each side has librdkafka's three (bootstrap address, broker, coordinator) and the batch reader's; one
+    // is the raw client's.
     let opened = counted(&broker, "towpath_broker_connections_total").await;
     assert!(opened <= 9, "{opened} connections");
     broker.stop().await;
@@ -309,7 +310,8 @@ async fn a_further_family_opens_few_connections_of_its_own() {
         assert_eq!(linked.exit_code, Some(exit::DONE), "{linked:#?}");
     }
     for broker in [&source, &target] {
-        // Each asks on one and reads or writes on another. All diffs together have some readers, of three each.
+        // Each asks on one and reads or writes on another. All diffs together have some readers, of three
+        // each.
         let few = 2 * FAMILIES + 3 * 4;
         wait::until("the connections that only checked the plans to end", LIMIT, async || {
             Ok((counted(broker, "towpath_broker_connections").await <= few).then_some(()))

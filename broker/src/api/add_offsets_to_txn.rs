@@ -34,7 +34,8 @@ pub async fn handle(
         Ok(()) => for_response(broker.transactions.add_offsets(from, &request.group_id).await)?,
         denied => denied,
     };
-    // A forwarded transaction cannot include offsets, so the group's coordinator gets no TxnOffsetCommit request.
+    // A forwarded transaction cannot include offsets, so the group's coordinator gets no TxnOffsetCommit
+    // request.
     if added == Err(ResponseError::PolicyViolation) {
         broker.topic_uses.rejected(ctx, OFFSETS_TOPIC, ResponseError::PolicyViolation);
         Box::pin(Notice::Transactional { group: request.group_id.to_string() }.broadcast(broker)).await;
@@ -45,9 +46,10 @@ pub async fn handle(
 
 /// Returns when a connection that has been idle since its AddOffsetsToTxn request should be closed.
 ///
-/// If the group coordinator in librdkafka's cache has gone, the producer waits without a timeout until one of its connections opens
-/// or closes (librdkafka#5511). It then looks up the coordinator once, unless it has tried within the last second. So the takeover
-/// must have been complete for longer than that. A producer that was only slow reconnects, and continues its transaction.
+/// If the group coordinator in librdkafka's cache has gone, the producer waits without a timeout until one of
+/// its connections opens or closes (librdkafka#5511). It then looks up the coordinator once, unless it has
+/// tried within the last second. So the takeover must have been complete for longer than that. A producer
+/// that was only slow reconnects, and continues its transaction.
 pub async fn await_stuck_producer(cluster: Arc<Cluster>) {
     let mut available_since = cluster.env.elapsed();
     while cluster.env.elapsed() < available_since + STUCK_AFTER {

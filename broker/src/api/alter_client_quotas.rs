@@ -14,7 +14,8 @@ use crate::metadata::entry::{EntityName, PerSecond, Quota, QuotaEntity, QuotasAl
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
-/// Answers one AlterClientQuotas request. As in Kafka, valid entries take effect together, whatever is wrong with others.
+/// Answers one AlterClientQuotas request. As in Kafka, valid entries take effect together, whatever is wrong
+/// with others.
 pub async fn handle(
     broker: &Shared,
     _ctx: &ClientContext,

@@ -59,7 +59,8 @@ async fn alter(
     }
     let changed = set.iter().filter(|(key, value)| current.get(*key) != Some(*value));
     check_own_configs(access, changed.map(|(key, _)| key.as_str()))?;
-    // Old tools leave keys that they do not know out of a request; that must not turn a mirror topic into an ordinary one.
+    // Old tools leave keys that they do not know out of a request; that must not turn a mirror topic into an
+    // ordinary one.
     let removed =
         current.into_keys().filter(|key| !set.contains_key(key) && !key.starts_with(TOWPATH_KEYS)).collect();
     apply(broker, ConfigsAltered { resource, set, removed }, validate_only).await

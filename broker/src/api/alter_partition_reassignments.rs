@@ -1,4 +1,5 @@
-//! AlterPartitionReassignments: pins partitions to brokers of a cluster. A single broker accepts only itself as replica.
+//! AlterPartitionReassignments: pins partitions to brokers of a cluster. A single broker accepts only itself
+//! as replica.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;

@@ -1,6 +1,7 @@
 //! AlterUserScramCredentials: sets and removes SCRAM credentials in the metadata log (KIP-554).
 //!
-//! The rules and codes are those of Kafka's `ScramControlManager`. All valid alterations take effect atomically.
+//! The rules and codes are those of Kafka's `ScramControlManager`. All valid alterations take effect
+//! atomically.
 
 use std::collections::BTreeMap;
 

@@ -199,8 +199,8 @@ fn partition_count(broker: &Shared, asked: &CreatableTopic) -> Result<i32, ApiEr
     }
 }
 
-/// Connect, Streams and most scripts request 3 replicas. Any number is accepted: the object store keeps the copies,
-/// and clients see one replica.
+/// Connect, Streams and most scripts request 3 replicas. Any number is accepted: the object store keeps the
+/// copies, and clients see one replica.
 fn check_replication_factor(broker: &Shared, factor: i16) -> Result<(), ApiError> {
     let brokers = broker.metadata.image().up_brokers().count().max(1);
     let plural = if brokers == 1 { "" } else { "s" };

@@ -66,8 +66,8 @@ async fn delete(
     if topic.is_written_back() && before <= end {
         // The source is to have the same offsets, so it gets these records first.
         let mut written_back = partition.written_back.subscribe();
-        // The link reports nothing more after a producer rollback. The waiting request would block the connection of Kafka Streams'
-        // admin client, which its next assignment needs.
+        // The link reports nothing more after a producer rollback. The waiting request would block the
+        // connection of Kafka Streams' admin client, which its next assignment needs.
         let has_ended = |image: &Image| !image.topic(name).is_some_and(|topic| topic.is_written_back());
         let decided = async {
             tokio::select! {
@@ -85,7 +85,8 @@ async fn delete(
     })?;
     if topic.is_written_back() {
         partition.note_deleted(log_start);
-        // The next owner may have received the partition without this note, so the client must repeat the request there.
+        // The next owner may have received the partition without this note, so the client must repeat the
+        // request there.
         if partition.is_frozen() {
             return Err(ResponseError::NotLeaderOrFollower.code());
         }

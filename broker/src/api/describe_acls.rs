@@ -11,8 +11,8 @@ use crate::security::acl::{AclFilter, Operation, PatternFilter, Permission, Reso
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
-/// The error of all ACL APIs, as in Apache Kafka without an authorizer. MirrorMaker 2 and other tools then skip ACLs;
-/// an unsupported API would make them fail.
+/// The error of all ACL APIs, as in Apache Kafka without an authorizer. MirrorMaker 2 and other tools then
+/// skip ACLs; an unsupported API would make them fail.
 pub fn no_authorizer() -> ApiError {
     let message = "no authorizer is configured: this broker has no ACLs and allows every operation; fix: set `authorizer: \
          acls` in the broker configuration";

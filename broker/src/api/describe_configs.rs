@@ -102,7 +102,8 @@ pub async fn handle(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-/// Checks that the client may describe or alter the configs of a resource. Those of brokers belong to the cluster.
+/// Checks that the client may describe or alter the configs of a resource. Those of brokers belong to the
+/// cluster.
 pub fn check(access: &Access, operation: Operation, resource_type: i8, name: &str) -> Result<(), ApiError> {
     let resource = match resource_type {
         resource::TOPIC => Resource::topic(name),
@@ -126,8 +127,8 @@ pub fn describe_topic(broker: &Shared, topic: &TopicImage) -> Vec<Described> {
 }
 
 impl Described {
-    /// `None` if no value is set: Towpath's own keys and deprecated ones have no defaults, so that Kafka's tools see
-    /// the same configs as on Kafka.
+    /// `None` if no value is set: Towpath's own keys and deprecated ones have no defaults, so that Kafka's
+    /// tools see the same configs as on Kafka.
     fn of(def: &'static ConfigDef, values: impl IntoIterator<Item = Synonym>) -> Option<Described> {
         let mut values = values.into_iter();
         values.next().map(|value| Described { def, value, overridden: values.collect() })
@@ -227,7 +228,8 @@ pub fn check_broker_name(broker: &Shared, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ResponseError::InvalidRequest, message))
 }
 
-/// The broker's own settings under Kafka's names. Of the listeners, clients see the one through which they came.
+/// The broker's own settings under Kafka's names. Of the listeners, clients see the one through which they
+/// came.
 fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
     let config = &broker.config;
     let (host, port) = &endpoint.advertised;

@@ -1,5 +1,5 @@
-//! Dispatches request frames to the API handlers: checks the version, runs the wire guard, decodes the request and
-//! encodes the response.
+//! Dispatches request frames to the API handlers: checks the version, runs the wire guard, decodes the
+//! request and encodes the response.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -126,7 +126,8 @@ impl Handler for Dispatch {
             .then(|| add_offsets_to_txn::await_stuck_producer(Arc::clone(cluster)).boxed())
     }
 
-    /// KafkaJS may omit the records of a closed connection from its retry, so a possible duplicate is the smaller harm.
+    /// KafkaJS may omit the records of a closed connection from its retry, so a possible duplicate is the
+    /// smaller harm.
     fn processes_late_requests(&self) -> bool {
         self.produce_version
             .is_some_and(|version| produce::relayed::applies(&self.broker, &self.client, version))
@@ -213,8 +214,8 @@ impl Dispatch {
 /// Decoded requests of at most this size are free: there is one for each connection.
 const DECODED_FREE_BYTES: usize = 16 * 1024;
 
-/// Decodes and answers a request once the budget has room for what that takes. Not for requests that wait for those of other
-/// clients, which may need the budget.
+/// Decodes and answers a request once the budget has room for what that takes. Not for requests that wait for
+/// those of other clients, which may need the budget.
 fn within_budget(
     broker: Arc<Shared>,
     decoded_bytes: usize,
@@ -242,7 +243,8 @@ enum Needs {
     Nothing,
     /// This right on the cluster, for the whole request.
     Cluster(Operation),
-    /// Rights on the topics, groups and other resources that the request or its answer names. The handler asks for each.
+    /// Rights on the topics, groups and other resources that the request or its answer names. The handler
+    /// asks for each.
     EachResource,
     /// To be one of `link_principals`.
     Link,
@@ -266,7 +268,8 @@ fn check_needs(call: &Call) -> Result<(), ResponseError> {
 
 fn needs(api_key: i16) -> Option<Needs> {
     match api_key {
-        // The handlers check: `broker_principals` apply without an authorizer too, and the status is also for operators.
+        // The handlers check: `broker_principals` apply without an authorizer too, and the status is also for
+        // operators.
         private::PEER | private::DESCRIBE_BROKERS => Some(Needs::EachResource),
         key if towpath_wire::versions::is_private(key) => Some(Needs::Link),
         _ => APIS.iter().find(|(key, ..)| *key as i16 == api_key).map(|(.., needs)| *needs),
@@ -278,12 +281,12 @@ const FETCH: i16 = ApiKey::Fetch as i16;
 const JOIN_GROUP: i16 = ApiKey::JoinGroup as i16;
 const SYNC_GROUP: i16 = ApiKey::SyncGroup as i16;
 
-/// Memory that a request may take once decoded while its client has not logged in. Those of a login have no lists; a frame full of
-/// tagged fields would take many times its size.
+/// Memory that a request may take once decoded while its client has not logged in. Those of a login have no
+/// lists; a frame full of tagged fields would take many times its size.
 const LOGIN_DECODED_BYTES_MAX: usize = 16 * 1024;
 
-/// Stands for the version of a SASL message without Kafka's headers: clients that chose their mechanism by version 0 of
-/// SaslHandshake send those.
+/// Stands for the version of a SASL message without Kafka's headers: clients that chose their mechanism by
+/// version 0 of SaslHandshake send those.
 const TOKEN: i16 = -1;
 
 /// Answers such a message in kind. As in Kafka, a login that fails has no answer.
@@ -296,9 +299,9 @@ async fn answer_token(call: Call, message: Bytes) -> Answer {
     }
 }
 
-/// Refuses an unsupported version. A newer client may send an ApiVersions version that this broker does not know, and
-/// then expects the supported versions in a response of version 0 (KIP-511). For other APIs no response would be
-/// readable.
+/// Refuses an unsupported version. A newer client may send an ApiVersions version that this broker does not
+/// know, and then expects the supported versions in a response of version 0 (KIP-511). For other APIs no
+/// response would be readable.
 fn refuse_version(call: &Call) -> Answer {
     let key = call.head.api_key;
     if key == ApiKey::ApiVersions as i16 {
@@ -328,8 +331,9 @@ async fn answer(call: Call, frame: Bytes) -> Answer {
     }
 }
 
-/// Whether the time spent on such requests counts towards their client's quota. Those of links are exempt, as Kafka's brokers
-/// are among themselves. Nobody is known before the login: all would share one quota, and a few could use it up.
+/// Whether the time spent on such requests counts towards their client's quota. Those of links are exempt, as
+/// Kafka's brokers are among themselves. Nobody is known before the login: all would share one quota, and a
+/// few could use it up.
 fn has_request_quota(call: &Call) -> bool {
     const LOGIN: [ApiKey; 2] = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
     let api_key = call.head.api_key;

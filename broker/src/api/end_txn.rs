@@ -1,4 +1,5 @@
-//! EndTxn: commits or aborts a producer's transaction. Unlike in Kafka, the markers are written before the response is sent.
+//! EndTxn: commits or aborts a producer's transaction. Unlike in Kafka, the markers are written before the
+//! response is sent.
 
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 

@@ -1,7 +1,7 @@
 //! Fetch: returns batches as they are stored.
 //!
-//! `session` keeps incremental fetch sessions (KIP-227), `collect` reads batches and waits until there are enough,
-//! `encode` writes the response around the stored bytes without copying them.
+//! `session` keeps incremental fetch sessions (KIP-227), `collect` reads batches and waits until there are
+//! enough, `encode` writes the response around the stored bytes without copying them.
 
 pub(crate) mod collect;
 mod encode;

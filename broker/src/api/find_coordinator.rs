@@ -22,8 +22,8 @@ use crate::transaction::STATE_TOPIC;
 const GROUP: i8 = 0;
 /// `key_type` of transactional ids.
 const TRANSACTION: i8 = 1;
-/// librdkafka's transactional producer gives up after three responses without a group coordinator, and then waits for ever. Kafka names
-/// the previous coordinator until it has a new one.
+/// librdkafka's transactional producer gives up after three responses without a group coordinator, and then
+/// waits for ever. Kafka names the previous coordinator until it has a new one.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(4);
 
 /// Answers one FindCoordinator request.

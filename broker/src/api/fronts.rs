@@ -54,7 +54,8 @@ impl Call {
         (rack == Some(own) || client_zone(image, &self.client.client_id) == Some(own)).then_some(own)
     }
 
-    /// If the client produces to this broker through a front, how long the front's put budget can make it wait.
+    /// If the client produces to this broker through a front, how long the front's put budget can make it
+    /// wait.
     pub(super) fn staging_delay_ms(&self, image: &Image) -> Option<u64> {
         let (own, zone) = (self.broker.config.rack.as_deref()?, client_zone(image, &self.client.client_id)?);
         let has_front =
@@ -75,7 +76,8 @@ impl Call {
         }
     }
 
-    /// The request as if the client had sent it over the connection of `peer`. The front has charged the quotas.
+    /// The request as if the client had sent it over the connection of `peer`. The front has charged the
+    /// quotas.
     pub(super) fn on_behalf_of(sender: Sender, broker: &Arc<Shared>, peer: &ClientContext) -> Call {
         let Sender { principal, address, client_id, library, api_key, api_version } = sender;
         let client = ClientContext::through(

@@ -90,8 +90,8 @@ pub async fn apply(broker: &Shared, altered: ConfigsAltered, validate_only: bool
     Ok(())
 }
 
-/// Warns about configs that are stored but have no effect here. Mirror topics copy their source's configs, which had
-/// their effect there.
+/// Warns about configs that are stored but have no effect here. Mirror topics copy their source's configs,
+/// which had their effect there.
 pub fn warn_of_unapplied(image: &Image, resource: &ConfigResource, set: &Configs) {
     if let ConfigResource::Topic(name) = resource
         && image.topic(name).is_some_and(|topic| topic.link().is_some())

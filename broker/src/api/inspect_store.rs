@@ -1,4 +1,5 @@
-//! InspectStore: the linking service's queries for the scorecard and the erasure check. A private API of Towpath.
+//! InspectStore: the linking service's queries for the scorecard and the erasure check. A private API of
+//! Towpath.
 
 use kafka_protocol::ResponseError;
 use towpath_env::Problem;

@@ -1,4 +1,5 @@
-//! LinkGroup: a link declares, syncs and switches the consumer groups that it moves. A private API of Towpath.
+//! LinkGroup: a link declares, syncs and switches the consumer groups that it moves. A private API of
+//! Towpath.
 
 use towpath_wire::private::{LinkGroupRequest, LinkGroupResponse};
 

@@ -1,4 +1,5 @@
-//! LinkTopics: a link pauses the producers of its topics, and moves them to the other cluster. A private API of Towpath.
+//! LinkTopics: a link pauses the producers of its topics, and moves them to the other cluster. A private API
+//! of Towpath.
 
 mod hold;
 mod moves;
@@ -94,8 +95,8 @@ async fn describe(broker: &Shared, request: &LinkTopicsRequest) -> Result<Report
     }
 }
 
-/// Carries an operation out whatever becomes of the connection: half of one would leave producers waiting. One at a time, so that
-/// none lets producers go on while another changes their route.
+/// Carries an operation out whatever becomes of the connection: half of one would leave producers waiting.
+/// One at a time, so that none lets producers go on while another changes their route.
 async fn to_its_end(broker: &Arc<Shared>, request: &LinkTopicsRequest) -> Result<(), LinkGroupError> {
     let (shared, asked) = (Arc::clone(broker), request.clone());
     let (done, answered) = oneshot::channel();

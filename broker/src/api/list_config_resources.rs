@@ -1,5 +1,5 @@
-//! ListConfigResources: the resources that have configs (KIP-1142). `kafka-configs` calls it before it describes a
-//! group.
+//! ListConfigResources: the resources that have configs (KIP-1142). `kafka-configs` calls it before it
+//! describes a group.
 
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};

@@ -25,7 +25,8 @@ mod special {
     pub const MAX_TIMESTAMP: i64 = -3;
 }
 
-/// The replica id of tools that want to see a leader's log as it is (`ListOffsetsRequest.DEBUGGING_REPLICA_ID`).
+/// The replica id of tools that want to see a leader's log as it is
+/// (`ListOffsetsRequest.DEBUGGING_REPLICA_ID`).
 const DEBUGGER: i32 = -2;
 
 /// Where a partition ends for whoever asks.
@@ -134,7 +135,8 @@ async fn find(
         special::EARLIEST => return Ok(Some(earliest(&partition))),
         special::MAX_TIMESTAMP => partition.max_timestamp().await,
         timestamp if timestamp >= 0 => partition.offset_for_time(timestamp).await,
-        // The other special timestamps concern tiered storage and need versions that this broker does not support.
+        // The other special timestamps concern tiered storage and need versions that this broker does not
+        // support.
         _ => return Err(ResponseError::UnsupportedVersion.code()),
     };
     let found = found.map_err(|error| log_error(&error))?;
@@ -160,16 +162,19 @@ fn latest(partition: &Partition, end: End) -> OffsetAndTime {
     OffsetAndTime { offset: bound(partition, end), timestamp_ms: -1, leader_epoch: partition.end_epoch() }
 }
 
-/// The end of the acknowledged records, if the mirror has not reached it and no open transaction hides it from this client.
+/// The end of the acknowledged records, if the mirror has not reached it and no open transaction hides it
+/// from this client.
 fn latest_forwarded(partition: &Partition, end: End) -> Option<OffsetAndTime> {
     let offset = partition.forwarded_end()?;
     let offsets = partition.offsets();
     let is_hidden = matches!(end, End::LastStable) && offsets.last_stable < offsets.high_watermark;
-    // No epoch: the source may have written these records under a later one, and clients would detect a truncation.
+    // No epoch: the source may have written these records under a later one, and clients would detect a
+    // truncation.
     (!is_hidden).then_some(OffsetAndTime { offset, timestamp_ms: -1, leader_epoch: -1 })
 }
 
 fn earliest(partition: &Partition) -> OffsetAndTime {
-    // No epoch: the first batch may be deleted, and the epoch of another one would make clients check for truncation.
+    // No epoch: the first batch may be deleted, and the epoch of another one would make clients check for
+    // truncation.
     OffsetAndTime { offset: partition.offsets().log_start, timestamp_ms: -1, leader_epoch: -1 }
 }

@@ -1,4 +1,5 @@
-//! ListTransactions: the transactional IDs, filtered by state, producer ID, duration and pattern (KIP-664, KIP-994, KIP-1152).
+//! ListTransactions: the transactional IDs, filtered by state, producer ID, duration and pattern (KIP-664,
+//! KIP-994, KIP-1152).
 
 use std::collections::HashSet;
 

@@ -17,8 +17,8 @@ use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
-/// Answers one Metadata request. An unknown topic is created when client and configuration both allow it. Of a topic that the
-/// client may not describe, the answer does not even tell whether it exists.
+/// Answers one Metadata request. An unknown topic is created when client and configuration both allow it. Of
+/// a topic that the client may not describe, the answer does not even tell whether it exists.
 pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
@@ -157,7 +157,8 @@ impl View<'_> {
             .with_topic_authorized_operations(self.operations(&topic.name))
     }
 
-    /// A topic that does not exist, for a client that may know this. As in Kafka, it is told what it could do.
+    /// A topic that does not exist, for a client that may know this. As in Kafka, it is told what it could
+    /// do.
     fn missing(&self, name: &TopicName, error: ResponseError) -> MetadataResponseTopic {
         self.unknown(Some(name), error).with_topic_authorized_operations(self.operations(name))
     }

@@ -1,7 +1,8 @@
-//! MirrorAppend: appends a link's batches to mirror topics, at their source offsets. A private API of Towpath.
+//! MirrorAppend: appends a link's batches to mirror topics, at their source offsets. A private API of
+//! Towpath.
 //!
-//! An append may have to wait before it can queue its batches for the WAL. So [`start`] is a future, and it resolves
-//! to another one, which waits for durability.
+//! An append may have to wait before it can queue its batches for the WAL. So [`start`] is a future, and it
+//! resolves to another one, which waits for durability.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,10 +4,10 @@
 //! pub async fn handle(broker: &Shared, ctx: &ClientContext, version: i16, request: XRequest) -> XResponse
 //! ```
 //!
-//! A handler gets a request that passed the version check and the wire guard, and reports errors as Kafka error codes
-//! in the response; it never fails. Only a delayed request of a transactional producer closes its connection. Produce,
-//! Fetch and MirrorAppend have other entry points: they pass record bytes on without a copy, and appends keep the order of
-//! requests. `dispatch` calls the handlers.
+//! A handler gets a request that passed the version check and the wire guard, and reports errors as Kafka
+//! error codes in the response; it never fails. Only a delayed request of a transactional producer closes its
+//! connection. Produce, Fetch and MirrorAppend have other entry points: they pass record bytes on without a
+//! copy, and appends keep the order of requests. `dispatch` calls the handlers.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

@@ -130,7 +130,8 @@ async fn fetch_group(
     }
 }
 
-/// Offset, leader epoch and metadata. A partition without a committed offset has −1 and empty metadata, and no error.
+/// Offset, leader epoch and metadata. A partition without a committed offset has −1 and empty metadata, and
+/// no error.
 fn fields(value: Option<OffsetRecord>) -> (i64, i32, Option<StrBytes>) {
     match value {
         Some(value) => (value.offset, value.leader_epoch, Some(StrBytes::from_string(value.metadata))),

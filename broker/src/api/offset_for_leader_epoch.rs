@@ -49,8 +49,8 @@ fn end(
     let partition = partition_by_name(broker, image, topic, asked.partition)?;
     check_leader_epoch(&partition, asked.current_leader_epoch)?;
     if partition.is_epoch_open_at_source(asked.leader_epoch) {
-        // The request does not name the client's offset. Any end below that offset would make the client rewind, so the fetch that
-        // follows decides whether the offset exists.
+        // The request does not name the client's offset. Any end below that offset would make the client
+        // rewind, so the fetch that follows decides whether the offset exists.
         return Ok((asked.leader_epoch, i64::MAX));
     }
     Ok(partition.epoch_end(asked.leader_epoch))

@@ -15,7 +15,8 @@ use super::produce::relayed;
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
 use crate::server::{Answer, CloseReason, Response, head};
 
-/// Each request runs in a task of its own: pipelined requests share WAL writes, and a transfer outlives its requester.
+/// Each request runs in a task of its own: pipelined requests share WAL writes, and a transfer outlives its
+/// requester.
 pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
     let Some(cluster) = call.broker.cluster.clone() else {
         return ready(refuse(&call, &"this broker is not in a cluster")).boxed();

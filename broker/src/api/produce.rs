@@ -1,8 +1,8 @@
 //! Produce: appends record batches to partitions, and acknowledges them once they are durable.
 //!
-//! `request::produce` parses the request (the kafka-protocol crate lacks versions below 3) and finds the byte range of each
-//! records field; the frame is then split there without a copy. [`start`] appends to the log before it returns, in
-//! the order of requests; the future that it returns waits for durability.
+//! `request::produce` parses the request (the kafka-protocol crate lacks versions below 3) and finds the byte
+//! range of each records field; the frame is then split there without a copy. [`start`] appends to the log
+//! before it returns, in the order of requests; the future that it returns waits for durability.
 //!
 //! Before the producer cutover, requests for mirror topics are forwarded to the source (`crate::forward`).
 
@@ -57,16 +57,16 @@ const OLD_FORMATS_VERSION_MAX: i16 = 2;
 const ZSTD_VERSION: i16 = 7;
 /// Versions from this one on can name a partition's new leader.
 const CURRENT_LEADER_VERSION: i16 = 10;
-/// From this version on clients throttle themselves (KIP-219); for older ones the broker delays the response while too much
-/// waits for the store.
+/// From this version on clients throttle themselves (KIP-219); for older ones the broker delays the response
+/// while too much waits for the store.
 const CLIENT_THROTTLE_VERSION: i16 = 6;
 /// How much longer than the client's timeout a topic's source may take: it has the same.
 const FORWARD_MARGIN: Duration = Duration::from_secs(1);
 /// Longest wait for durability, whatever timeout the client sends.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
-/// Appends the batches, in the order of requests; the future that it returns waits until they are durable. Only a broker of a cluster
-/// may have to wait before it appends.
+/// Appends the batches, in the order of requests; the future that it returns waits until they are durable.
+/// Only a broker of a cluster may have to wait before it appends.
 pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
     let version = call.head.api_version;
     call.broker.quotas.produced(&call.client, frame.len());
@@ -81,7 +81,8 @@ pub async fn start(call: Call, frame: BytesMut) -> BoxFuture<'static, Answer> {
         let _ = timeout(limit, call.broker.metadata.refresh()).await;
     }
     let kafkajs = KafkaJs::of(&call, &request, &frame);
-    // Without a response, KafkaJS reuses the sequence number for its next call, which would then be acknowledged as a duplicate.
+    // Without a response, KafkaJS reuses the sequence number for its next call, which would then be
+    // acknowledged as a duplicate.
     if kafkajs == Some(KafkaJs::Idempotent) && call.client.closed.is_cancelled() {
         return ready(Answer::Close(CloseReason::Stopping)).boxed();
     }
@@ -130,8 +131,9 @@ fn wait_limit(request: &ProduceData) -> Duration {
     Duration::from_millis(request.timeout_ms.max(1) as u64).min(TIMEOUT_MAX)
 }
 
-/// Whether an idempotent producer's first batch is for a partition that another broker may have created a moment ago. If that batch
-/// were rejected and the second one accepted, the first one could never be appended.
+/// Whether an idempotent producer's first batch is for a partition that another broker may have created a
+/// moment ago. If that batch were rejected and the second one accepted, the first one could never be
+/// appended.
 fn begins_in_unknown_partition(broker: &Shared, request: &ProduceData, frame: &[u8]) -> bool {
     let image = broker.metadata.image();
     request.topics.iter().any(|topic| {
@@ -228,7 +230,8 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
     let access = broker.authorizer.access(&call.client, "Produce");
     let image = broker.metadata.image();
     let mut cutter = Cutter { rest: frame, cut: 0 };
-    // The transactional batches are appended together at the end, and their outcomes are stored at these positions.
+    // The transactional batches are appended together at the end, and their outcomes are stored at these
+    // positions.
     let (mut in_transaction, mut positions) = (Vec::new(), Vec::new());
     let topics = request.topics.into_iter().enumerate().map(|(topic_at, topic)| {
         let found = find(&access, &image, &topic.topic);
@@ -382,7 +385,8 @@ fn append_to_linked(
     if let Some(mirror) = image.topic_by_id(name.topic_id).and_then(|topic| topic.link()) {
         match broker.forwarding.source(&mirror.source_cluster_id) {
             Ok(source) => {
-                // Written before its producers moved, or mirrored meanwhile: the source would not know it any more.
+                // Written before its producers moved, or mirrored meanwhile: the source would not know it any
+                // more.
                 let repeated = partition.repeated(&records);
                 let producer_id = alias::at_source(&records, &image.cluster_id, mirror.returns);
                 let forwarded_as = ForwardedAs { producer_id, transaction: None, starts_at_zero: false };

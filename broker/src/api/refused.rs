@@ -1,5 +1,6 @@
-//! The responses to requests that are denied as a whole, because the client lacks a permission on the cluster or because only the
-//! linking service may send them. The handlers authorize all other requests per topic or group.
+//! The responses to requests that are denied as a whole, because the client lacks a permission on the cluster
+//! or because only the linking service may send them. The handlers authorize all other requests per topic or
+//! group.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! A client whose ID names its zone takes a front for the leader, also in requests without records. The front relays such a request
-//! to the owners in other zones, and replaces its own NOT_LEADER_OR_FOLLOWER with their results.
+//! A client whose ID names its zone takes a front for the leader, also in requests without records. The front
+//! relays such a request to the owners in other zones, and replaces its own NOT_LEADER_OR_FOLLOWER with their
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +71,8 @@ per_partition!(
     partition_index
 );
 
-/// Completes this broker's response to the request `body`. The partitions of an unreachable owner keep their retriable error.
+/// Completes this broker's response to the request `body`. The partitions of an unreachable owner keep their
+/// retriable error.
 pub(super) async fn complete<R: PerPartition>(call: &Call, body: Bytes, mut response: R) -> R {
     let (image, not_leader) = (call.broker.metadata.image(), ResponseError::NotLeaderOrFollower.code());
     let Some(zone) = call.fronted_zone(None, &image) else { return response };

@@ -74,8 +74,8 @@ impl<'a> Routing<'a> {
 
     /// As [`Routing::node`], but librdkafka still sees a broker that has just crashed.
     ///
-    /// Its transactional producer looks for a new group coordinator only when a connection attempt ends. It stops those attempts when
-    /// Metadata omits the broker, and then waits for ever (librdkafka#5511).
+    /// Its transactional producer looks for a new group coordinator only when a connection attempt ends. It
+    /// stops those attempts when Metadata omits the broker, and then waits for ever (librdkafka#5511).
     pub fn listed_node(&self, node_id: i32) -> Option<Node> {
         self.node(node_id).or_else(|| {
             let cluster =
@@ -132,8 +132,9 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// The replicas are the owner and its fronts. A pinned partition lists the replicas of its reassignment instead of the fronts,
-    /// because Kafka's tool compares them. A client whose ID names its zone gets the front as the leader.
+    /// The replicas are the owner and its fronts. A pinned partition lists the replicas of its reassignment
+    /// instead of the fronts, because Kafka's tool compares them. A client whose ID names its zone gets the
+    /// front as the leader.
     pub fn replicas(&self, partition: &PartitionImage) -> Replicas {
         let owner = BrokerId(self.owner(partition));
         let pinned = partition.placement.iter().flat_map(|placement| &placement.pinned);
@@ -162,7 +163,8 @@ impl<'a> Routing<'a> {
             .filter(|error| matches!(error, NotLeaderOrFollower | FencedLeaderEpoch))?;
         let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
         let node = self.node(self.replicas(partition).leader.0)?;
-        // A frozen partition still has this broker as its leader, and a client that follows a hint does not back off.
+        // A frozen partition still has this broker as its leader, and a client that follows a hint does not
+        // back off.
         let is_frozen = error_code == NotLeaderOrFollower.code() && node.id.0 == self.broker.config.node_id;
         (!is_frozen).then_some(Leader { node, epoch: partition.leader_epoch })
     }

@@ -1,5 +1,5 @@
-//! SaslAuthenticate: one message of an authentication (KIP-152). After a failure the response is delayed, and the connection is
-//! closed.
+//! SaslAuthenticate: one message of an authentication (KIP-152). After a failure the response is delayed, and
+//! the connection is closed.
 
 use std::time::Duration;
 

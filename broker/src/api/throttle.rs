@@ -1,5 +1,5 @@
-//! Applies a client's quotas to its requests and responses: requests are timed, and responses carry the throttle time (KIP-124,
-//! KIP-219).
+//! Applies a client's quotas to its requests and responses: requests are timed, and responses carry the
+//! throttle time (KIP-124, KIP-219).
 
 use futures::FutureExt;
 use towpath_wire::frame::response_header_version;
@@ -43,8 +43,8 @@ impl Call {
         }
     }
 
-    /// Counts a Fetch response of so many bytes of records, and the time spent on it. `Some`: the client is over a quota and
-    /// gets an empty response, which names this time.
+    /// Counts a Fetch response of so many bytes of records, and the time spent on it. `Some`: the client is
+    /// over a quota and gets an empty response, which names this time.
     pub fn throttle_fetch(&self, bytes: impl FnOnce() -> usize) -> Option<i32> {
         let stopwatch = self.stopwatch.as_ref()?;
         let quotas = &self.broker.quotas;

@@ -1,5 +1,5 @@
-//! TopicUse: reserves the names of a source's topics, records the owners of families, and collects every broker's evidence about
-//! clients. A private API of Towpath.
+//! TopicUse: reserves the names of a source's topics, records the owners of families, and collects every
+//! broker's evidence about clients. A private API of Towpath.
 
 use std::collections::BTreeMap;
 

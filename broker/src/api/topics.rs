@@ -24,8 +24,8 @@ pub fn node_id(broker: &Shared) -> BrokerId {
     BrokerId(broker.config.node_id)
 }
 
-/// Checks a manual replica assignment. Scripts written for a larger cluster name other brokers. They are accepted:
-/// the object store keeps the copies, and the brokers choose the leaders.
+/// Checks a manual replica assignment. Scripts written for a larger cluster name other brokers. They are
+/// accepted: the object store keeps the copies, and the brokers choose the leaders.
 pub fn check_assignment(broker: &Shared, assigned: &[BrokerId]) -> Result<(), ApiError> {
     let brokers: Vec<i32> = broker.metadata.image().brokers.keys().copied().collect();
     let is_set =

@@ -7,7 +7,8 @@ use crate::partition::ProducerEpoch;
 use crate::server::ClientContext;
 use crate::transaction::{Rejected, Requester};
 
-/// The request came on a connection that its producer has replaced. It gets no response, and the connection is closed.
+/// The request came on a connection that its producer has replaced. It gets no response, and the connection
+/// is closed.
 #[derive(Clone, Copy, Debug)]
 pub struct OldConnection;
 

@@ -1,8 +1,8 @@
 //! Version 0 of six APIs, for clients of Kafka 1.x and those configured for such a broker version. The
 //! kafka-protocol crate lacks it, because Apache Kafka 4 dropped it.
 //!
-//! Requests are decoded as version 1 with the new field at its default. Responses are encoded as version 1 where the
-//! layout is the same.
+//! Requests are decoded as version 1 with the new field at its default. Responses are encoded as version 1
+//! where the layout is the same.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
@@ -49,8 +49,8 @@ pub async fn answer(call: &Call, api: ApiKey, body: Bytes) -> Result<Answer, Dec
         ApiKey::DescribeLogDirs => {
             encoded(head, 1, &describe_log_dirs::handle(broker, ctx, 1, read(body, 1)?).await)
         }
-        // Here the ACLs lack their pattern type, so only their number is read. Without an authorizer the response does not depend on
-        // them; with one they are refused as invalid.
+        // Here the ACLs lack their pattern type, so only their number is read. Without an authorizer the
+        // response does not depend on them; with one they are refused as invalid.
         ApiKey::CreateAcls => {
             let creations = vec![AclCreation::default(); count(&body)];
             let request = CreateAclsRequest::default().with_creations(creations);
@@ -105,7 +105,8 @@ fn without_max_num_offsets(mut body: Bytes) -> Result<Bytes, DecodeError> {
     Ok(out.freeze())
 }
 
-/// Version 0 has a list of offsets for each partition, to which Kafka adds the starts of its log segments. Here it has at most one.
+/// Version 0 has a list of offsets for each partition, to which Kafka adds the starts of its log segments.
+/// Here it has at most one.
 fn encode_offsets(correlation_id: i32, response: &ListOffsetsResponse) -> Response {
     let mut out = head(correlation_id, 0, 4096);
     out.put_i32(response.topics.len() as i32);
@@ -126,7 +127,8 @@ fn encode_offsets(correlation_id: i32, response: &ListOffsetsResponse) -> Respon
     Response::frame(out, Vec::<Bytes>::new())
 }
 
-/// The length of the array at the start of the body. The wire guard has checked it against the bytes that follow.
+/// The length of the array at the start of the body. The wire guard has checked it against the bytes that
+/// follow.
 pub fn count(body: &[u8]) -> usize {
     let count = body.first_chunk().map_or(0, |bytes| i32::from_be_bytes(*bytes));
     usize::try_from(count).unwrap_or(0)

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: ends a producer's transaction in single partitions. `kafka-transactions.sh abort` sends it for a hanging
-//! transaction (KIP-664).
+//! WriteTxnMarkers: ends a producer's transaction in single partitions. `kafka-transactions.sh abort` sends
+//! it for a hanging transaction (KIP-664).
 
 use std::time::Duration;
 
@@ -93,7 +93,8 @@ async fn write(broker: &Shared, marker: Marker, topic: &str, index: i32) -> Resu
     if broker.transactions.abort_for_marker(request).await.map_err(code)? {
         return Ok(ready(0).boxed());
     }
-    // A transaction that has begun since the coordinator's search must not get this marker in only one of its partitions.
+    // A transaction that has begun since the coordinator's search must not get this marker in only one of its
+    // partitions.
     let _paused = broker.partitions.pause_transactions();
     if partition.open_since(marker.producer.id) != open_since {
         return Err(ResponseError::ConcurrentTransactions.code());

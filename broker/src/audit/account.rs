@@ -1,5 +1,5 @@
-//! Classifies every object of a store. The names of the classes are part of the audit's JSON document, so they stay
-//! as released, and [`Account::label`] has the wording for people.
+//! Classifies every object of a store. The names of the classes are part of the audit's JSON document, so
+//! they stay as released, and [`Account::label`] has the wording for people.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -59,8 +59,8 @@ pub(super) struct Listing {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Listed {
     pub size_bytes: u64,
-    /// Old enough that a sweep should have deleted it: one runs at each start of the broker, and another a grace
-    /// period later.
+    /// Old enough that a sweep should have deleted it: one runs at each start of the broker, and another a
+    /// grace period later.
     pub old: bool,
 }
 
@@ -100,8 +100,8 @@ impl Listing {
         self.segments.get(&object).copied()
     }
 
-    /// Classifies every object. Returns a finding for each that is an orphan, is unknown, or lies past a hole in the
-    /// metadata log.
+    /// Classifies every object. Returns a finding for each that is an orphan, is unknown, or lies past a hole
+    /// in the metadata log.
     pub fn account(&mut self, image: &Image) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (object, listed) in std::mem::take(&mut self.segments) {
@@ -168,8 +168,8 @@ fn orphan(name: &str, listed: Listed) -> (&'static str, Option<Finding>) {
     if listed.old { (ORPHANS, Some(orphan_finding(name))) } else { (YOUNG, None) }
 }
 
-/// A slot's name does not say since when it is not needed, and a broker that starts begins a new grace period: so no
-/// slot is called an orphan. Fences are never deleted.
+/// A slot's name does not say since when it is not needed, and a broker that starts begins a new grace
+/// period: so no slot is called an orphan. Fences are never deleted.
 pub(super) fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'static str {
     let position = image.wal(node_id).and_then(|wal| wal.position);
     match position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {

@@ -1,8 +1,9 @@
 //! The audit: accounts for every object in a store. Never writes to it.
 //!
-//! Lists the store once, replays the metadata as a starting broker would, and compares the two. The broker may run
-//! meanwhile, so that each suspicion is checked again at the end, against the newest metadata: damage is reported
-//! only if the object is still referenced, an orphan only if it still exists and is still unreferenced.
+//! Lists the store once, replays the metadata as a starting broker would, and compares the two. The broker
+//! may run meanwhile, so that each suspicion is checked again at the end, against the newest metadata: damage
+//! is reported only if the object is still referenced, an orphan only if it still exists and is still
+//! unreferenced.
 
 mod account;
 mod segments;
@@ -306,8 +307,8 @@ fn misplaced(ranges: &[SegmentRange]) -> impl Iterator<Item = &SegmentRange> {
     backward.chain(pairs.map(|pair| &pair[1]))
 }
 
-/// Referenced objects that do not exist. Those that the listing lacks are looked up one by one, as they may be newer
-/// than it.
+/// Referenced objects that do not exist. Those that the listing lacks are looked up one by one, as they may
+/// be newer than it.
 async fn missing(
     store: &Arc<dyn ObjectStore>,
     image: &Image,

@@ -22,7 +22,8 @@ const OBJECTS_AT_ONCE: usize = 8;
 /// Bytes read with one request; a larger page is read whole.
 const CHUNK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Checks every object that the metadata refers to, including those that are newer than the listing, except the `missing` ones.
+/// Checks every object that the metadata refers to, including those that are newer than the listing, except
+/// the `missing` ones.
 pub(super) async fn check(
     store: &Arc<dyn ObjectStore>,
     env: &Env,

@@ -10,7 +10,8 @@ use towpath_env::Env;
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Host and port for the clients of a listener at `bound`: those configured, or else the address itself. No
-/// client can connect to a wildcard address (`0.0.0.0`, `::`): it stands for this machine's name, as in Apache Kafka.
+/// client can connect to a wildcard address (`0.0.0.0`, `::`): it stands for this machine's name, as in
+/// Apache Kafka.
 pub async fn advertised(configured: &Option<(String, u16)>, bound: SocketAddr, env: &Env) -> (String, u16) {
     let (host, port) = match configured {
         Some((host, 0)) => (host.clone(), bound.port()),
@@ -48,8 +49,8 @@ fn is_wildcard(host: &str) -> bool {
     host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified())
 }
 
-/// The full name that the resolver has for a name: clients in another domain can't resolve the short one. `None`: there is
-/// no address for it, or no answer in time.
+/// The full name that the resolver has for a name: clients in another domain can't resolve the short one.
+/// `None`: there is no address for it, or no answer in time.
 async fn canonical(name: String, env: &Env) -> Option<String> {
     let lookup = move || {
         let hints = AddrInfoHints { flags: libc::AI_CANONNAME, ..AddrInfoHints::default() };
@@ -62,8 +63,8 @@ async fn canonical(name: String, env: &Env) -> Option<String> {
     }
 }
 
-/// The name by which others find this machine, of its own and what that resolves to. Many `/etc/hosts` list it as another
-/// name of `localhost`, which would lead others to themselves.
+/// The name by which others find this machine, of its own and what that resolves to. Many `/etc/hosts` list
+/// it as another name of `localhost`, which would lead others to themselves.
 fn for_others(short: &str, canonical: Option<String>) -> Option<String> {
     let is_local = |name: &str| name.split('.').next().is_none_or(|host| host.ends_with("localhost"));
     let canonical = canonical?;

@@ -4,7 +4,8 @@ use towpath_env::Problem;
 
 use crate::config::BrokerConfig;
 
-/// An empty file. Without it, a forgotten `--store` would start an empty cluster on the address of the real one.
+/// An empty file. Without it, a forgotten `--store` would start an empty cluster on the address of the real
+/// one.
 const MARKER: &str = "has-configured-store";
 
 /// Called after a successful start, so that a mistyped store leaves no trace.

@@ -1,6 +1,8 @@
-//! Distinguishes an unavailable store from a wrong setting while the broker starts, and reports the cause in `/readyz`.
+//! Distinguishes an unavailable store from a wrong setting while the broker starts, and reports the cause in
+//! `/readyz`.
 //!
-//! Each step of the start retries for many seconds before it fails. Independent requests find the cause sooner, and for every step.
+//! Each step of the start retries for many seconds before it fails. Independent requests find the cause
+//! sooner, and for every step.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -57,8 +59,8 @@ impl OutageWatch {
         }
     }
 
-    /// Whether a store may have been unavailable during the attempt that has just failed. An outage between two checks can leave a
-    /// request without a response, so a slow attempt is repeated once in any case.
+    /// Whether a store may have been unavailable during the attempt that has just failed. An outage between
+    /// two checks can leave a request without a response, so a slow attempt is repeated once in any case.
     pub async fn explains_failure(&mut self) -> bool {
         self.writes = true;
         if !self.has_seen_outage {

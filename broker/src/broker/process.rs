@@ -1,7 +1,7 @@
 //! The part of a broker that outlives its registrations: addresses, HTTP pages and the store's client.
 //!
-//! A start is repeated if the store was unavailable during it, or if another broker has declared this one down. Any other failure
-//! needs an operator.
+//! A start is repeated if the store was unavailable during it, or if another broker has declared this one
+//! down. Any other failure needs an operator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,7 +44,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Checks the configuration, binds the addresses, and serves the HTTP pages. It sends no request to the store.
+    /// Checks the configuration, binds the addresses, and serves the HTTP pages. It sends no request to the
+    /// store.
     pub async fn prepare(config: BrokerConfig, env: Env) -> Result<Process, Problem> {
         let served = config.served()?;
         bounds::check(&config)?;

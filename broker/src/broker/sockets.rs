@@ -13,8 +13,8 @@ use crate::server::Endpoint;
 
 const BACKLOG: u32 = 1_024;
 
-/// A broker of a cluster refuses connections until it has recovered, so that clients and other brokers do not wait for it. The clients
-/// of a single broker have no alternative, and wait in the backlog.
+/// A broker of a cluster refuses connections until it has recovered, so that clients and other brokers do not
+/// wait for it. The clients of a single broker have no alternative, and wait in the backlog.
 pub(super) struct Socket {
     pub address: SocketAddr,
     state: State,

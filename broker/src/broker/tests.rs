@@ -120,7 +120,8 @@ fn logged(level: tracing::Level) -> (tracing::subscriber::DefaultGuard, tempfile
         .with_max_level(level)
         .with_ansi(false)
         .with_writer(std::sync::Arc::new(file.reopen().unwrap()));
-    // With only one subscriber, tracing asks the thread that reaches a log line first, which may be another test's, and keeps its "never".
+    // With only one subscriber, tracing asks the thread that reaches a log line first, which may be another
+    // test's, and keeps its "never".
     static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
     SECOND.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default()));
     (tracing::subscriber::set_default(log.finish()), file)
@@ -177,7 +178,8 @@ pub(crate) fn request_frame<R: KafkaRequest>(version: i16, request: &R) -> Bytes
     frame
 }
 
-/// Sends `request` in every advertised version that has its fields; all must be answered in their own version.
+/// Sends `request` in every advertised version that has its fields; all must be answered in their own
+/// version.
 async fn sweep<R: KafkaRequest>(client: &mut RawClient, seen: &mut Vec<i16>, request: impl Fn(i16) -> R) {
     let (min, max) = range(R::KEY).unwrap();
     for version in min.max(R::VERSIONS.min)..=max {

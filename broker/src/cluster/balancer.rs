@@ -1,4 +1,5 @@
-//! Decides when partitions move: the controller fills new brokers and relieves hot spots, and each owner follows reassignments.
+//! Decides when partitions move: the controller fills new brokers and relieves hot spots, and each owner
+//! follows reassignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The controller acts when a broker's load has differed from the mean by this many percent for [`UNEVEN_FOR`].
+/// The controller acts when a broker's load has differed from the mean by this many percent for
+/// [`UNEVEN_FOR`].
 const TOLERATED_PERCENT: u64 = 20;
 const UNEVEN_FOR: Duration = Duration::from_secs(30);
 /// How long a partition stays with its new owner, unless a broker joins or leaves.
@@ -68,7 +70,8 @@ enum Goal {
 struct Balancer<'a> {
     broker: &'a Shared,
     cluster: &'a Cluster,
-    /// The partitions that moved because of their load. Only these rest: a takeover or a fill may have placed a partition blindly.
+    /// The partitions that moved because of their load. Only these rest: a takeover or a fill may have placed
+    /// a partition blindly.
     relieved: BTreeSet<PartitionId>,
 }
 

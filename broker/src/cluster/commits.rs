@@ -1,7 +1,8 @@
 //! Batches the segment commits of all brokers, which would otherwise race for the slots of the metadata log.
 //!
-//! The batching broker has no authority: the log validates each entry as usual, and an object can be committed only once. So a broker
-//! that does not find its object committed afterwards appends the entry itself, and a late copy has no effect.
+//! The batching broker has no authority: the log validates each entry as usual, and an object can be
+//! committed only once. So a broker that does not find its object committed afterwards appends the entry
+//! itself, and a late copy has no effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +19,8 @@ use crate::zones::message::Blob;
 /// This many brokers lose less time in races than they would wait for a batch.
 const UNBATCHED_BROKERS_MAX: usize = 3;
 const QUEUE_MAX: usize = 1_024;
-/// The pause after a batch, as a multiple of the time of its append. Other entries, such as a takeover's, are appended directly, and
-/// their writer needs six round trips to lose a race, read the log and try again.
+/// The pause after a batch, as a multiple of the time of its append. Other entries, such as a takeover's, are
+/// appended directly, and their writer needs six round trips to lose a race, read the log and try again.
 const PAUSE_FACTOR: u32 = 7;
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 
@@ -45,8 +46,8 @@ impl Cluster {
         }));
     }
 
-    /// Sends the entries to the controller, or to the next broker as soon as the controller is silent. If all brokers appended directly
-    /// instead, they would delay the controller's takeover.
+    /// Sends the entries to the controller, or to the next broker as soon as the controller is silent. If all
+    /// brokers appended directly instead, they would delay the controller's takeover.
     async fn submit(self: Arc<Self>, entries: Bytes) {
         for node_id in self.receivers().into_keys().take(2) {
             if node_id == self.me.node_id {

@@ -1,7 +1,8 @@
 //! Adapts a broker's failure timeout to the delays of its heartbeats.
 //!
-//! An observer measures the gaps between heartbeats, which include the network. Each broker also measures and reports its own stalls,
-//! because no observer sees the end of a stall for which the broker was declared down.
+//! An observer measures the gaps between heartbeats, which include the network. Each broker also measures and
+//! reports its own stalls, because no observer sees the end of a stall for which the broker was declared
+//! down.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,7 +19,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(400);
 const RANK_DELAY: Duration = Duration::from_millis(500);
 /// How long a broker may be without the store while this one reaches it.
 const STORE_LOST_MAX: Duration = Duration::from_secs(2);
-/// The time to connect, for a broker that has never been heard. After an outage of the whole cluster, it is also the time to start.
+/// The time to connect, for a broker that has never been heard. After an outage of the whole cluster, it is
+/// also the time to start.
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
 const TAKEOVER_RETRY: Duration = Duration::from_secs(1);
 const TAKEOVER_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -174,7 +175,8 @@ impl Detector {
         Some(Suspicion { cause, needs_challenge: 2 * (heard().count() + 1) <= peers.len() + 1 })
     }
 
-    /// The broker after the watched one acts first, so that several failures are recovered by different brokers.
+    /// The broker after the watched one acts first, so that several failures are recovered by different
+    /// brokers.
     fn rank_delay(&self) -> Duration {
         let rank = |node_id: i32| (node_id < self.node_id, node_id);
         let observers = self.cluster.receivers().into_keys().filter(|node_id| *node_id != self.node_id);

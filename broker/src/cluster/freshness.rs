@@ -1,7 +1,9 @@
-//! Makes a change of the metadata take effect on all brokers before it is acknowledged, without reading the store for each request.
+//! Makes a change of the metadata take effect on all brokers before it is acknowledged, without reading the
+//! store for each request.
 //!
-//! A broker starts a request only while it is *fresh*: within one lease, it has read the end of the log, or every other broker has
-//! responded with a version that it has. A change is acknowledged once every broker has confirmed it, or one lease later.
+//! A broker starts a request only while it is *fresh*: within one lease, it has read the end of the log, or
+//! every other broker has responded with a version that it has. A change is acknowledged once every broker
+//! has confirmed it, or one lease later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,8 +22,8 @@ use crate::storage::LeaseError;
 
 /// How often an idle broker reads the log.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Heartbeats prove nothing about a broker that has joined unnoticed. So they count only this long after a read of the log, and a new
-/// broker acknowledges no change for this long, unless all brokers confirm it.
+/// Heartbeats prove nothing about a broker that has joined unnoticed. So they count only this long after a
+/// read of the log, and a new broker acknowledges no change for this long, unless all brokers confirm it.
 const MEMBERS_VALID_FOR: Duration = POLL_INTERVAL.saturating_add(LEASE);
 /// How long a request waits for the log.
 const READ_WAIT: Duration = LEASE.saturating_mul(3);
@@ -44,7 +46,8 @@ pub(super) struct Reads {
     pub is_wal_suspended: AtomicBool,
 }
 
-/// The time after which another machine's `duration` is certainly over, if their clock rates differ by at most 1/16.
+/// The time after which another machine's `duration` is certainly over, if their clock rates differ by at
+/// most 1/16.
 pub(super) fn with_drift(duration: Duration) -> Duration {
     duration + duration / 16
 }
@@ -90,8 +93,8 @@ impl Cluster {
         })
     }
 
-    /// Heartbeats can make the broker fresh during a slow read. The waiting requests must then start with the new ones: an
-    /// OffsetCommit that its client has given up would otherwise overwrite later offsets.
+    /// Heartbeats can make the broker fresh during a slow read. The waiting requests must then start with the
+    /// new ones: an OffsetCommit that its client has given up would otherwise overwrite later offsets.
     pub async fn await_fresh(&self) -> Result<(), LeaseError> {
         let found_fresh = self.reads.found_fresh.notified();
         if self.is_fresh() || !Safeguard::Freshness.is_on() {
@@ -119,7 +122,8 @@ impl Cluster {
         }
         let began = self.env.elapsed();
         self.await_confirmations(with_drift(LEASE)).await;
-        // A broker that was declared down or replaced confirms nothing, but may serve until its lease has expired.
+        // A broker that was declared down or replaced confirms nothing, but may serve until its lease has
+        // expired.
         self.forget_departed(&self.metadata.image());
         let lost_at = *self.lost_peer_at.lock();
         if let Some(wait) = lost_at
@@ -134,7 +138,8 @@ impl Cluster {
         let limit = with_drift(MEMBERS_VALID_FOR);
         let is_known = async {
             self.await_confirmations(limit).await;
-            // Brokers that were declared down before they noticed this one keep each other fresh, until their WALs are fenced.
+            // Brokers that were declared down before they noticed this one keep each other fresh, until their
+            // WALs are fenced.
             if Safeguard::IntroductionAfterTakeovers.is_on() {
                 let is_down = |state| matches!(state, MemberState::Down { .. });
                 self.metadata
@@ -146,8 +151,9 @@ impl Cluster {
         self.introduced.cancel();
     }
 
-    /// Keeps a broker that cannot reach the running ones from receiving partitions. It does not wait for the brokers that refuse
-    /// connections: after a failure of the whole cluster, the metadata still lists all as up.
+    /// Keeps a broker that cannot reach the running ones from receiving partitions. It does not wait for the
+    /// brokers that refuse connections: after a failure of the whole cluster, the metadata still lists all as
+    /// up.
     pub(super) async fn await_running_peers(&self) {
         let mut heartbeats = self.peers.subscribe();
         let contacted = async {
@@ -158,8 +164,8 @@ impl Cluster {
         self.introduced.run_until_cancelled(contacted).await;
     }
 
-    /// Waits at most `limit` for all other serving brokers to confirm this broker's current image. A starting broker reads the log when
-    /// it declares itself up.
+    /// Waits at most `limit` for all other serving brokers to confirm this broker's current image. A starting
+    /// broker reads the log when it declares itself up.
     pub(super) async fn await_confirmations(&self, limit: Duration) {
         let (version, mut heartbeats) = (self.metadata.image().version, self.peers.subscribe());
         let confirmed = async {
@@ -202,7 +208,8 @@ impl Cluster {
         }
     }
 
-    /// Runs while a read is slow. One lost request must not get a broker declared down, so independent requests decide.
+    /// Runs while a read is slow. One lost request must not get a broker declared down, so independent
+    /// requests decide.
     async fn probe(&self, store: &dyn ObjectStore) -> std::convert::Infallible {
         self.env.sleep(STORE_TIMEOUT).await;
         loop {

@@ -1,4 +1,5 @@
-//! Every broker exchanges heartbeats with every other one. They report liveness and load, and announce new metadata.
+//! Every broker exchanges heartbeats with every other one. They report liveness and load, and announce new
+//! metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +103,8 @@ impl Cluster {
         }
     }
 
-    /// One interval less than the failure timeout, because the other brokers learn of it only with the next heartbeat.
+    /// One interval less than the failure timeout, because the other brokers learn of it only with the next
+    /// heartbeat.
     pub(super) fn hears(&self, peer: &Peer) -> bool {
         !peer.is_refusing && self.is_within(peer.heard_at, self.failure_timeout(peer) - HEARTBEAT_INTERVAL)
     }
@@ -117,7 +119,8 @@ impl Cluster {
         Heartbeat { is_requester_down, ..self.heartbeat() }
     }
 
-    /// Whether a broker that does not serve has just crashed or is restarting. Connections to it fail at once, unlike those to a frozen one.
+    /// Whether a broker that does not serve has just crashed or is restarting. Connections to it fail at
+    /// once, unlike those to a frozen one.
     pub fn has_just_crashed(&self, image: &Image, node_id: i32) -> bool {
         image.member(node_id).is_some_and(|member| member.state == MemberState::Starting)
             || self.is_within(self.crashed_at.lock().get(&node_id).copied(), CRASH_RECENT_FOR)
@@ -266,7 +269,8 @@ impl Cluster {
                     self.heard(peer.node_id, response, Some(sent_at));
                     warn_at = sent_at + WARN_AFTER;
                 }
-                // The declaration that the broker is down has ended the call, which says nothing about its connections.
+                // The declaration that the broker is down has ended the call, which says nothing about its
+                // connections.
                 Err(PeerError::Unavailable(_)) if !self.metadata.image().is_live(peer) => return,
                 Err(error) => {
                     // A draining broker closes its listeners before it has finished.

@@ -23,7 +23,8 @@ use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 use crate::shared::Shared;
 
-/// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop would keep interrupting it.
+/// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop
+/// would keep interrupting it.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
 /// How long a drained broker keeps redirecting clients before it closes their connections.
 const REDIRECT_FOR: Duration = Duration::from_millis(500);
@@ -148,7 +149,8 @@ pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Transfers all partitions to other brokers. Those that are left after `limit` are taken over once this broker has stopped.
+/// Transfers all partitions to other brokers. Those that are left after `limit` are taken over once this
+/// broker has stopped.
 pub async fn drain(broker: &Arc<Shared>, limit: Duration) {
     let Some(cluster) = broker.cluster.clone().filter(|_| !broker.partitions.shared.wal.has_failed()) else {
         return;

@@ -1,4 +1,5 @@
-//! What a process remembers from one registration to the next, and how a registration ends without a shutdown.
+//! What a process remembers from one registration to the next, and how a registration ends without a
+//! shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,8 @@ impl Membership {
         self.state.lock().metadata = None;
     }
 
-    /// Only a new process may replace a running one. Otherwise two processes with one node ID would keep fencing each other.
+    /// Only a new process may replace a running one. Otherwise two processes with one node ID would keep
+    /// fencing each other.
     pub fn claim(&self, image: &Image, node_id: i32) -> Result<(), Problem> {
         let (mut state, current) = (self.state.lock(), image.incarnation(node_id));
         let replaced = state
@@ -75,8 +77,9 @@ impl Membership {
     }
 }
 
-/// An idle broker would not find the fence in its WAL, and neither would a broker without the store. The clients of the latter would
-/// wait for their request timeouts, although other brokers already serve their partitions.
+/// An idle broker would not find the fence in its WAL, and neither would a broker without the store. The
+/// clients of the latter would wait for their request timeouts, although other brokers already serve their
+/// partitions.
 pub(super) async fn stop_when_evicted(broker: Arc<Shared>, cluster: Arc<Cluster>) {
     let own = cluster.me;
     tokio::select! {

@@ -1,9 +1,12 @@
-//! Several brokers on one store. Each partition has one owner, which the metadata names, and each broker has its own object WAL.
+//! Several brokers on one store. Each partition has one owner, which the metadata names, and each broker has
+//! its own object WAL.
 //!
-//! The store's put-if-absent decides everything: who owns a partition, and where a WAL ends. Requests between brokers only make that
-//! faster. A wrong suspicion therefore costs a pause and a new registration, and never a record.
+//! The store's put-if-absent decides everything: who owns a partition, and where a WAL ends. Requests between
+//! brokers only make that faster. A wrong suspicion therefore costs a pause and a new registration, and never
+//! a record.
 //!
-//! `heartbeats` and `freshness` run from the registration on. `detector`, `load` and `balancer` start once the broker serves.
+//! `heartbeats` and `freshness` run from the registration on. `detector`, `load` and `balancer` start once
+//! the broker serves.
 
 mod balancer;
 mod commits;

@@ -1,7 +1,7 @@
 //! Chooses owners for partitions, without side effects.
 //!
-//! Busy partitions are placed by their load. Idle ones are spread evenly within each topic, because the partitions of a topic tend
-//! to become busy together.
+//! Busy partitions are placed by their load. Idle ones are spread evenly within each topic, because the
+//! partitions of a topic tend to become busy together.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -86,7 +86,8 @@ pub(super) fn spread(
     owners.collect()
 }
 
-/// Moves busy partitions until the loads are even. Each move lowers the higher load of its two brokers, so the moves cannot cycle.
+/// Moves busy partitions until the loads are even. Each move lowers the higher load of its two brokers, so
+/// the moves cannot cycle.
 pub(super) fn even_loads(partitions: &mut [Placed], brokers: &[i32]) {
     let idle = idle_weight(partitions.iter().map(|partition| partition.weight));
     let mut loads: BTreeMap<i32, u64> = brokers.iter().map(|node_id| (*node_id, 0)).collect();

@@ -1,4 +1,5 @@
-//! Compares a starting broker with the running ones. It receives partitions at once, so a mistake in its file would affect clients.
+//! Compares a starting broker with the running ones. It receives partitions at once, so a mistake in its file
+//! would affect clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::server::Endpoint;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
-/// Returns the brokers that refuse connections. Brokers that do not respond are skipped: they may have failed.
+/// Returns the brokers that refuse connections. Brokers that do not respond are skipped: they may have
+/// failed.
 pub(super) async fn check(
     config: &BrokerConfig,
     endpoints: &[Arc<Endpoint>],

@@ -188,7 +188,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a request to every other serving broker. Brokers that fail to respond are missing from the result.
+    /// Sends a request to every other serving broker. Brokers that fail to respond are missing from the
+    /// result.
     pub async fn call_all<T: DeserializeOwned>(&self, request: PeerRequest) -> BTreeMap<i32, T> {
         let image = self.metadata.image();
         let others: Vec<i32> = image

@@ -21,19 +21,22 @@ use crate::shared::Shared;
 /// A larger backlog is uploaded before the freeze, at most this many times: producers refill it meanwhile.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
 const BACKLOG_UPLOADS_MAX: usize = 3;
-/// How long a transfer delays requests. Afterwards, only the requests for its partitions are affected, and those fail.
+/// How long a transfer delays requests. Afterwards, only the requests for its partitions are affected, and
+/// those fail.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// How long the delayed requests wait for the other brokers to learn the new owners.
 const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
-/// How long a transfer waits for the source to acknowledge forwarded batches. Later ones count as direct writes for a link's gate.
+/// How long a transfer waits for the source to acknowledge forwarded batches. Later ones count as direct
+/// writes for a link's gate.
 const FORWARDING_WAIT: Duration = Duration::from_secs(2);
 const PRELOAD_WAIT: Duration = Duration::from_secs(1);
 /// How many partitions a log line names.
 const LOGGED_MAX: usize = 20;
 
 impl Cluster {
-    /// Delays a request until the transfer in progress has ended, so that its response can name the new owner. The requests of a
-    /// connection are ordered, so delaying only those for frozen partitions would gain little.
+    /// Delays a request until the transfer in progress has ended, so that its response can name the new
+    /// owner. The requests of a connection are ordered, so delaying only those for frozen partitions would
+    /// gain little.
     pub async fn await_transfer(&self) {
         let Some(since) = *self.frozen_since.borrow() else { return };
         let left = (since + DELAY_MAX).saturating_sub(self.env.elapsed());
@@ -54,7 +57,8 @@ pub async fn prepare(broker: &Shared, cluster: &Cluster, partitions: Vec<(Partit
     cluster.loads.lock().adopt(partitions);
 }
 
-/// Transfers partitions to their new `owners`, and returns how many have moved. It skips those that cannot move now.
+/// Transfers partitions to their new `owners`, and returns how many have moved. It skips those that cannot
+/// move now.
 ///
 /// If the future is dropped, frozen partitions stay frozen: the commit may still take effect.
 pub async fn transfer(
@@ -107,7 +111,8 @@ pub async fn transfer(
     .await;
     let mut transfer = Transfer { owners, reason };
     Safeguard::NoThawInDoubt.complete(uploader.upload(&uploading, &transfer)).await;
-    // The image decides, and not the result of the commit: an attempt with an unknown outcome may have taken effect.
+    // The image decides, and not the result of the commit: an attempt with an unknown outcome may have taken
+    // effect.
     let image = broker.metadata.image();
     partitions.registry.sync(&image);
     for partition in leaving.iter().filter(|partition| !partition.is_retired() || !image.is_live(cluster.me))

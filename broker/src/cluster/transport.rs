@@ -17,7 +17,8 @@ const PIPELINED_MAX: usize = 1_024;
 /// Unused connections that are kept for each broker.
 const IDLE_MAX: usize = 64;
 
-/// Responses arrive in the order of their connection, so slow requests must not share one with urgent requests.
+/// Responses arrive in the order of their connection, so slow requests must not share one with urgent
+/// requests.
 #[derive(Clone, Copy, Debug)]
 pub enum Lane {
     Heartbeats,
@@ -111,7 +112,8 @@ impl Transport for Tcp {
                 return Ok(response);
             }
         };
-        // Without a limit, each waiting request would add its own attempt to connect to the wait of the others.
+        // Without a limit, each waiting request would add its own attempt to connect to the wait of the
+        // others.
         let slot = tokio::time::timeout(CONNECT_TIMEOUT, shared.lock()).await;
         let mut slot = slot.map_err(|_| PeerError::Unavailable(format!("cannot connect to {address}")))?;
         let connection = match slot.clone().filter(|connection| connection.is_usable()) {

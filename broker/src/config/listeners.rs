@@ -23,11 +23,12 @@ pub struct ListenerConfig {
     pub advertised: Option<(String, u16)>,
     /// The security protocol.
     pub protocol: Protocol,
-    /// The listener's certificates; required for `SSL` and `SASL_SSL`. Renewed files take effect without a restart.
+    /// The listener's certificates; required for `SSL` and `SASL_SSL`. Renewed files take effect without a
+    /// restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsFiles>,
-    /// The enabled SASL mechanisms (Kafka's `sasl.enabled.mechanisms`). If unset, both SCRAM mechanisms are enabled, and
-    /// with `SASL_SSL` also `PLAIN`.
+    /// The enabled SASL mechanisms (Kafka's `sasl.enabled.mechanisms`). If unset, both SCRAM mechanisms are
+    /// enabled, and with `SASL_SSL` also `PLAIN`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanisms: Option<Vec<Mechanism>>,
 }
@@ -43,8 +44,8 @@ pub struct TlsFiles {
     /// A PEM file with the CA certificates that client certificates are verified against.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<PathBuf>,
-    /// Whether clients must present a certificate (Kafka's `ssl.client.auth`). If unset, it is `required` with `client_ca`,
-    /// and otherwise `none`.
+    /// Whether clients must present a certificate (Kafka's `ssl.client.auth`). If unset, it is `required`
+    /// with `client_ca`, and otherwise `none`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_auth: Option<ClientAuth>,
     /// Accepts X.509 version 1 certificates, from clients and in `certificate`.

@@ -1,9 +1,10 @@
 //! The producer ids that forwarded producers use on their source.
 //!
-//! A cluster remembers the last sequence numbers of each idempotent producer, and rejects a sequence gap. A producer that writes
-//! to its source through this broker, then to this broker, and then to the source again would have such a gap. So it gets a new
-//! id on the source each time, and the mirror restores the original id in its batches. The id also includes this cluster, because
-//! several Towpath clusters may forward to one source, and all allocate the same first ids.
+//! A cluster remembers the last sequence numbers of each idempotent producer, and rejects a sequence gap. A
+//! producer that writes to its source through this broker, then to this broker, and then to the source again
+//! would have such a gap. So it gets a new id on the source each time, and the mirror restores the original
+//! id in its batches. The id also includes this cluster, because several Towpath clusters may forward to one
+//! source, and all allocate the same first ids.
 //!
 //! ```text
 //! bit 62   20 bits: this cluster   10 bits: number of producer rollbacks   32 bits: the id's unique part on this cluster
@@ -18,7 +19,8 @@ const RETURNS_AT: u32 = 32;
 const RETURNS_MASK: i64 = (1 << 10) - 1;
 const OWN_MASK: i64 = (1 << RETURNS_AT) - 1;
 
-/// Gives a forwarded batch the id that its producer has at the source, whose producers have returned so often. Plain batches stay.
+/// Gives a forwarded batch the id that its producer has at the source, whose producers have returned so
+/// often. Plain batches stay.
 pub fn to_source(batches: &mut [u8], cluster_id: &str, returns: u32) {
     let alias = at_source(batches, cluster_id, returns);
     if alias != producer_id(batches) {
@@ -39,7 +41,8 @@ fn producer_id(batches: &[u8]) -> i64 {
     views(batches).next().and_then(Result::ok).map_or(-1, |batch| batch.producer_id())
 }
 
-/// The producer's own id, of a batch that comes back from the source; `None`: it was not forwarded by this cluster.
+/// The producer's own id, of a batch that comes back from the source; `None`: it was not forwarded by this
+/// cluster.
 pub fn from_source<B: AsRef<[u8]>>(batch: &Batch<B>, cluster_id: &str) -> Option<i64> {
     let id = batch.producer_id();
     is_forwarded_by(id, cluster_id).then_some(PRODUCER_ID_FIRST | id & OWN_MASK)

@@ -1,4 +1,5 @@
-//! The first connection to a source. Its bootstrap name may have been switched to this cluster since the topics were linked.
+//! The first connection to a source. Its bootstrap name may have been switched to this cluster since the
+//! topics were linked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

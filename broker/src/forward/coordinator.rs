@@ -1,4 +1,5 @@
-//! Requests to a source's transaction coordinator, in the protocol before KIP-890 part 2, which every source supports.
+//! Requests to a source's transaction coordinator, in the protocol before KIP-890 part 2, which every source
+//! supports.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -25,8 +26,8 @@ const RETRIES: RetryPolicy = RetryPolicy {
     total_max: None,
 };
 
-/// The coordinator of one transactional ID on a source. COORDINATOR_LOAD_IN_PROGRESS is its only retriable error, and leaves the
-/// outcome unknown.
+/// The coordinator of one transactional ID on a source. COORDINATOR_LOAD_IN_PROGRESS is its only retriable
+/// error, and leaves the outcome unknown.
 pub struct SourceCoordinator<'a> {
     client: &'a Client,
     /// The source cannot fence a coordinator that has been replaced.
@@ -80,8 +81,9 @@ impl SourceCoordinator<'_> {
             .with_producer_epoch(producer.epoch)
             .with_committed(outcome == Outcome::Commit);
         self.call(&request, |response| response.error_code).await?;
-        // Kafka responds before it writes the markers, and accepts a repetition only afterwards. A marker that followed a producer
-        // cutover would be a direct write. The outcome stands whatever the repetition returns.
+        // Kafka responds before it writes the markers, and accepts a repetition only afterwards. A marker
+        // that followed a producer cutover would be a direct write. The outcome stands whatever the
+        // repetition returns.
         let _ = self.call(&request, |response| response.error_code).await;
         Ok(())
     }

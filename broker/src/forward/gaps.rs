@@ -1,8 +1,9 @@
 //! Batches that an idempotent producer must resend before its later batches are forwarded.
 //!
-//! A source accepts any first sequence number from an unknown producer. Suppose that a former leader rejects a batch, and the
-//! next batch is sent to the new leader. The new leader accepts it, and the first batch can never be appended. This cannot happen
-//! to a client that connects to the source directly: one broker rejects all its in-flight batches.
+//! A source accepts any first sequence number from an unknown producer. Suppose that a former leader rejects
+//! a batch, and the next batch is sent to the new leader. The new leader accepts it, and the first batch can
+//! never be appended. This cannot happen to a client that connects to the source directly: one broker rejects
+//! all its in-flight batches.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use towpath_wire::client::Records;
 
 use crate::partition::producers::comes_after;
 
-/// A producer that has not sent a batch again by then has given it up (`delivery.timeout.ms` is 2 minutes by default).
+/// A producer that has not sent a batch again by then has given it up (`delivery.timeout.ms` is 2 minutes by
+/// default).
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,5 @@
-//! Requests to a source's group coordinator, in the versions that the source supports. `group::forwarded` decides what is sent.
+//! Requests to a source's group coordinator, in the versions that the source supports. `group::forwarded`
+//! decides what is sent.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -40,12 +41,12 @@ const PLAIN_JOIN_UNTIL: i16 = 3;
 const STATIC_JOIN_SINCE: i16 = 5;
 const BATCHED_LEAVE_SINCE: i16 = 3;
 const SINGLE_GROUP_FETCH_UNTIL: i16 = 7;
-/// The leader epochs of one cluster mean nothing on the other. A Java consumer that sees a higher epoch than its cluster's waits
-/// for newer metadata forever.
+/// The leader epochs of one cluster mean nothing on the other. A Java consumer that sees a higher epoch than
+/// its cluster's waits for newer metadata forever.
 const NO_EPOCH: i32 = -1;
 
-/// One client connection's idle connections to source coordinators, by group. Clients cannot share them, because a broker reads
-/// nothing else from a connection while a JoinGroup waits.
+/// One client connection's idle connections to source coordinators, by group. Clients cannot share them,
+/// because a broker reads nothing else from a connection while a JoinGroup waits.
 #[derive(Clone, Default)]
 pub struct SourceConnections(Arc<Mutex<HashMap<String, Arc<Connection>>>>);
 
@@ -100,7 +101,8 @@ impl SourceGroup {
         self.client.as_ref().is_some_and(|client| !client.supports(JoinGroupRequest::KEY, STATIC_JOIN_SINCE))
     }
 
-    /// Whether the coordinator responds to this join with MEMBER_ID_REQUIRED instead of adding the member (KIP-394).
+    /// Whether the coordinator responds to this join with MEMBER_ID_REQUIRED instead of adding the member
+    /// (KIP-394).
     pub async fn requires_member_id(&self, input: &JoinInput) -> Result<bool, SourceFailure> {
         let connection = self.take_connection().await?;
         let version = connection.version_up_to::<JoinGroupRequest>(input.version.max(PLAIN_JOIN_UNTIL))?;
@@ -301,7 +303,8 @@ impl SourceGroup {
         Ok(outcome(response.error_code).map(|()| offsets))
     }
 
-    /// ConsumerGroupHeartbeat, with the source's topic IDs in both directions. It never sends a regular expression.
+    /// ConsumerGroupHeartbeat, with the source's topic IDs in both directions. It never sends a regular
+    /// expression.
     pub async fn consumer_heartbeat(
         &self,
         input: &HeartbeatInput,
@@ -366,7 +369,8 @@ impl SourceGroup {
         let config = client.config().clone().with_client_id(&*self.client_id);
         let opening = client.connection_with(To::Coordinator(self.group_id.clone()), &config).boxed();
         let opened = timeout(RESPONSE_WITHIN, opening).await;
-        // A host that has died sends no reset, and would remain the cached coordinator after the source's failover.
+        // A host that has died sends no reset, and would remain the cached coordinator after the source's
+        // failover.
         if opened.is_err() {
             client.forget_route(&To::Coordinator(self.group_id.clone()));
         }

@@ -83,7 +83,8 @@ impl Leader {
         }
     }
 
-    /// Leaves out what its producer has given up, and refuses what would overtake a batch that has to be sent again.
+    /// Leaves out what its producer has given up, and refuses what would overtake a batch that has to be sent
+    /// again.
     fn admitted(&self, request: Vec<Forwarded>) -> Vec<Forwarded> {
         let (given_up, request): (Vec<_>, Vec<_>) =
             request.into_iter().partition(|forwarded| forwarded.answer.is_closed());
@@ -170,8 +171,9 @@ impl Leader {
                     .refuse(ResponseError::NotEnoughReplicas, "the source has forgotten the producer; retry");
                 continue;
             }
-            // A producer that follows a bootstrap name keeps its ID, and the source has some of its batches under another ID. No batch
-            // is missing, but librdkafka fails for good on the gap. After this error, clients continue with a new epoch (KIP-360).
+            // A producer that follows a bootstrap name keeps its ID, and the source has some of its batches
+            // under another ID. No batch is missing, but librdkafka fails for good on the gap. After this
+            // error, clients continue with a new epoch (KIP-360).
             if response.error_code == ResponseError::OutOfOrderSequenceNumber.code()
                 && self.client.offers(Capability::AnyFirstSequence)
                 && forwarded.tracked.is_in_sequence_here()
@@ -191,7 +193,8 @@ impl Leader {
         }
     }
 
-    /// Must precede the release of the batches, after which another client could be assigned to the muted connection.
+    /// Must precede the release of the batches, after which another client could be assigned to the muted
+    /// connection.
     fn note_throttle(&self, request: &[Forwarded], throttle_ms: i32) {
         let env = self.client.env();
         let Some(throttle) = Throttle::of_response(throttle_ms, env) else { return };
@@ -210,7 +213,8 @@ impl Leader {
         }
     }
 
-    /// Its producer sends it again, perhaps to another leader. The gap is noted first: nothing finds the way there before.
+    /// Its producer sends it again, perhaps to another leader. The gap is noted first: nothing finds the way
+    /// there before.
     fn comes_again(&self, records: &Records) {
         self.gaps.refused(records);
         self.client.forget_route(&route(records));
@@ -228,7 +232,8 @@ async fn answer_to(pending: Pending<ProduceRequest>, request: Vec<Forwarded>) ->
     Answered { request, answer }
 }
 
-/// What goes out together: batches of one client ID, each partition at most once, and none past what waits for the same partition.
+/// What goes out together: batches of one client ID, each partition at most once, and none past what waits
+/// for the same partition.
 fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
     let (mut request, mut left): (Vec<Forwarded>, VecDeque<Forwarded>) = Default::default();
     let (mut seen, mut bytes) = (HashSet::new(), 0);

@@ -1,17 +1,16 @@
 //! Forwards what clients produce to topics that still belong to a source cluster.
 //!
-//! Producers may change their `bootstrap.servers` before the producer cutover. Their batches go to the source's leaders
-//! untouched, and are acknowledged with the source's offsets and errors; the mirror then copies them here. Nothing is appended
-//! here: the
-//! link stays the only writer of a mirror topic.
+//! Producers may change their `bootstrap.servers` before the producer cutover. Their batches go to the
+//! source's leaders untouched, and are acknowledged with the source's offsets and errors; the mirror then
+//! copies them here. Nothing is appended here: the link stays the only writer of a mirror topic.
 //!
 //! ```text
 //! produce ─▶ queue of the source ─▶ queue of a connection to the leader ─▶ requests in flight ─▶ responses
 //! ```
 //!
-//! Batches are sent under their producer's client ID, so that the source applies its quota and throttles no other client. One
-//! client ID's batches of one partition are sent in the order in which they arrived. Batches that arrive during a request are sent
-//! with the next request.
+//! Batches are sent under their producer's client ID, so that the source applies its quota and throttles no
+//! other client. One client ID's batches of one partition are sent in the order in which they arrived.
+//! Batches that arrive during a request are sent with the next request.
 
 pub mod alias;
 mod connect;
@@ -59,13 +58,16 @@ use crate::partition::mirror::InFlight;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceConfig {
-    /// The source's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties` has them.
+    /// The source's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties`
+    /// has them.
     #[serde(default)]
     pub bootstrap: String,
-    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at
+    /// the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
-    /// The broker's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not determine that name.
+    /// The broker's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not
+    /// determine that name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
     /// How the broker connects and authenticates to the source.
@@ -240,8 +242,8 @@ impl Forwarding {
 }
 
 impl Source {
-    /// This broker's principal there, if it logs in by SASL and knows the name. The subject of an issued token is known
-    /// after the first login.
+    /// This broker's principal there, if it logs in by SASL and knows the name. The subject of an issued
+    /// token is known after the first login.
     pub fn principal(&self) -> Option<String> {
         self.login.as_ref()?.principal()
     }
@@ -250,8 +252,9 @@ impl Source {
         self.client.get().is_some_and(|client| client.offers(capability))
     }
 
-    /// Sends batches. Those of one client ID and partition arrive in the order of calls. The receiver gets no response if the
-    /// broker stops. If the caller drops the receiver, batches that have not been sent are discarded.
+    /// Sends batches. Those of one client ID and partition arrive in the order of calls. The receiver gets no
+    /// response if the broker stops. If the caller drops the receiver, batches that have not been sent are
+    /// discarded.
     pub fn forward(
         &self,
         records: Records,
@@ -269,7 +272,8 @@ impl Source {
         answered
     }
 
-    /// The source has these already, and the mirror has brought them back: nothing after them waits for them any more.
+    /// The source has these already, and the mirror has brought them back: nothing after them waits for them
+    /// any more.
     pub fn has(&self, records: &Records) {
         self.gaps.admits(records);
     }

@@ -1,4 +1,5 @@
-//! Whether a source allows this broker to forward. The linking service does not have the broker's credentials, so it asks the broker.
+//! Whether a source allows this broker to forward. The linking service does not have the broker's
+//! credentials, so it asks the broker.
 
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ impl Forwarding {
     }
 }
 
-/// Sends a heartbeat without a member ID for each group. Every broker of every version checks Read before it rejects that request.
+/// Sends a heartbeat without a member ID for each group. Every broker of every version checks Read before it
+/// rejects that request.
 async fn denied_groups(client: &Client, groups: &[String]) -> Result<Vec<String>, ClientError> {
     let mut denied = Vec::new();
     for group in groups {
@@ -67,7 +69,8 @@ async fn denied_groups(client: &Client, groups: &[String]) -> Result<Vec<String>
 }
 
 impl Source {
-    /// The transactional IDs on which the source denies this broker Write. The error says why the source did not respond.
+    /// The transactional IDs on which the source denies this broker Write. The error says why the source did
+    /// not respond.
     pub async fn denied_transactional_ids(&self, ids: Vec<String>) -> Result<Vec<String>, String> {
         let client = self.client.get().ok_or("the source is not reachable yet")?;
         let allowed =

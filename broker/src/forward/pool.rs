@@ -1,8 +1,9 @@
 //! Assigns client IDs to the connections to one broker of a source.
 //!
-//! Kafka counts a request against the quota of the client ID in its header, but throttles by muting the whole connection (KIP-219).
-//! So a client ID has a connection of its own while it has batches in flight or is throttled, and then releases it for other clients.
-//! It never changes its connection with batches in flight, which keeps them in order.
+//! Kafka counts a request against the quota of the client ID in its header, but throttles by muting the whole
+//! connection (KIP-219). So a client ID has a connection of its own while it has batches in flight or is
+//! throttled, and then releases it for other clients. It never changes its connection with batches in flight,
+//! which keeps them in order.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::Forwarded;
 
 /// Further clients share these connections. They keep their own quotas, but can delay each other.
 const CONNECTIONS_MAX: usize = 64;
-/// A connection that has been unused for this long is not reused, because a firewall may have dropped it silently.
+/// A connection that has been unused for this long is not reused, because a firewall may have dropped it
+/// silently.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// One client's use of a connection. Each of its batches holds a reference until the source has responded.
@@ -33,7 +35,8 @@ impl Usage {
         now < *self.throttled_until.lock()
     }
 
-    /// A throttled client keeps its muted connection. Otherwise it would evade its quota, and mute one connection after the other.
+    /// A throttled client keeps its muted connection. Otherwise it would evade its quota, and mute one
+    /// connection after the other.
     fn is_active(self: &Arc<Self>, now: Duration) -> bool {
         Arc::strong_count(self) > 1 || self.is_throttled(now)
     }
@@ -52,7 +55,8 @@ pub(super) struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// The queue for a client's next batch, and the usage that the batch must hold. `open` starts another connection.
+    /// The queue for a client's next batch, and the usage that the batch must hold. `open` starts another
+    /// connection.
     pub(super) fn assign(
         &mut self,
         client_id: &Arc<str>,

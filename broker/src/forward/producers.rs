@@ -1,5 +1,5 @@
-//! Which clients have recently produced to linked topics through this broker. It shows the progress of their redeploy, and
-//! what they will need from this broker after the producer cutover.
+//! Which clients have recently produced to linked topics through this broker. It shows the progress of their
+//! redeploy, and what they will need from this broker after the producer cutover.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -55,7 +55,8 @@ struct Writes {
     kafkajs_last_ms: Option<i64>,
     is_java: bool,
     throttle: Option<Throttle>,
-    /// Behind NAT, many producers share a client ID and a host, but each has its own limit of requests in flight.
+    /// Behind NAT, many producers share a client ID and a host, but each has its own limit of requests in
+    /// flight.
     connections: HashMap<SocketAddr, Connection>,
 }
 

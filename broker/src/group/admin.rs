@@ -123,8 +123,8 @@ impl Groups {
         }))
     }
 
-    /// Deletes a group without members, and its offsets. Refused while a link owns the group: the link must forget it
-    /// first.
+    /// Deletes a group without members, and its offsets. Refused while a link owns the group: the link must
+    /// forget it first.
     pub async fn delete(&self, group_id: &str) -> Result<(), ResponseError> {
         let group = self.inner.lookup(group_id)?.ok_or(ResponseError::GroupIdNotFound)?;
         let write = self.inner.change(&group, |group, now, fx| {
@@ -137,8 +137,8 @@ impl Groups {
             delete(group, &self.inner, now, fx)?;
             Ok(group.pending_write())
         })?;
-        // A new group may use the name only once the deletion is durable. Until then the dead group stays; `find`
-        // removes it.
+        // A new group may use the name only once the deletion is durable. Until then the dead group stays;
+        // `find` removes it.
         self.inner.durable(write).await?;
         let _ = self.inner.find(group_id);
         Ok(())

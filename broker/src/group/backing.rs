@@ -258,9 +258,9 @@ pub(super) fn topic_ids(image: &Image) -> std::collections::HashMap<String, Uuid
     image.topics_by_name.iter().map(|(name, topic)| (name.clone(), topic.id)).collect()
 }
 
-/// The partition of `__consumer_offsets` for `group`: Java's `String.hashCode` with its sign bit cleared, modulo the partition
-/// count. Kafka takes the absolute value (`Utils.abs`), so it usually chooses another partition for a negative hash. Stored groups
-/// depend on this function, so it must not change.
+/// The partition of `__consumer_offsets` for `group`: Java's `String.hashCode` with its sign bit cleared,
+/// modulo the partition count. Kafka takes the absolute value (`Utils.abs`), so it usually chooses another
+/// partition for a negative hash. Stored groups depend on this function, so it must not change.
 pub(super) fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash =
         group.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));

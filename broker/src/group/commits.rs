@@ -52,8 +52,8 @@ pub struct CommittedOffset {
 pub type FetchedTopic = (String, Vec<(i32, Option<OffsetRecord>)>);
 
 impl Groups {
-    /// Waits briefly while the group is being loaded. librdkafka retries a commit only twice, and frameworks such as Quix Streams
-    /// exit when it fails. Only a loaded group shows whether its requests are forwarded.
+    /// Waits briefly while the group is being loaded. librdkafka retries a commit only twice, and frameworks
+    /// such as Quix Streams exit when it fails. Only a loaded group shows whether its requests are forwarded.
     pub async fn await_loaded(&self, group_id: &str) {
         let until_loaded = async {
             loop {
@@ -124,9 +124,10 @@ impl Groups {
 
     /// Fetches the committed offsets of some partitions, or all (`None`).
     ///
-    /// While the group is held, or reads these partitions at the source, a consumer must not get an offset, or it would
-    /// start to read. So its request is parked for a while, and then gets a retriable error. Requests for all offsets come
-    /// from tools, not from consumers, and are answered at once. So are monitors, if the link allows it.
+    /// While the group is held, or reads these partitions at the source, a consumer must not get an offset,
+    /// or it would start to read. So its request is parked for a while, and then gets a retriable error.
+    /// Requests for all offsets come from tools, not from consumers, and are answered at once. So are
+    /// monitors, if the link allows it.
     pub async fn fetch(
         &self,
         ctx: &ClientContext,
@@ -298,7 +299,8 @@ fn committed(group: &Group, topics: Option<Vec<(String, Vec<i32>)>>) -> Vec<Fetc
     found.collect()
 }
 
-/// An OffsetFetch that waits until the group is released. Its connection counts as one waiting `assign()` consumer.
+/// An OffsetFetch that waits until the group is released. Its connection counts as one waiting `assign()`
+/// consumer.
 struct HeldFetch {
     inner: Arc<Inner>,
     group: Arc<Mutex<Group>>,

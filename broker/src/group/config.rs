@@ -13,52 +13,65 @@ use crate::metadata::config::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GroupConfig {
-    /// The number of partitions with which `__consumer_offsets` is created (Kafka's `offsets.topic.num.partitions`).
+    /// The number of partitions with which `__consumer_offsets` is created (Kafka's
+    /// `offsets.topic.num.partitions`).
     pub offsets_partitions: i32,
     /// The maximum size of the metadata of a committed offset (Kafka's `offset.metadata.max.bytes`).
     pub offset_metadata_bytes_max: usize,
-    /// How long committed offsets are kept after their group becomes empty (Kafka's `offsets.retention.minutes`, KIP-211).
+    /// How long committed offsets are kept after their group becomes empty (Kafka's
+    /// `offsets.retention.minutes`, KIP-211).
     pub offsets_retention_ms: i64,
     /// How often the broker checks for expired offsets (Kafka's `offsets.retention.check.interval.ms`).
     pub offsets_retention_check_ms: u64,
-    /// The minimum session timeout that a classic member may request (Kafka's `group.min.session.timeout.ms`).
+    /// The minimum session timeout that a classic member may request (Kafka's
+    /// `group.min.session.timeout.ms`).
     pub session_timeout_min_ms: i32,
-    /// The maximum session timeout that a classic member may request (Kafka's `group.max.session.timeout.ms`).
+    /// The maximum session timeout that a classic member may request (Kafka's
+    /// `group.max.session.timeout.ms`).
     pub session_timeout_max_ms: i32,
     /// The maximum number of members in a classic group (Kafka's `group.max.size`).
     pub members_max: usize,
-    /// How long the first rebalance of an empty group waits for more members (Kafka's `group.initial.rebalance.delay.ms`).
+    /// How long the first rebalance of an empty group waits for more members (Kafka's
+    /// `group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay_ms: u64,
-    /// The maximum number of groups. The broker rejects a join or commit that would create another group. Metric: `groups`.
+    /// The maximum number of groups. The broker rejects a join or commit that would create another group.
+    /// Metric: `groups`.
     pub groups_max: usize,
-    /// The maximum time for which the broker parks a held member's JoinGroup request. Keep it below the shortest request
-    /// timeout of your clients, which is commonly 30 s. Metric: `group_joins_parked`.
+    /// The maximum time for which the broker parks a held member's JoinGroup request. Keep it below the
+    /// shortest request timeout of your clients, which is commonly 30 s. Metric: `group_joins_parked`.
     pub park_max_ms: u64,
-    /// The time in which a held member must rejoin after a JoinGroup error or a disconnect. Otherwise, the member is
-    /// removed.
+    /// The time in which a held member must rejoin after a JoinGroup error or a disconnect. Otherwise, the
+    /// member is removed.
     pub held_grace_ms: u64,
-    /// How long the first member that joins after the switch step of a cutover waits for the other held members.
+    /// How long the first member that joins after the switch step of a cutover waits for the other held
+    /// members.
     pub switch_grace_ms: u64,
-    /// How long the broker delays its response to a held group's OffsetFetch request. Metric: `group_fetches_parked`.
+    /// How long the broker delays its response to a held group's OffsetFetch request. Metric:
+    /// `group_fetches_parked`.
     pub fetch_park_max_ms: u64,
     /// The session timeout of KIP-848 members, unless their group sets `consumer.session.timeout.ms` (Kafka's
     /// `group.consumer.session.timeout.ms`).
     pub consumer_session_timeout_ms: u32,
-    /// The minimum `consumer.session.timeout.ms` of a group (Kafka's `group.consumer.min.session.timeout.ms`).
+    /// The minimum `consumer.session.timeout.ms` of a group (Kafka's
+    /// `group.consumer.min.session.timeout.ms`).
     pub consumer_session_timeout_min_ms: u32,
-    /// The maximum `consumer.session.timeout.ms` of a group (Kafka's `group.consumer.max.session.timeout.ms`).
+    /// The maximum `consumer.session.timeout.ms` of a group (Kafka's
+    /// `group.consumer.max.session.timeout.ms`).
     pub consumer_session_timeout_max_ms: u32,
-    /// The heartbeat interval of KIP-848 members, unless their group sets `consumer.heartbeat.interval.ms` (Kafka's
-    /// `group.consumer.heartbeat.interval.ms`).
+    /// The heartbeat interval of KIP-848 members, unless their group sets `consumer.heartbeat.interval.ms`
+    /// (Kafka's `group.consumer.heartbeat.interval.ms`).
     pub consumer_heartbeat_interval_ms: u32,
-    /// The minimum `consumer.heartbeat.interval.ms` of a group (Kafka's `group.consumer.min.heartbeat.interval.ms`).
+    /// The minimum `consumer.heartbeat.interval.ms` of a group (Kafka's
+    /// `group.consumer.min.heartbeat.interval.ms`).
     pub consumer_heartbeat_interval_min_ms: u32,
-    /// The maximum `consumer.heartbeat.interval.ms` of a group (Kafka's `group.consumer.max.heartbeat.interval.ms`).
+    /// The maximum `consumer.heartbeat.interval.ms` of a group (Kafka's
+    /// `group.consumer.max.heartbeat.interval.ms`).
     pub consumer_heartbeat_interval_max_ms: u32,
-    /// The maximum heartbeat interval of KIP-848 members while a link owns their group. A rollback pauses the group for up to one
-    /// interval.
+    /// The maximum heartbeat interval of KIP-848 members while a link owns their group. A rollback pauses the
+    /// group for up to one interval.
     pub linked_heartbeat_interval_ms: u32,
-    /// The maximum number of members in a KIP-848 group (Kafka's `group.consumer.max.size`). Metric: `consumer_group_members`.
+    /// The maximum number of members in a KIP-848 group (Kafka's `group.consumer.max.size`). Metric:
+    /// `consumer_group_members`.
     pub consumer_members_max: usize,
     /// The maximum size of the topic names and other text in a KIP-848 member's subscription.
     pub consumer_subscription_bytes_max: usize,
@@ -91,7 +104,8 @@ impl MigrationPolicy {
 }
 
 impl GroupConfig {
-    /// The timing of a KIP-848 group with these group configs. A stored value outside the broker's current bounds counts as the bound.
+    /// The timing of a KIP-848 group with these group configs. A stored value outside the broker's current
+    /// bounds counts as the bound.
     pub(super) fn consumer_timing(&self, configs: &Configs) -> Timing {
         let [session_timeout_ms, heartbeat_interval_ms] = self.group_keys().map(|(key, default, bounds)| {
             let bounded = |value: u32| value.min(*bounds.end()).max(*bounds.start());
@@ -108,7 +122,8 @@ impl GroupConfig {
         }
     }
 
-    /// Checks the values that a request sets on a group against the broker's bounds. `all` has the group's configs after the request.
+    /// Checks the values that a request sets on a group against the broker's bounds. `all` has the group's
+    /// configs after the request.
     pub fn check_group_configs(&self, set: &Configs, all: &Configs) -> Result<(), InvalidConfig> {
         let invalid = |key: &str, value: u64, must: String| {
             Err(InvalidConfig::Value { name: key.to_owned(), value: value.to_string(), must })

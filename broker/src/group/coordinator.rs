@@ -26,8 +26,8 @@ use crate::background::Background;
 use crate::metadata::Metadata;
 use crate::partition::Partitions;
 
-/// How long a request waits for its write (Kafka's `offsets.commit.timeout.ms`). Then the write's outcome is unknown,
-/// and the client gets COORDINATOR_NOT_AVAILABLE, which it retries.
+/// How long a request waits for its write (Kafka's `offsets.commit.timeout.ms`). Then the write's outcome is
+/// unknown, and the client gets COORDINATOR_NOT_AVAILABLE, which it retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The record keys of `__consumer_offsets` store a group id with an INT16 length.
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
@@ -53,8 +53,8 @@ pub(super) struct Inner {
 }
 
 impl Groups {
-    /// Starts to load `__consumer_offsets`, if it exists. Until a group's partition is loaded, its clients get
-    /// COORDINATOR_LOAD_IN_PROGRESS.
+    /// Starts to load `__consumer_offsets`, if it exists. Until a group's partition is loaded, its clients
+    /// get COORDINATOR_LOAD_IN_PROGRESS.
     pub fn open(
         partitions: Partitions,
         metadata: Metadata,
@@ -171,8 +171,8 @@ impl Inner {
         });
     }
 
-    /// The group's partition of `__consumer_offsets`, if it is loaded; otherwise the error for the client. If the
-    /// topic does not exist there are no groups, and nothing to load.
+    /// The group's partition of `__consumer_offsets`, if it is loaded; otherwise the error for the client. If
+    /// the topic does not exist there are no groups, and nothing to load.
     pub fn loaded(&self, group_id: &str) -> Result<i32, ResponseError> {
         if group_id.len() > GROUP_ID_BYTES_MAX {
             return Err(ResponseError::InvalidGroupId);
@@ -205,7 +205,8 @@ impl Inner {
         self.backing.create(self.config.offsets_partitions).await
     }
 
-    /// The group of a request. `None` means that the group does not exist, and never that it has moved to another broker.
+    /// The group of a request. `None` means that the group does not exist, and never that it has moved to
+    /// another broker.
     pub fn lookup(&self, group_id: &str) -> Result<Option<Arc<Mutex<Group>>>, ResponseError> {
         let _loaded = self.loading.keep();
         self.loaded(group_id)?;
@@ -305,7 +306,8 @@ impl Inner {
         result
     }
 
-    /// The part of [`Inner::change`] that is not generic, so that it is compiled once instead of once per caller.
+    /// The part of [`Inner::change`] that is not generic, so that it is compiled once instead of once per
+    /// caller.
     fn after_change(
         &self,
         group: &mut Group,
@@ -361,7 +363,8 @@ impl Inner {
         }
     }
 
-    /// Waits until the members and assignments of the consumer protocol are durable. Offset commits do not delay this.
+    /// Waits until the members and assignments of the consumer protocol are durable. Offset commits do not
+    /// delay this.
     pub async fn members_durable(&self, group: &Mutex<Group>) -> Result<(), ResponseError> {
         let write = {
             let mut group = group.lock();

@@ -1,5 +1,5 @@
-//! Removes committed offsets past their retention (KIP-211), those of deleted topics, and groups that have neither
-//! members nor offsets.
+//! Removes committed offsets past their retention (KIP-211), those of deleted topics, and groups that have
+//! neither members nor offsets.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -60,9 +60,9 @@ fn remove_if_dead(inner: &Inner, group: &Mutex<Group>) {
     }
 }
 
-/// The offsets past their retention. Retention starts when the last member leaves. If the group never had members, or
-/// its members don't subscribe to the topic, it starts with the commit. Offsets of a held group belong to its link
-/// and stay.
+/// The offsets past their retention. Retention starts when the last member leaves. If the group never had
+/// members, or its members don't subscribe to the topic, it starts with the commit. Offsets of a held group
+/// belong to its link and stay.
 fn expired(group: &Group, retention_ms: i64, now_ms: i64) -> Vec<(String, i32)> {
     if group.is_held() {
         return Vec::new();
@@ -87,9 +87,9 @@ fn expired(group: &Group, retention_ms: i64, now_ms: i64) -> Vec<(String, i32)> 
     gone
 }
 
-/// Assigns partitions that are added, where the coordinator does that. Removes the committed offsets of deleted topics, so
-/// that a new topic of the same name starts without any. As in Kafka, a group without members and other offsets is deleted
-/// at once.
+/// Assigns partitions that are added, where the coordinator does that. Removes the committed offsets of
+/// deleted topics, so that a new topic of the same name starts without any. As in Kafka, a group without
+/// members and other offsets is deleted at once.
 pub(super) async fn follow_topics(inner: Arc<Inner>, metadata: Metadata) {
     let mut changes = metadata.changes();
     let mut known = topic_ids(&metadata.image());

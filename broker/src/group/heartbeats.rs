@@ -9,8 +9,8 @@ use super::consumer::{HeartbeatAnswer, HeartbeatInput, Rejection, Viewer};
 use super::coordinator::Groups;
 
 impl Groups {
-    /// One ConsumerGroupHeartbeat. The response waits until the group's members and assignments are durable. `may_describe` says which
-    /// topics a regular expression may match for a member.
+    /// One ConsumerGroupHeartbeat. The response waits until the group's members and assignments are durable.
+    /// `may_describe` says which topics a regular expression may match for a member.
     pub async fn consumer_heartbeat(
         &self,
         group_id: &str,
@@ -48,7 +48,8 @@ impl Groups {
             }
             match &mut group.consumer {
                 Some(consumer) => consumer.heartbeat(&cx, input, may_describe, fx),
-                // A move may have removed the member and downgraded the group. This error makes the member rejoin, the other is fatal.
+                // A move may have removed the member and downgraded the group. This error makes the member
+                // rejoin, the other is fatal.
                 None if group.route.is_some() => Err(ResponseError::UnknownMemberId.into()),
                 None => Err(not_found()),
             }
@@ -67,7 +68,8 @@ impl Groups {
         Ok(answer)
     }
 
-    /// Checks the member that an OffsetFetch request names. Tools and consumers that use `assign()` name none.
+    /// Checks the member that an OffsetFetch request names. Tools and consumers that use `assign()` name
+    /// none.
     pub fn check_fetch(&self, group_id: &str, member_id: &str, epoch: i32) -> Result<(), ResponseError> {
         if member_id.is_empty() && epoch < 0 {
             return Ok(());

@@ -15,7 +15,8 @@ use super::state::Group;
 
 /// A connection counts as a waiting consumer for this long after its last parked OffsetFetch.
 const FETCHER_SEEN_MS: u64 = 30_000;
-/// How long members stay parked if the route does not change: the move was undone, or its linking service has died.
+/// How long members stay parked if the route does not change: the move was undone, or its linking service has
+/// died.
 const PARKED_MS: u64 = 300_000;
 
 impl Groups {
@@ -205,8 +206,8 @@ fn holds(route: Option<&RouteRecord>) -> bool {
     route.is_some_and(|route| route.route != Route::Target)
 }
 
-/// The committed offsets to write; without `refreshes` only those that changed. A negative offset removes one:
-/// `None`.
+/// The committed offsets to write; without `refreshes` only those that changed. A negative offset removes
+/// one: `None`.
 fn new_values<'a>(
     group: &Group,
     offsets: &'a [GroupOffset],

@@ -61,8 +61,8 @@ struct Stored {
     route: Option<RouteRecord>,
 }
 
-/// Loads the partitions that existed at the start, one after another, so that the first groups are available early.
-/// If the topic is created later, its partitions are empty.
+/// Loads the partitions that existed at the start, one after another, so that the first groups are available
+/// early. If the topic is created later, its partitions are empty.
 pub(super) async fn load_all(inner: Arc<Inner>, partitions: i32) {
     for partition in 0..partitions {
         load_partition(&inner, partition).await;
@@ -144,8 +144,8 @@ fn restore(inner: &Inner, name: &str, partition: i32, stored: Stored) -> Group {
         group.classic.park_members(u64::MAX);
     }
     if group.is_held() {
-        // No requests wait yet, so there are no effects. Nothing is written either: when the route closed, the
-        // group's record was written without members.
+        // No requests wait yet, so there are no effects. Nothing is written either: when the route closed,
+        // the group's record was written without members.
         group.classic.hold(now, &mut Vec::new());
     }
     let cx = inner.context(name, now);

@@ -14,8 +14,8 @@ use crate::server::ClientContext;
 const CLIENT_ID_BYTES_MAX: usize = 255;
 
 impl Groups {
-    /// One JoinGroup. Waits until the group's rebalance is complete; while the group is held, at most until shortly
-    /// before the client's timeout.
+    /// One JoinGroup. Waits until the group's rebalance is complete; while the group is held, at most until
+    /// shortly before the client's timeout.
     pub async fn join(&self, ctx: &ClientContext, group_id: &str, mut input: JoinInput) -> JoinResult {
         let member_id = input.member_id.clone();
         let refuse = |error| JoinResult::error(error, &member_id);
@@ -171,7 +171,8 @@ impl Groups {
     }
 }
 
-/// A parked JoinGroup. Dropped without an answer, because its client is gone, it removes the join from the group.
+/// A parked JoinGroup. Dropped without an answer, because its client is gone, it removes the join from the
+/// group.
 struct Parked {
     inner: Arc<Inner>,
     group: Arc<Mutex<Group>>,

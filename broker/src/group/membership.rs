@@ -1,4 +1,5 @@
-//! Questions about a group's members that do not depend on its protocol, and who may commit or fetch its offsets.
+//! Questions about a group's members that do not depend on its protocol, and who may commit or fetch its
+//! offsets.
 
 use kafka_protocol::ResponseError;
 use towpath_wire::consumer::PROTOCOL_TYPE;
@@ -71,9 +72,10 @@ impl Group {
         }
     }
 
-    /// While a group is held, only its link may commit. A held classic member's commit fails as during a rebalance, so that it keeps
-    /// its member id; an evicted member joins again. A member of the consumer protocol must not get `STALE_MEMBER_EPOCH`, because it
-    /// would repeat the commit with its next epoch. A client without membership gets a retriable error, as for OffsetFetch.
+    /// While a group is held, only its link may commit. A held classic member's commit fails as during a
+    /// rebalance, so that it keeps its member id; an evicted member joins again. A member of the consumer
+    /// protocol must not get `STALE_MEMBER_EPOCH`, because it would repeat the commit with its next epoch. A
+    /// client without membership gets a retriable error, as for OffsetFetch.
     fn refuse_while_held(&self, commit: &Commit) -> Result<(), ResponseError> {
         let is_classic_member = match &self.consumer {
             Some(consumer) => {

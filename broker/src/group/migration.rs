@@ -1,7 +1,8 @@
-//! Converts a group between the classic protocol and the consumer protocol while its members keep their partitions (KIP-848).
+//! Converts a group between the classic protocol and the consumer protocol while its members keep their
+//! partitions (KIP-848).
 //!
-//! The first member that uses the consumer protocol upgrades the group. The group is downgraded when only classic members remain.
-//! The records of the old group are removed in the batch that writes the new one.
+//! The first member that uses the consumer protocol upgrades the group. The group is downgraded when only
+//! classic members remain. The records of the old group are removed in the batch that writes the new one.
 
 use kafka_protocol::ResponseError;
 
@@ -12,7 +13,8 @@ use super::records::Record;
 use super::state::Group;
 
 impl Group {
-    /// Converts the group to the consumer protocol for a joining member with this instance id, unless it uses that protocol already.
+    /// Converts the group to the consumer protocol for a joining member with this instance id, unless it uses
+    /// that protocol already.
     pub fn upgrade(
         &mut self,
         cx: &Context,
@@ -54,8 +56,9 @@ impl Group {
         Ok(())
     }
 
-    /// Converts the group to the classic protocol if all its members use that protocol. The conversion waits while a link holds or stops
-    /// the members, which would otherwise rebalance, and until they all know the epoch that becomes their generation.
+    /// Converts the group to the classic protocol if all its members use that protocol. The conversion waits
+    /// while a link holds or stops the members, which would otherwise rebalance, and until they all know the
+    /// epoch that becomes their generation.
     pub fn downgrade_if_classic(&mut self, cx: &Context, config: &GroupConfig, fx: &mut Effects) {
         let Some(consumer) = &self.consumer else { return };
         let is_enabled = matches!(

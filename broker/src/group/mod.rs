@@ -1,11 +1,13 @@
 //! The group coordinator: members, generations, committed offsets and routes of consumer groups.
 //!
-//! It alone writes `__consumer_offsets`. The group APIs in `api` call it, one method each, and encode the responses.
+//! It alone writes `__consumer_offsets`. The group APIs in `api` call it, one method each, and encode the
+//! responses.
 //!
-//! Three modules without side effects decide: [`classic`] and [`consumer`] (KIP-848) are the state machines of the two group
-//! protocols, and `route` has the rules for groups that a link moves. A `state::Group` is changed under its lock, and its records
-//! are appended under the same lock, so that log and memory have the same order. A response about a group is sent
-//! once the group's newest write is durable. [`records`] is what survives a crash.
+//! Three modules without side effects decide: [`classic`] and [`consumer`] (KIP-848) are the state machines
+//! of the two group protocols, and `route` has the rules for groups that a link moves. A `state::Group` is
+//! changed under its lock, and its records are appended under the same lock, so that log and memory have the
+//! same order. A response about a group is sent once the group's newest write is durable. [`records`] is what
+//! survives a crash.
 
 mod admin;
 mod backing;

@@ -1,4 +1,5 @@
-//! Decides which clients get the offsets of a held group. An autoscaler needs the offsets before it starts the first consumer.
+//! Decides which clients get the offsets of a held group. An autoscaler needs the offsets before it starts
+//! the first consumer.
 
 use super::state::Group;
 use crate::server::ClientContext;
@@ -12,8 +13,8 @@ impl Group {
         }
     }
 
-    /// Whether this client's OffsetFetch request must wait. A member may believe that it owns partitions, and would resume at the
-    /// synced offsets, which are behind those of the source.
+    /// Whether this client's OffsetFetch request must wait. A member may believe that it owns partitions, and
+    /// would resume at the synced offsets, which are behind those of the source.
     pub fn holds_offset_fetch(&self, client: &ClientContext, topics: &[(String, Vec<i32>)]) -> bool {
         self.is_elsewhere(topics) && (!self.serves_offsets || self.may_be_member(client))
     }

@@ -1,5 +1,5 @@
-//! In a cluster, a broker coordinates the groups of the partitions of `__consumer_offsets` that it owns. Loads and unloads them
-//! as those partitions come and go.
+//! In a cluster, a broker coordinates the groups of the partitions of `__consumer_offsets` that it owns.
+//! Loads and unloads them as those partitions come and go.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::{expire, load};
 use crate::metadata::{Image, PartitionId};
 use crate::partition::{Partition, Partitions};
 
-/// The partitions from which the groups in memory were loaded, by index. A group writes only to these, so it can never write to a
-/// later tenure of its partition.
+/// The partitions from which the groups in memory were loaded, by index. A group writes only to these, so it
+/// can never write to a later tenure of its partition.
 pub(super) type Bound = Arc<RwLock<HashMap<i32, Arc<Partition>>>>;
 
 pub(super) async fn follow_owners(inner: Arc<Inner>, partitions: Partitions, bound: Bound) {
@@ -100,7 +100,8 @@ impl Groups {
         self.inner.backing.owned().into_iter().any(|index| !self.inner.loading.is_loaded(index))
     }
 
-    /// The partitions with a group that a link is stopping or about to release. That progress is only in memory.
+    /// The partitions with a group that a link is stopping or about to release. That progress is only in
+    /// memory.
     pub fn moving_partitions(&self, image: &Image) -> HashSet<PartitionId> {
         let Some(topic) = image.topic(OFFSETS_TOPIC) else { return HashSet::new() };
         let moving = self.inner.all().into_iter().filter_map(|group| {

@@ -1,5 +1,5 @@
-//! Detects a consumer that processes records although its group is held. Such a consumer uses `assign()` and takes its offsets from
-//! a checkpoint, so its rejected commits are the only requests that name the group.
+//! Detects a consumer that processes records although its group is held. Such a consumer uses `assign()` and
+//! takes its offsets from a checkpoint, so its rejected commits are the only requests that name the group.
 
 use super::Commit;
 

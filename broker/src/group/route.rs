@@ -1,5 +1,5 @@
-//! The route of a group that a link moves says where the group consumes: on the `source`, on the `target`, or on
-//! neither while it is `draining`. This module has the rules for changes, without side effects.
+//! The route of a group that a link moves says where the group consumes: on the `source`, on the `target`, or
+//! on neither while it is `draining`. This module has the rules for changes, without side effects.
 //!
 //! ```text
 //!   (none) ──Declare──▶ source ──▶ draining ──▶ target
@@ -8,11 +8,11 @@
 //!                          source ──▶ target        target ──▶ draining
 //! ```
 //!
-//! A group may be on the target with a share of its partitions, and with the others on the source. A share only grows; it
-//! goes back as a whole.
+//! A group may be on the target with a share of its partitions, and with the others on the source. A share
+//! only grows; it goes back as a whole.
 //!
-//! `target → source` in one step is rejected: the target's committed offsets are final only while the route is
-//! `draining`.
+//! `target → source` in one step is rejected: the target's committed offsets are final only while the route
+//! is `draining`.
 
 use towpath_wire::private::{GroupOp, LinkGroupError, Route, code};
 

@@ -1,5 +1,5 @@
-//! A group that is split between both clusters: its members here consume the partitions below its share, and its members on the
-//! source consume the others.
+//! A group that is split between both clusters: its members here consume the partitions below its share, and
+//! its members on the source consume the others.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,8 +19,9 @@ impl Group {
         self.route.as_ref().and_then(|route| route.share)
     }
 
-    /// Whether a consumer without membership must wait for an offset that it asks for: it would read here what the source's
-    /// members read. A request that names no partition never waits: kafka-go sends one after an empty assignment.
+    /// Whether a consumer without membership must wait for an offset that it asks for: it would read here
+    /// what the source's members read. A request that names no partition never waits: kafka-go sends one
+    /// after an empty assignment.
     pub fn is_elsewhere(&self, topics: &[(String, Vec<i32>)]) -> bool {
         let share = self.share().filter(|_| self.member_count() == 0);
         let is_elsewhere = |index: &i32| self.is_held() || share.is_some_and(|share| *index >= share);

@@ -1,4 +1,5 @@
-//! One group in memory. Carries out the effects of its state machine: appends records, and responds to waiting requests.
+//! One group in memory. Carries out the effects of its state machine: appends records, and responds to
+//! waiting requests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub(super) struct Group {
     pub timer_ms: Option<u64>,
     /// The newest write of [`Group::write_members`].
     pub members_write: Option<Write>,
-    /// Records of members that the log has not accepted yet, by key. They precede every later write of the group.
+    /// Records of members that the log has not accepted yet, by key. They precede every later write of the
+    /// group.
     unwritten: BTreeMap<Bytes, Option<Bytes>>,
     joins: HashMap<Token, oneshot::Sender<Reply<JoinResult>>>,
     syncs: HashMap<Token, oneshot::Sender<Reply<SyncResult>>>,
@@ -113,7 +115,8 @@ impl Group {
         self.route.as_ref().is_some_and(|route| route.route != Route::Target)
     }
 
-    /// Whether the route is `draining`: held members are parked, because the group may be released at any moment.
+    /// Whether the route is `draining`: held members are parked, because the group may be released at any
+    /// moment.
     pub fn is_draining(&self) -> bool {
         self.route.as_ref().is_some_and(|route| route.route == Route::Draining)
     }
@@ -155,7 +158,8 @@ impl Group {
         self.unwritten.insert(record.key, record.value);
     }
 
-    /// Queues all changes of the consumer protocol's state as one batch. If the log rejects the batch, the next call repeats it.
+    /// Queues all changes of the consumer protocol's state as one batch. If the log rejects the batch, the
+    /// next call repeats it.
     pub fn write_members(&mut self, backing: &dyn Backing) -> Result<(), ResponseError> {
         for entry in self.consumer.as_mut().map(ConsumerGroup::take_changes).unwrap_or_default() {
             self.queue(Record::consumer(&self.name, &entry));

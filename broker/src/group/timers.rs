@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 /// Longest wait when no deadline is set.
 const IDLE: Duration = Duration::from_secs(3_600);
 
-/// The next deadline of each group. An entry may be outdated: the group checks its own deadlines when it is called.
+/// The next deadline of each group. An entry may be outdated: the group checks its own deadlines when it is
+/// called.
 #[derive(Default)]
 pub(super) struct Timers {
     heap: Mutex<BinaryHeap<Reverse<(u64, String)>>>,

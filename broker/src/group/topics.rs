@@ -19,8 +19,8 @@ pub struct Topic {
 /// All topics at one moment.
 #[derive(Debug, Default)]
 pub struct Topics {
-    /// Changes when a topic is created, deleted or extended, and when an ACL changes. Until then, no subscription has to be
-    /// resolved again.
+    /// Changes when a topic is created, deleted or extended, and when an ACL changes. Until then, no
+    /// subscription has to be resolved again.
     pub version: u64,
     by_name: BTreeMap<String, Topic>,
     names: HashMap<Uuid, String>,

@@ -1,7 +1,8 @@
-//! Offsets that are committed in transactions (TxnOffsetCommit, KIP-447). They are pending until the transaction's marker.
+//! Offsets that are committed in transactions (TxnOffsetCommit, KIP-447). They are pending until the
+//! transaction's marker.
 //!
-//! Of two records for a partition, the later one wins, wherever the markers are. Compaction keeps the same record, so a restart
-//! ends in the same state.
+//! Of two records for a partition, the later one wins, wherever the markers are. Compaction keeps the same
+//! record, so a restart ends in the same state.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -67,7 +68,8 @@ impl PendingOffsets {
     }
 }
 
-/// The groups in which a producer may have pending offsets, by partition of `__consumer_offsets` and producer ID.
+/// The groups in which a producer may have pending offsets, by partition of `__consumer_offsets` and producer
+/// ID.
 #[derive(Default)]
 pub(super) struct GroupsByProducer(Mutex<HashMap<(i32, i64), BTreeSet<String>>>);
 
@@ -97,8 +99,8 @@ impl Groups {
         self.inner.loading.is_loaded(partition)
     }
 
-    /// Queues the offsets of a transaction. The caller holds the transaction's lock, and has checked that the transaction includes
-    /// the group's partition.
+    /// Queues the offsets of a transaction. The caller holds the transaction's lock, and has checked that the
+    /// transaction includes the group's partition.
     pub fn commit_in_transaction(
         &self,
         group_id: &str,
@@ -147,8 +149,8 @@ impl Groups {
         Ok(queued.results)
     }
 
-    /// Queues a marker for a partition of `__consumer_offsets`, and commits or drops the producer's pending offsets. The result
-    /// resolves once the marker is durable.
+    /// Queues a marker for a partition of `__consumer_offsets`, and commits or drops the producer's pending
+    /// offsets. The result resolves once the marker is durable.
     pub fn end_transaction(
         &self,
         partition: i32,
@@ -162,7 +164,8 @@ impl Groups {
         let key = (partition, marker.producer.id);
         let names = inner.groups_by_producer.0.lock().get(&key).cloned().unwrap_or_default();
         let groups: Vec<_> = names.iter().filter_map(|name| inner.find(name)).collect();
-        // Locked in the order of their names, and before the append, so that the marker is the latest write of each group.
+        // Locked in the order of their names, and before the append, so that the marker is the latest write
+        // of each group.
         let mut groups: Vec<_> = groups.iter().map(|group| group.lock()).collect();
         let write = inner.backing.append_marker(partition, marker)?;
         inner.groups_by_producer.0.lock().remove(&key);
@@ -231,8 +234,8 @@ impl TransactionReplay {
         }
     }
 
-    /// Gives the offsets of open transactions to their groups, after those are installed. `create` makes a group that has
-    /// nothing else in the log.
+    /// Gives the offsets of open transactions to their groups, after those are installed. `create` makes a
+    /// group that has nothing else in the log.
     pub fn install(self, inner: &Inner, partition: i32, create: impl Fn(&str) -> Group) {
         for (encoded_key, pending) in self.0.0 {
             let group_id = &pending.key.group;

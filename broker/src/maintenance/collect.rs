@@ -1,14 +1,16 @@
-//! Deletes unreferenced objects: tombstoned first, deleted a grace period later, then removed from the metadata.
+//! Deletes unreferenced objects: tombstoned first, deleted a grace period later, then removed from the
+//! metadata.
 //!
 //! ```text
 //! unreferenced ─▶ tombstoned (it can't be committed any more) ─ grace period ─▶ deleted ─▶ removed from the metadata
 //! ```
-//! A reader with an older image still finds the object during the grace period; later it sees that the object is gone
-//! and reads again with a new image. The removal also raises [`crate::metadata::Image::born_floor`], which voids
-//! a commit that was in progress the whole time: a put that arrives late leaves an orphan, and the next sweep finds it.
+//! A reader with an older image still finds the object during the grace period; later it sees that the object
+//! is gone and reads again with a new image. The removal also raises [`crate::metadata::Image::born_floor`],
+//! which voids a commit that was in progress the whole time: a put that arrives late leaves an orphan, and
+//! the next sweep finds it.
 //!
-//! The sweep lists the store, rarely, for what a crash left between a put and its commit, between a commit and the
-//! deletion of the previous snapshot, or during a start-up probe.
+//! The sweep lists the store, rarely, for what a crash left between a put and its commit, between a commit
+//! and the deletion of the previous snapshot, or during a start-up probe.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,8 +30,8 @@ const BULK_MAX: usize = 1_000;
 /// Orphans of a kind handled per sweep; the next one finds the rest.
 const ORPHANS_MAX: usize = 10_000;
 
-/// Deletes unreferenced objects from the object store. Its state is in memory, so a broker restart restarts every
-/// grace period.
+/// Deletes unreferenced objects from the object store. Its state is in memory, so a broker restart restarts
+/// every grace period.
 pub(crate) struct Collector {
     shared: Arc<Shared>,
     tombstoned_since: HashMap<ObjectId, Duration>,
@@ -50,8 +52,8 @@ impl Collector {
         self.delete_tombstoned().await;
     }
 
-    /// Sweeps at a start; a grace period later, when what a crash left just before the start is old enough; then once
-    /// per interval. A sweep that fails is repeated in the next round.
+    /// Sweeps at a start; a grace period later, when what a crash left just before the start is old enough;
+    /// then once per interval. A sweep that fails is repeated in the next round.
     pub(crate) async fn sweep_when_due(&mut self) {
         let now = self.shared.env.elapsed();
         let (interval, grace) = (self.shared.config.orphan_sweep_interval, self.shared.config.delete_grace);
@@ -76,17 +78,17 @@ impl Collector {
         self.shared.metrics.maintenance.sweeps.with_label_values(&[result]).inc();
     }
 
-    /// Tombstones segments that were put longer than the grace period ago and never committed. Such snapshots and
-    /// probes are deleted at once.
+    /// Tombstones segments that were put longer than the grace period ago and never committed. Such snapshots
+    /// and probes are deleted at once.
     pub(crate) async fn sweep(&self) -> object_store::Result<()> {
         let shared = &self.shared;
-        // The image is read after the listing, so it has every commit up to then. An object committed later is not
-        // tombstoned: the metadata refuses that.
+        // The image is read after the listing, so it has every commit up to then. An object committed later
+        // is not tombstoned: the metadata refuses that.
         let undecided = |object: &ObjectId| !is_decided(&shared.metadata.image(), *object);
         let of_segment = |key: &str| key.rsplit_once('/')?.1.parse().ok().map(ObjectId);
         let mut orphans = self.older_than_grace("segments", |key| of_segment(&key).filter(undecided)).await?;
-        // A snapshot's commit is that of the segment it was taken with; a name without a segment is not that of a
-        // snapshot.
+        // A snapshot's commit is that of the segment it was taken with; a name without a segment is not that
+        // of a snapshot.
         let unreferenced = |key: String| {
             let segment = segment_of_snapshot(&key)?;
             (!refers_to_snapshot(&shared.metadata.image(), &key)).then_some((key, segment))
@@ -101,8 +103,8 @@ impl Collector {
         }
         shared.metrics.maintenance.orphans.inc_by(orphans.len() as u64);
         self.tombstone(orphans).await;
-        // Where tombstoning failed, the commit may still succeed and must find its snapshot: the next sweep decides.
-        // An unreferenced snapshot is never read: a broker that starts uses the newest image.
+        // Where tombstoning failed, the commit may still succeed and must find its snapshot: the next sweep
+        // decides. An unreferenced snapshot is never read: a broker that starts uses the newest image.
         let image = shared.metadata.image();
         let decided = |(key, segment): &(String, ObjectId)| {
             is_decided(&image, *segment) && !refers_to_snapshot(&image, key)
@@ -117,7 +119,8 @@ impl Collector {
         Ok(())
     }
 
-    /// The objects of a folder that are older than the grace period and that `of` selects; at most [`ORPHANS_MAX`].
+    /// The objects of a folder that are older than the grace period and that `of` selects; at most
+    /// [`ORPHANS_MAX`].
     async fn older_than_grace<T>(
         &self,
         folder: &str,

@@ -1,5 +1,5 @@
-//! Background work on the logs of a broker's partitions: upload, retention, merging, compaction, and the deletion of
-//! unreferenced objects.
+//! Background work on the logs of a broker's partitions: upload, retention, merging, compaction, and the
+//! deletion of unreferenced objects.
 //!
 //! Each job is a type that owns the job's state. [`Maintenance`] creates the jobs and starts their tasks. The
 //! partitions and their locks belong to `partition`.
@@ -70,8 +70,8 @@ impl Maintenance {
         Merger::new(self.shared.clone(), self.rewrite_locks.clone(), rules)
     }
 
-    /// Runs retention and then the collector once per interval. The two jobs share a task, so that the objects that
-    /// retention releases are tombstoned in the same round.
+    /// Runs retention and then the collector once per interval. The two jobs share a task, so that the
+    /// objects that retention releases are tombstoned in the same round.
     async fn retain_and_collect(self, stopping: CancellationToken) {
         let (retention, mut collector) = (self.retention(), self.collector());
         let is_controller = || self.shared.metadata.image().is_controller(self.shared.config.node_id);
@@ -89,7 +89,8 @@ impl Maintenance {
                     collector.collect().await;
                 }
             };
-            // Shutdown also cancels a round in progress: while the store is down, each proposal takes half a minute.
+            // Shutdown also cancels a round in progress: while the store is down, each proposal takes half a
+            // minute.
             tokio::select! {
                 () = round => {}
                 () = stopping.cancelled() => return,

@@ -3,9 +3,9 @@
 //! ```text
 //! lock ─▶ ranges of the image ─▶ read, rewrite ─▶ put (retried) ─▶ SegmentsMerged (retried)
 //! ```
-//! When the entry is applied, it skips ranges that have changed meanwhile (expired, deleted, replaced). If that is
-//! all of them, the new object stays unreferenced and is deleted as an orphan. A crash at any point leaves either the
-//! old ranges or the new ones.
+//! When the entry is applied, it skips ranges that have changed meanwhile (expired, deleted, replaced). If
+//! that is all of them, the new object stays unreferenced and is deleted as an orphan. A crash at any point
+//! leaves either the old ranges or the new ones.
 
 use std::collections::BTreeSet;
 
@@ -48,11 +48,11 @@ pub(crate) enum Replaced {
 }
 
 impl Replacement {
-    /// An empty object with a new name. `generation`: how often its bytes were merged, this time included; a rewrite
-    /// that joins no objects passes that of its sources.
+    /// An empty object with a new name. `generation`: how often its bytes were merged, this time included; a
+    /// rewrite that joins no objects passes that of its sources.
     ///
-    /// Create it only when its content is available: an object that is not committed within `delete_grace` can't be
-    /// committed any more.
+    /// Create it only when its content is available: an object that is not committed within `delete_grace`
+    /// can't be committed any more.
     pub fn new(shared: &Shared, generation: u8) -> Replacement {
         // In this order: `born` must not be newer than the object's name.
         let born = shared.metadata.image().version;
@@ -60,15 +60,17 @@ impl Replacement {
         Replacement { segment, born, generation, replaced: BTreeSet::new() }
     }
 
-    /// Replaces a run of consecutive ranges of one partition by these batches, in order, at their offsets; there may
-    /// be fewer than before, or none. Partitions come in the order of topic id and index, each once.
+    /// Replaces a run of consecutive ranges of one partition by these batches, in order, at their offsets;
+    /// there may be fewer than before, or none. Partitions come in the order of topic id and index, each
+    /// once.
     pub fn add_batches(&mut self, run: &[SegmentRange], batches: impl IntoIterator<Item = Batch>) {
         if let Some(cover) = self.cover(run) {
             self.segment.add_batches(cover, batches);
         }
     }
 
-    /// As [`Replacement::add_batches`], with complete pages whose checksums were verified and are carried over.
+    /// As [`Replacement::add_batches`], with complete pages whose checksums were verified and are carried
+    /// over.
     pub fn add_pages(&mut self, run: &[SegmentRange], pages: impl IntoIterator<Item = (PageInfo, Bytes)>) {
         if let Some(cover) = self.cover(run) {
             self.segment.add_pages(cover, pages);
@@ -111,8 +113,8 @@ impl Shared {
         Written { entry: SegmentsMerged { object, born, generation, size_bytes, ranges, replaced } }
     }
 
-    /// Commits durable replacements, each by itself, and resolves unknown outcomes. Proposed together, they share one
-    /// object of the metadata log.
+    /// Commits durable replacements, each by itself, and resolves unknown outcomes. Proposed together, they
+    /// share one object of the metadata log.
     pub async fn commit(&self, written: Vec<Written>) -> Vec<Replaced> {
         futures::future::join_all(written.into_iter().map(|written| self.commit_one(written.entry))).await
     }

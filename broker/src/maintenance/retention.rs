@@ -1,5 +1,5 @@
-//! Retention of records, and expiry of idle producers and of unread prefetches. Retention deletes whole ranges: a merged range expires with
-//! its youngest record.
+//! Retention of records, and expiry of idle producers and of unread prefetches. Retention deletes whole
+//! ranges: a merged range expires with its youngest record.
 //!
 //! A broker may decide this only while no other has taken over its partitions: [`Shared::is_superseded`].
 
@@ -55,8 +55,8 @@ pub(crate) fn successor(image: &Image, node_id: i32, epoch: i64) -> Option<Fence
 }
 
 impl Shared {
-    /// Whether another broker has taken over this id, according to the newest metadata; also true if they can't be
-    /// read. A takeover ends the WAL, and with it the broker.
+    /// Whether another broker has taken over this id, according to the newest metadata; also true if they
+    /// can't be read. A takeover ends the WAL, and with it the broker.
     pub(crate) async fn is_superseded(&self) -> bool {
         if self.wal.has_failed() {
             return true;
@@ -79,8 +79,8 @@ impl Shared {
 }
 
 impl Partition {
-    /// The new log start, if retention or the source has advanced it past the one in the metadata. A mirror follows
-    /// its source and has no retention of its own.
+    /// The new log start, if retention or the source has advanced it past the one in the metadata. A mirror
+    /// follows its source and has no retention of its own.
     fn retained_from(&self, now_ms: i64) -> Option<i64> {
         let view = self.view()?;
         let image = self.shared.metadata.image();
@@ -125,8 +125,8 @@ impl Partition {
     }
 }
 
-/// Whether all of a range is older than `before_ms`. Records without a timestamp, as from message format v0, expire with the next
-/// range that has one.
+/// Whether all of a range is older than `before_ms`. Records without a timestamp, as from message format v0,
+/// expire with the next range that has one.
 fn is_older(range: &SegmentRange, before_ms: i64) -> bool {
     (0..before_ms).contains(&range.max_timestamp_ms)
 }

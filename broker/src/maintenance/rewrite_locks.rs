@@ -1,8 +1,8 @@
 //! Locks between merging and compaction, so that they never rewrite the same partition at once.
 //!
-//! Compaction has priority, as it reads for minutes what merging would replace in seconds: it locks its partition, which no merge
-//! takes from then on, and waits for the merge in progress. Without the locks nothing would be lost (a replacement whose ranges
-//! have changed is skipped), but work would be wasted.
+//! Compaction has priority, as it reads for minutes what merging would replace in seconds: it locks its
+//! partition, which no merge takes from then on, and waits for the merge in progress. Without the locks
+//! nothing would be lost (a replacement whose ranges have changed is skipped), but work would be wasted.
 
 use std::collections::HashSet;
 
@@ -40,8 +40,8 @@ impl Drop for RewriteGuard<'_> {
 }
 
 impl RewriteLocks {
-    /// Locks a partition for compaction: no merge takes it from now on. Waits for the merge under way, if that has it.
-    /// One pass at a time.
+    /// Locks a partition for compaction: no merge takes it from now on. Waits for the merge under way, if
+    /// that has it. One pass at a time.
     pub(crate) async fn lock_for_compaction(&self, partition: PartitionId) -> RewriteGuard<'_> {
         self.locked.send_modify(|locked| locked.compacting = Some(partition));
         let guard = RewriteGuard { locks: self, unlock: |locked| locked.compacting = None };

@@ -4,8 +4,8 @@
 //! cut (each partition under its lock: batches, state) ─▶ all of it durable in the WAL ─▶ put object
 //! ─▶ SegmentCommitted, with the state ─▶ batches become cache ─▶ trim WAL
 //! ```
-//! State that is too large for the entry (`snapshot_inline_bytes_max`) is an object of its own, put before, and the
-//! previous one is deleted afterwards:
+//! State that is too large for the entry (`snapshot_inline_bytes_max`) is an object of its own, put before,
+//! and the previous one is deleted afterwards:
 //! ```text
 //! ─▶ put object, put snapshot ─▶ SegmentCommitted ─▶ … ─▶ delete the previous snapshot
 //! ```
@@ -35,8 +35,8 @@ const UPLOAD_ENDS_WITHIN: Duration = Duration::from_secs(5);
 /// In a cluster, an upload is due once the WAL has this many slots, because a takeover must read them all.
 const CLUSTER_SLOTS_MAX: u64 = 1_024;
 
-/// Frozen partitions that change their owner with an upload. The upload's WAL boundary is past all of their records, so the rest of
-/// the WAL only has partitions that this broker owns.
+/// Frozen partitions that change their owner with an upload. The upload's WAL boundary is past all of their
+/// records, so the rest of the WAL only has partitions that this broker owns.
 #[derive(Default)]
 pub(crate) struct Transfer {
     pub owners: BTreeMap<PartitionId, i32>,
@@ -79,9 +79,9 @@ impl Uploader {
         Uploader { shared, registry }
     }
 
-    /// Uploads when enough bytes wait or the oldest has waited long enough; otherwise sleeps until it is notified.
-    /// When the broker stops, an upload under way may finish: if it were cut off after its commit, the same batches
-    /// would be uploaded again, and refused.
+    /// Uploads when enough bytes wait or the oldest has waited long enough; otherwise sleeps until it is
+    /// notified. When the broker stops, an upload under way may finish: if it were cut off after its commit,
+    /// the same batches would be uploaded again, and refused.
     pub(super) async fn run(self, stopping: CancellationToken) {
         let work = async {
             if self.shared.config.upload_at_start && self.upload_due_in().is_some() {
@@ -142,7 +142,8 @@ impl Uploader {
         self.upload(&self.shared.uploading.lock().await, &Transfer::default()).await;
     }
 
-    /// Returns once the commit has taken effect, or never can. The image then shows who owns the partitions of `transfer`.
+    /// Returns once the commit has taken effect, or never can. The image then shows who owns the partitions
+    /// of `transfer`.
     pub(crate) async fn upload(&self, _uploading: &tokio::sync::MutexGuard<'_, ()>, transfer: &Transfer) {
         let began = self.shared.env.elapsed();
         // Read before the cut, which then has every record that the WAL will ever acknowledge.
@@ -215,7 +216,8 @@ impl Uploader {
         }
     }
 
-    /// Uploads the records of a detached WAL from memory, until the WAL is sealed or another broker has taken over.
+    /// Uploads the records of a detached WAL from memory, until the WAL is sealed or another broker has taken
+    /// over.
     pub(crate) async fn seal_detached(&self) {
         let (shared, node_id) = (&self.shared, self.shared.config.node_id);
         let is_open = || {
@@ -313,8 +315,9 @@ impl Uploader {
     /// Proposes until the outcome is known; false when the broker stops or the entry is refused.
     async fn commit(&self, object: ObjectId, entries: Vec<Entry>) -> bool {
         let mut delays = RetryPolicy::FOREVER.delays(&self.shared.env);
-        // A batch may get a late copy of the entries. That copy must not transfer a partition that was thawed meanwhile. Nor must it
-        // replace the snapshot of a later upload, which only its overlapping ranges prevent.
+        // A batch may get a late copy of the entries. That copy must not transfer a partition that was thawed
+        // meanwhile. Nor must it replace the snapshot of a later upload, which only its overlapping ranges
+        // prevent.
         let may_be_batched = entries.iter().all(|entry| match entry {
             Entry::SegmentCommitted(segment) => !segment.ranges.is_empty(),
             other => matches!(other, Entry::HandoffsAbsorbed(_)),
@@ -331,7 +334,8 @@ impl Uploader {
                     return true;
                 }
                 Err(ProposeError::Closed) => return false,
-                // The upload took longer than the grace period, so the orphan sweep may have tombstoned its object.
+                // The upload took longer than the grace period, so the orphan sweep may have tombstoned its
+                // object.
                 Err(ProposeError::Rejected(
                     rejection @ (Rejection::ObjectTombstoned(_) | Rejection::ObjectLate { .. }),
                 )) => {

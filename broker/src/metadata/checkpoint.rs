@@ -3,8 +3,8 @@
 //! ```text
 //! format u8 = 1 | flags u8 | state length varint | state (JSON) | objects | ranges
 //! ```
-//! [`State`], objects and ranges are all that is persistent; the rest of the image is derived. A flag says that the state has
-//! something that an older broker must not ignore: it stops there.
+//! [`State`], objects and ranges are all that is persistent; the rest of the image is derived. A flag says
+//! that the state has something that an older broker must not ignore: it stops there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use super::varint::{Reader, Unreadable, put_bytes, put_u64, put_uuid};
 use crate::security::acl::Acl;
 
 const FORMAT: u8 = 1;
-/// There are SCRAM credentials. Without them a broker would refuse their users, and drop them at its next checkpoint.
+/// There are SCRAM credentials. Without them a broker would refuse their users, and drop them at its next
+/// checkpoint.
 const HAS_CREDENTIALS: u8 = 1;
 /// There are ACLs. A broker that dropped them would open the cluster.
 const HAS_ACLS: u8 = 2;

@@ -87,15 +87,16 @@ pub struct Incarnation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     pub owner: i32,
-    /// Rises with each transfer and each restart of the owner, so that a partition that has left and returned is not mistaken for
-    /// one that stayed.
+    /// Rises with each transfer and each restart of the owner, so that a partition that has left and returned
+    /// is not mistaken for one that stayed.
     pub tenure: u64,
     /// The time of the last transfer (UTC ms); 0 if there was none.
     pub transferred_ms: i64,
     /// The replicas of the last reassignment. The first one that is up should be the owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pinned: Vec<i32>,
-    /// The previous owner's snapshot of the partition. Empty once the owner's own snapshot includes the partition.
+    /// The previous owner's snapshot of the partition. Empty once the owner's own snapshot includes the
+    /// partition.
     #[serde(default, with = "text_of_bytes", skip_serializing_if = "Bytes::is_empty")]
     pub handed: Bytes,
     /// From the previous owner, for this tenure only.
@@ -174,8 +175,8 @@ impl Image {
         self.members().filter(|(_, member)| member.state == MemberState::Up).map(|(node_id, _)| node_id)
     }
 
-    /// The broker that balances, deletes objects and writes checkpoints. It has no state of its own, so two brokers that both
-    /// consider themselves the controller only repeat work.
+    /// The broker that balances, deletes objects and writes checkpoints. It has no state of its own, so two
+    /// brokers that both consider themselves the controller only repeat work.
     pub fn controller(&self) -> Option<i32> {
         self.up_brokers().next()
     }
@@ -228,8 +229,9 @@ impl Image {
         self.change_topic(topic_id, |topic| topic.partitions.get_mut(index as usize).map(change));
     }
 
-    /// Clients ignore metadata with a lower leader epoch than they have seen or committed for a topic's name. Epochs rise with every
-    /// transfer, so a topic that is created again must continue above them, or running consumers would never read it.
+    /// Clients ignore metadata with a lower leader epoch than they have seen or committed for a topic's name.
+    /// Epochs rise with every transfer, so a topic that is created again must continue above them, or running
+    /// consumers would never read it.
     pub(super) fn remember_deleted(&mut self, topic: &TopicImage) {
         let highest =
             topic.partitions.iter().map(|partition| partition.leader_epoch).max().filter(|epoch| *epoch > 0);
@@ -240,8 +242,8 @@ impl Image {
         }
     }
 
-    /// Empty partitions, assigned round-robin so that no partition is ever without an owner. Every replay repeats this rule, so it
-    /// must not change. The balancer corrects its result.
+    /// Empty partitions, assigned round-robin so that no partition is ever without an owner. Every replay
+    /// repeats this rule, so it must not change. The balancer corrects its result.
     pub(super) fn new_partitions(&mut self, topic: &str, count: usize) -> Vec<PartitionImage> {
         let mut partitions = vec![PartitionImage::default(); count];
         let mut owners: Vec<i32> = self.up_brokers().collect();

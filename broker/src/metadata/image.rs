@@ -17,8 +17,8 @@ use crate::address::address;
 use crate::safeguard::Safeguard;
 use crate::security::acl::Acls;
 
-/// The cluster's metadata at one point of the log. Cloning is cheap; a change copies only the maps and the topics
-/// that it touches.
+/// The cluster's metadata at one point of the log. Cloning is cheap; a change copies only the maps and the
+/// topics that it touches.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Image {
     /// The cluster's id as Kafka clients see it; empty before the first entry.
@@ -45,10 +45,11 @@ pub struct Image {
     pub wals: Arc<BTreeMap<i32, WalImage>>,
     /// Committed data objects that ranges may still refer to.
     pub objects: Arc<HashMap<ObjectId, ObjectImage>>,
-    /// Objects that can no longer be committed because they are being deleted, with the `version` of their tombstone.
+    /// Objects that can no longer be committed because they are being deleted, with the `version` of their
+    /// tombstone.
     pub tombstoned: Arc<BTreeMap<ObjectId, u64>>,
-    /// Objects begun at an earlier `version` can no longer be committed: such an object may have been deleted, and
-    /// its tombstone removed. Only rises.
+    /// Objects begun at an earlier `version` can no longer be committed: such an object may have been
+    /// deleted, and its tombstone removed. Only rises.
     pub born_floor: u64,
     /// The first free producer id.
     pub next_producer_id: i64,
@@ -89,7 +90,8 @@ impl TopicImage {
         self.mirror.as_ref().filter(|mirror| ![PROMOTED, WRITTEN_BACK].contains(&mirror.state.as_str()))
     }
 
-    /// The link that mirrors the topic or writes it back. That link keeps the offsets of both sides identical.
+    /// The link that mirrors the topic or writes it back. That link keeps the offsets of both sides
+    /// identical.
     pub fn active_link(&self) -> Option<&str> {
         self.mirror.as_ref().filter(|mirror| mirror.state != PROMOTED).map(|mirror| mirror.link.as_str())
     }
@@ -165,7 +167,8 @@ pub struct WalImage {
     /// The slot where recovery of an object WAL begins; `None`: it is a disk WAL.
     #[serde(default)]
     pub position: Option<WalPosition>,
-    /// The registration that sealed the WAL, if it was not written since: it holds no records from `trimmed_to` on.
+    /// The registration that sealed the WAL, if it was not written since: it holds no records from
+    /// `trimmed_to` on.
     #[serde(default)]
     pub sealed_by: Option<i64>,
     /// The WAL that was bound before this one, if it was sealed: its remains are not needed.
@@ -173,8 +176,8 @@ pub struct WalImage {
     pub replaced: Option<Uuid>,
     /// The producer state exactly at `trimmed_to`.
     pub snapshot: Option<SnapshotAt>,
-    /// The key of the previous snapshot, if it was an object. It is deleted right after the commit or, after a crash,
-    /// by the next sweep.
+    /// The key of the previous snapshot, if it was an object. It is deleted right after the commit or, after
+    /// a crash, by the next sweep.
     #[serde(default)]
     pub former: Option<String>,
     #[serde(default, skip_serializing_if = "super::entry::WalStores::is_empty")]
@@ -223,7 +226,8 @@ pub struct WalPosition {
     pub epoch: i64,
     /// The slot.
     pub slot: u64,
-    /// How long a broker of that epoch may answer after its last proof that no other broker has taken over (ms).
+    /// How long a broker of that epoch may answer after its last proof that no other broker has taken over
+    /// (ms).
     pub lease_ms: u64,
 }
 
@@ -304,8 +308,8 @@ impl Image {
         }
     }
 
-    /// Applies one entry, or returns why it takes no effect. Deterministic: the same image and entry give the same
-    /// result on every broker. A rejected entry changes nothing.
+    /// Applies one entry, or returns why it takes no effect. Deterministic: the same image and entry give the
+    /// same result on every broker. A rejected entry changes nothing.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), Rejection> {
         entry.apply(self)
     }

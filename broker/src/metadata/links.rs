@@ -1,4 +1,5 @@
-//! What the image of a cluster has about links: their pauses of producers, and the state that travels with their partitions.
+//! What the image of a cluster has about links: their pauses of producers, and the state that travels with
+//! their partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,8 +9,8 @@ use towpath_wire::private::Forwarded;
 
 use super::Image;
 
-/// No broker whose image has a hold admits produce requests or new transactions for its topics. That includes the new owner of a
-/// partition, so partitions may be transferred meanwhile.
+/// No broker whose image has a hold admits produce requests or new transactions for its topics. That includes
+/// the new owner of a partition, so partitions may be transferred meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerHold {
     /// Random.
@@ -20,7 +21,8 @@ pub struct ProducerHold {
     pub for_ms: u64,
 }
 
-/// What the owner of a linked partition keeps in memory. A transfer hands it over; a restart or a takeover resets it.
+/// What the owner of a linked partition keeps in memory. A transfer hands it over; a restart or a takeover
+/// resets it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkProgress {

@@ -1,11 +1,11 @@
 //! The cluster's metadata: topics, configs, segment commits, registrations, epochs.
 //!
-//! Owns the persistent entry kinds (one file each under `entry/`), the [`Image`] that results from replaying them,
-//! and [`Metadata`], the handle that proposes entries and follows the shared log. Never touches a partition's data
-//! and never speaks the Kafka protocol; the server, the partitions and the groups call it.
+//! Owns the persistent entry kinds (one file each under `entry/`), the [`Image`] that results from replaying
+//! them, and [`Metadata`], the handle that proposes entries and follows the shared log. Never touches a
+//! partition's data and never speaks the Kafka protocol; the server, the partitions and the groups call it.
 //!
-//! Only [`Image::apply`] decides whether an entry takes effect, in the order of the log. So every broker that replays
-//! the same log holds the same image.
+//! Only [`Image::apply`] decides whether an entry takes effect, in the order of the log. So every broker that
+//! replays the same log holds the same image.
 
 mod checkpoint;
 mod cluster;
@@ -36,6 +36,6 @@ pub use segments::{ObjectId, ObjectImage, PartitionSegments, SegmentRange};
 pub use service::{Metadata, OpenError, ProposeError};
 pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};
 
-/// The first producer id that this cluster assigns. Ids mirrored from a source start at zero, so the two never
-/// collide.
+/// The first producer id that this cluster assigns. Ids mirrored from a source start at zero, so the two
+/// never collide.
 pub const PRODUCER_ID_FIRST: i64 = 1 << 62;

@@ -87,7 +87,8 @@ impl PartitionSegments {
         self.ranges.push(range);
     }
 
-    /// The indexes of the ranges that `range` covers exactly: it starts where one starts and ends where one ends.
+    /// The indexes of the ranges that `range` covers exactly: it starts where one starts and ends where one
+    /// ends.
     pub(super) fn run_of(&self, range: &SegmentRange) -> Option<std::ops::Range<usize>> {
         let first = self.ranges.partition_point(|held| held.base_offset < range.base_offset);
         let after = self.ranges.partition_point(|held| held.last_offset <= range.last_offset);
@@ -117,8 +118,8 @@ pub struct ObjectImage {
     pub live_ranges: u32,
     /// How often its bytes were merged; 0 after an upload.
     pub generation: u8,
-    /// Orders the objects of a generation by age: the index of the entry that committed it or, after a merge, the
-    /// largest layer among its sources. All objects merged from the same sources share it.
+    /// Orders the objects of a generation by age: the index of the entry that committed it or, after a merge,
+    /// the largest layer among its sources. All objects merged from the same sources share it.
     pub layer: u64,
 }
 

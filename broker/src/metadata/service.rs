@@ -34,7 +34,8 @@ pub struct Metadata {
     tasks: Background,
 }
 
-/// Passes encoded entries to [`Metadata::propose_batch`] on some broker, or returns `None` if the caller should append them.
+/// Passes encoded entries to [`Metadata::propose_batch`] on some broker, or returns `None` if the caller
+/// should append them.
 type Batcher = Box<dyn Fn(Bytes) -> Option<BoxFuture<'static, ()>> + Send + Sync>;
 
 /// The newest image, as the writer publishes it.
@@ -104,8 +105,8 @@ impl ProposeError {
 }
 
 impl Metadata {
-    /// Replays the shared log under `metadata/`; creates the cluster's id at the first start. Must be called in a
-    /// tokio runtime: there this broker's only writer of the log runs until every clone is dropped.
+    /// Replays the shared log under `metadata/`; creates the cluster's id at the first start. Must be called
+    /// in a tokio runtime: there this broker's only writer of the log runs until every clone is dropped.
     pub async fn open(store: Arc<dyn ObjectStore>, env: Env, node_id: i32) -> Result<Metadata, OpenError> {
         Metadata::open_with(store, env, node_id, LogOptions::default()).await
     }
@@ -160,17 +161,17 @@ impl Metadata {
         }
     }
 
-    /// Appends an entry and returns the image in which it took effect, or the rule that it violates at the end of the
-    /// log.
+    /// Appends an entry and returns the image in which it took effect, or the rule that it violates at the
+    /// end of the log.
     ///
-    /// Proposals that wait at the same time share one object of the store. Dropping the future does not cancel the
-    /// proposal.
+    /// Proposals that wait at the same time share one object of the store. Dropping the future does not
+    /// cancel the proposal.
     pub async fn propose(&self, entry: Entry) -> Result<Arc<Image>, ProposeError> {
         self.propose_all(vec![entry]).await
     }
 
-    /// Appends entries that take effect together or not at all. Returns the error of the first entry that violates a
-    /// rule.
+    /// Appends entries that take effect together or not at all. Returns the error of the first entry that
+    /// violates a rule.
     pub async fn propose_all(&self, entries: Vec<Entry>) -> Result<Arc<Image>, ProposeError> {
         if entries.is_empty() {
             return Ok(self.image());
@@ -186,8 +187,9 @@ impl Metadata {
         self.batcher.get_or_init(|| batcher);
     }
 
-    /// As [`Metadata::propose_all`], for entries that commit `object` and can wait for those of other brokers. A copy of the entries may
-    /// be proposed at any later time, so the caller must not rely on a rejection whose reason can disappear.
+    /// As [`Metadata::propose_all`], for entries that commit `object` and can wait for those of other
+    /// brokers. A copy of the entries may be proposed at any later time, so the caller must not rely on a
+    /// rejection whose reason can disappear.
     pub(crate) async fn propose_commit(
         &self,
         object: ObjectId,
@@ -221,13 +223,14 @@ impl Metadata {
         }
     }
 
-    /// Reads the log to its end and returns the image there: a linearizable read with one request to the store.
+    /// Reads the log to its end and returns the image there: a linearizable read with one request to the
+    /// store.
     pub async fn refresh(&self) -> Result<Arc<Image>, ProposeError> {
         self.request(Request::Refresh).await?
     }
 
-    /// Sets how to poll for entries of other brokers. By default the log is polled only while another broker is
-    /// registered.
+    /// Sets how to poll for entries of other brokers. By default the log is polled only while another broker
+    /// is registered.
     pub async fn set_polling(&self, polling: Polling) -> Result<(), ProposeError> {
         self.request(|reply| Request::SetPolling(polling, reply)).await
     }

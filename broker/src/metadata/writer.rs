@@ -1,8 +1,8 @@
 //! The only task of a broker that appends to the metadata log and replays it.
 //!
-//! Proposals are checked against the image at the end of the log and appended exactly there. If another broker appended first,
-//! its entries are replayed and the proposals checked again. So every appended entry is valid at its position, and a proposal is
-//! only rejected if a replay would have rejected it too.
+//! Proposals are checked against the image at the end of the log and appended exactly there. If another
+//! broker appended first, its entries are replayed and the proposals checked again. So every appended entry
+//! is valid at its position, and a proposal is only rejected if a replay would have rejected it too.
 
 use std::sync::Arc;
 
@@ -295,8 +295,8 @@ impl Writer {
         self.tail.set(self.polling.unwrap_or(by_rule));
     }
 
-    /// Writes a checkpoint in the background, then trims the log up to the previous one: readers that lag a little
-    /// still find their entries.
+    /// Writes a checkpoint in the background, then trims the log up to the previous one: readers that lag a
+    /// little still find their entries.
     async fn checkpoint_when_due(&mut self) {
         if self.image.version - self.checkpointed < CHECKPOINT_EVERY
             || !self.image.is_controller(self.node_id)

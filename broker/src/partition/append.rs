@@ -71,7 +71,8 @@ impl Partition {
         let bytes = records.len();
         let mut state = self.state.lock();
         state.usable()?;
-        // A link may have found this log empty since the batches were validated, and is about to replace the topic.
+        // A link may have found this log empty since the batches were validated, and is about to replace the
+        // topic.
         if state.log.log_end == state.log.log_start
             && let Some(mirror) =
                 self.shared.metadata.image().topic_by_id(self.name.topic_id).and_then(|it| it.link())
@@ -129,7 +130,8 @@ impl Partition {
         })
     }
 
-    /// The answer to a batch that the log has already, from whichever side it came; `None`: it is not known to have it.
+    /// The answer to a batch that the log has already, from whichever side it came; `None`: it is not known
+    /// to have it.
     pub fn repeated(&self, records: &[u8]) -> Option<Appended> {
         let batch = first_batch(records).ok()??;
         let mut state = self.state.lock();

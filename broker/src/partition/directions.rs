@@ -1,4 +1,5 @@
-//! Describes where a partition's batches are in the store, so that a broker in another zone can read them from there.
+//! Describes where a partition's batches are in the store, so that a broker in another zone can read them
+//! from there.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +13,8 @@ use crate::storage::SlotId;
 
 /// The most slots or segment ranges in one [`Directions`].
 const SOURCES_MAX: usize = 32;
-/// A merged range can have millions of aborted transactions, so directions end after the marker of about this many.
+/// A merged range can have millions of aborted transactions, so directions end after the marker of about this
+/// many.
 const ABORTED_MAX: usize = 256;
 const BUCKETS: usize = 1_024;
 
@@ -36,7 +38,8 @@ pub(crate) enum Source {
 }
 
 impl Partition {
-    /// Directions to about `bytes_max` of the batches from `from` up to `bound`, which a reader with this isolation may see.
+    /// Directions to about `bytes_max` of the batches from `from` up to `bound`, which a reader with this
+    /// isolation may see.
     pub(crate) fn directions(
         &self,
         from: i64,
@@ -75,8 +78,8 @@ impl Partition {
         Ok(directions)
     }
 
-    /// The caller holds the partition's lock. So the image has every upload, and every compaction whose aborted transactions
-    /// the partition has forgotten.
+    /// The caller holds the partition's lock. So the image has every upload, and every compaction whose
+    /// aborted transactions the partition has forgotten.
     fn in_segments(&self, from: i64, end: i64, bytes_max: usize) -> Directions {
         let image = self.shared.metadata.image();
         let ranges = image.segments(self.name.topic_id, self.name.index).map(|held| held.from(from));
@@ -125,7 +128,8 @@ impl Partition {
     }
 }
 
-/// Which high watermarks have advanced. Partitions share a fixed number of buckets, so a reader may be woken in vain.
+/// Which high watermarks have advanced. Partitions share a fixed number of buckets, so a reader may be woken
+/// in vain.
 pub(crate) struct Advances {
     count: AtomicU64,
     /// The count after the last advance in each bucket.

@@ -226,7 +226,8 @@ pub enum RecordFault {
 /// The records for which a batch is refused, as Kafka names them to the producer (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedRecords {
-    /// The index in the batch and the fault of each, in order. Never empty, and capped for very large batches.
+    /// The index in the batch and the fault of each, in order. Never empty, and capped for very large
+    /// batches.
     pub records: Vec<(i32, RecordFault)>,
     /// How many records the batch has.
     pub batch_records: i32,

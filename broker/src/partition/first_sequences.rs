@@ -1,14 +1,16 @@
 //! The sequence numbers with which transactional producers must begin in a partition.
 //!
-//! A partition accepts any sequence number from a producer that it does not know. If the producer's first batch gets a retriable
-//! error and its second batch is accepted, the first one can never be appended. So the partition remembers the rejected batch.
+//! A partition accepts any sequence number from a producer that it does not know. If the producer's first
+//! batch gets a retriable error and its second batch is accepted, the first one can never be appended. So the
+//! partition remembers the rejected batch.
 
 use std::collections::HashMap;
 
 use super::handoff::FIRST_BATCH_WITHIN;
 use super::{Partition, ProducerEpoch};
 
-/// When more producers than this are waiting, all are forgotten. A forgotten producer may have to abort its transaction.
+/// When more producers than this are waiting, all are forgotten. A forgotten producer may have to abort its
+/// transaction.
 const PRODUCERS_MAX: usize = 1_024;
 
 /// By producer ID: the epoch and the lowest base sequence of the rejected batches.
@@ -26,12 +28,14 @@ impl FirstSequences {
 }
 
 impl Partition {
-    /// Whether a sequence gap may be a batch that this broker or the previous owner has just rejected. The transactional batch behind
-    /// the gap then gets a retriable error too, because librdkafka fails its transaction on `OUT_OF_ORDER_SEQUENCE_NUMBER`.
+    /// Whether a sequence gap may be a batch that this broker or the previous owner has just rejected. The
+    /// transactional batch behind the gap then gets a retriable error too, because librdkafka fails its
+    /// transaction on `OUT_OF_ORDER_SEQUENCE_NUMBER`.
     pub(super) fn awaits_retries(&self) -> bool {
         self.shared.env.elapsed() < self.state.lock().retries_until
     }
-    /// Notes that a transactional batch got a retriable error, so that no later batch of its producer overtakes it.
+    /// Notes that a transactional batch got a retriable error, so that no later batch of its producer
+    /// overtakes it.
     pub fn expect_retry(&self, producer: ProducerEpoch, base_sequence: i32) {
         let mut state = self.state.lock();
         state.retries_until = self.shared.env.elapsed() + FIRST_BATCH_WITHIN;

@@ -12,16 +12,19 @@ use super::{Partition, State};
 use crate::metadata::{PartitionId, PartitionImage};
 use crate::safeguard::Safeguard;
 
-/// The state that one metadata entry hands over, unless a single partition has more. Further partitions follow in the next entry.
+/// The state that one metadata entry hands over, unless a single partition has more. Further partitions
+/// follow in the next entry.
 pub(crate) const HANDED_BYTES_MAX: usize = 8 << 20;
 
-/// How long a producer's first batch may still be waiting at the previous owner: the clients' `request.timeout.ms`, and a margin.
+/// How long a producer's first batch may still be waiting at the previous owner: the clients'
+/// `request.timeout.ms`, and a margin.
 pub(super) const FIRST_BATCH_WITHIN: Duration = Duration::from_secs(35);
 
 impl LogState {
     /// The state for the next owner.
     pub fn handed(&self, (topic_id, index): PartitionId) -> Bytes {
-        // `applied_below` counts the records of this broker's WAL. The next owner's replay would skip as many of its own.
+        // `applied_below` counts the records of this broker's WAL. The next owner's replay would skip as many
+        // of its own.
         let applied_below = if Safeguard::HandedWalCount.is_on() { 0 } else { self.applied_below };
         let mut log = LogState { applied_below, ..self.clone() };
         if !Safeguard::HandedProducers.is_on() {
@@ -51,8 +54,9 @@ impl LogState {
 }
 
 impl State {
-    /// A partition accepts any sequence number from an unknown producer. If the producer's first batch was rejected because of a
-    /// change of owner, and its second batch were accepted, the first one could never be appended.
+    /// A partition accepts any sequence number from an unknown producer. If the producer's first batch was
+    /// rejected because of a change of owner, and its second batch were accepted, the first one could never
+    /// be appended.
     pub(super) fn await_first_batches(&mut self, now: Duration) {
         self.first_batches_until = Some(now + FIRST_BATCH_WITHIN);
         self.retries_until = now + FIRST_BATCH_WITHIN;
@@ -69,7 +73,8 @@ impl Partition {
         self.state.lock().is_frozen && Safeguard::FrozenRequests.is_on()
     }
 
-    /// Whether the partition's tenure on this broker has ended. If the partition returns, it is a new `Partition`.
+    /// Whether the partition's tenure on this broker has ended. If the partition returns, it is a new
+    /// `Partition`.
     pub fn is_retired(&self) -> bool {
         let state = self.state.lock();
         state.is_frozen && state.deleted

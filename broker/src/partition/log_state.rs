@@ -7,8 +7,8 @@ use super::producers::Producers;
 use crate::partition::mirror::Halt;
 use crate::partition::transactions::TransactionIndex;
 
-/// The persistent state of one partition. Appending, mirroring and replaying all go through [`LogState::append`],
-/// so that a restart ends in the same state.
+/// The persistent state of one partition. Appending, mirroring and replaying all go through
+/// [`LogState::append`], so that a restart ends in the same state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogState {
     /// First offset available.

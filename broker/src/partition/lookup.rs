@@ -1,5 +1,5 @@
-//! Offsets by timestamp (Kafka's ListOffsets): ranges and pages are chosen by their largest timestamp, then one
-//! batch is decoded.
+//! Offsets by timestamp (Kafka's ListOffsets): ranges and pages are chosen by their largest timestamp, then
+//! one batch is decoded.
 
 use bytes::Bytes;
 use towpath_wire::batch::{Batch, split, views};
@@ -38,8 +38,8 @@ impl Partition {
             if range.max_timestamp_ms <= newest {
                 break;
             }
-            // A batch that compaction emptied keeps its timestamp: the index alone does not show whether a record
-            // still has it.
+            // A batch that compaction emptied keeps its timestamp: the index alone does not show whether a
+            // record still has it.
             let pages = self.shared.segments.pages(&range).await?;
             let mut by_time: Vec<usize> = (0..pages.len()).collect();
             by_time.sort_by_key(|index| std::cmp::Reverse(pages[*index].max_timestamp_ms));
@@ -102,8 +102,8 @@ impl Partition {
     }
 }
 
-/// The first record of a batch with a timestamp of at least `timestamp_ms`. For a batch that does not decode, its
-/// base offset: reading from there shows the error.
+/// The first record of a batch with a timestamp of at least `timestamp_ms`. For a batch that does not decode,
+/// its base offset: reading from there shows the error.
 fn record_at(batch: &Batch, log_start: i64, timestamp_ms: i64) -> Option<OffsetAndTime> {
     let leader_epoch = batch.leader_epoch();
     let Ok(records) = batch.records(DECOMPRESSED_BYTES_MAX) else {

@@ -45,7 +45,8 @@ pub(crate) struct CoordinatorOrder {
 }
 
 impl Partition {
-    /// Checks the epochs of a marker that another coordinator or an administrator sent, and that there is room for it.
+    /// Checks the epochs of a marker that another coordinator or an administrator sent, and that there is
+    /// room for it.
     pub fn check_marker(&self, marker: Marker) -> Result<(), AppendError> {
         let view = self.view().ok_or_else(|| self.refused(Refusal::Deleted))?;
         if let Some(mirror) = view.mirror() {
@@ -65,7 +66,8 @@ impl Partition {
         }
     }
 
-    /// Queues a marker, whatever the backlog: an open transaction blocks all `read_committed` consumers of the partition.
+    /// Queues a marker, whatever the backlog: an open transaction blocks all `read_committed` consumers of
+    /// the partition.
     pub fn append_marker(&self, marker: Marker) -> Result<Durable, AppendError> {
         self.try_append_marker(marker).map_err(|reason| self.refused(reason))
     }

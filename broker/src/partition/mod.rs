@@ -1,7 +1,8 @@
 //! Partitions: validate, assign offsets, append, read, high watermark.
 //!
-//! Owns all partitions of this broker and Kafka's rules about a log. Never talks to clients: `api` and `group`
-//! call it. What survives a crash is [`log_state::LogState`]; the rest of a partition is rebuilt from it.
+//! Owns all partitions of this broker and Kafka's rules about a log. Never talks to clients: `api` and
+//! `group` call it. What survives a crash is [`log_state::LogState`]; the rest of a partition is rebuilt from
+//! it.
 //!
 //! ```text
 //! append ─▶ validate ─▶ lock: sequences, offsets ─▶ WAL queue ─▶ (durable) high watermark ─▶ acks, readers
@@ -84,8 +85,8 @@ pub struct Partition {
     pub(crate) coordinator_order: Mutex<BTreeMap<i64, CoordinatorOrder>>,
     /// Serializes mirrored appends: one may wait for the store between its checks and the append.
     pub(crate) mirror_gate: tokio::sync::Mutex<()>,
-    /// While a link writes the topic back: its source has everything before this offset, as the link has said since this broker
-    /// started. Nothing after it is deleted or compacted.
+    /// While a link writes the topic back: its source has everything before this offset, as the link has said
+    /// since this broker started. Nothing after it is deleted or compacted.
     pub(crate) written_back: watch::Sender<i64>,
     unmirrored: Mutex<mirror::Unmirrored>,
     linked: mirror::Linked,
@@ -203,8 +204,9 @@ impl Partition {
         self.view().map_or(-1, |view| view.leader_epoch)
     }
 
-    /// The leader epoch that belongs to the log end offset. Each change of owner raises the advertised epoch, but mirrored batches keep
-    /// the epochs of their source. The link checks this epoch against the source, and librdkafka orders commits by epoch first.
+    /// The leader epoch that belongs to the log end offset. Each change of owner raises the advertised epoch,
+    /// but mirrored batches keep the epochs of their source. The link checks this epoch against the source,
+    /// and librdkafka orders commits by epoch first.
     pub fn end_epoch(&self) -> i32 {
         match self.view() {
             Some(view) if self.shared.is_clustered && view.mirror().is_some() => {
@@ -214,8 +216,8 @@ impl Partition {
         }
     }
 
-    /// Where `epoch` ended (Kafka's OffsetForLeaderEpoch): the largest epoch known that is not above it, and its
-    /// end; `(-1, -1)` when unknown.
+    /// Where `epoch` ended (Kafka's OffsetForLeaderEpoch): the largest epoch known that is not above it, and
+    /// its end; `(-1, -1)` when unknown.
     pub fn epoch_end(&self, epoch: i32) -> (i32, i64) {
         let state = self.state.lock();
         let log_end = state.log.log_end;
@@ -312,7 +314,8 @@ impl Partition {
             return;
         }
         state.log.advance_start(log_start);
-        // Uploaded batches are dropped at once, the others after their upload: that keeps the counts of bytes simple.
+        // Uploaded batches are dropped at once, the others after their upload: that keeps the counts of bytes
+        // simple.
         let below = log_start.min(state.uploaded_end);
         state.tail.drop_before(below);
     }
@@ -324,7 +327,8 @@ impl Partition {
         state.tail.drop_before(end);
     }
 
-    /// Forgets aborted transactions (producer and marker) of which compaction has left nothing in the segments.
+    /// Forgets aborted transactions (producer and marker) of which compaction has left nothing in the
+    /// segments.
     pub(crate) fn forget_aborted(&self, aborted: &[(i64, i64)]) {
         let mut state = self.state.lock();
         for (producer_id, marker) in aborted {
@@ -368,8 +372,8 @@ impl Partition {
         self.state.lock().waiters.reader_count()
     }
 
-    /// Notifies `waiter` once when a reader at `offset` has something to read (at once if it has already, or if
-    /// the topic is deleted). One waiter may wait on many partitions; a dropped one is forgotten.
+    /// Notifies `waiter` once when a reader at `offset` has something to read (at once if it has already, or
+    /// if the topic is deleted). One waiter may wait on many partitions; a dropped one is forgotten.
     pub fn notify_past(&self, offset: i64, isolation: Isolation, waiter: &Arc<Notify>) {
         let mut state = self.state.lock();
         if state.deleted || state.readable(offset, isolation) {

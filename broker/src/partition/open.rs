@@ -1,5 +1,5 @@
-//! Start-up: restores all partitions from the metadata image, then the snapshot, then the WAL. Nothing acknowledged
-//! is lost or duplicated.
+//! Start-up: restores all partitions from the metadata image, then the snapshot, then the WAL. Nothing
+//! acknowledged is lost or duplicated.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -133,8 +133,8 @@ pub(super) fn restore(
             if !same_wal {
                 log.applied_below = 0;
             }
-            // A commit and its snapshot are one entry, so this changes nothing; a snapshot that lagged would assign
-            // offsets twice.
+            // A commit and its snapshot are one entry, so this changes nothing; a snapshot that lagged would
+            // assign offsets twice.
             if let Some(end) = image.segments(id.0, id.1).and_then(|held| held.end()) {
                 log.log_end = log.log_end.max(end);
                 log.batches_end = log.batches_end.max(end);

@@ -1,4 +1,5 @@
-//! The broker's handle on its partitions: lookup, producer throttling and shutdown. `open` creates the handle.
+//! The broker's handle on its partitions: lookup, producer throttling and shutdown. `open` creates the
+//! handle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +18,9 @@ use crate::storage::{Lease, WalError, WriteGroup};
 
 /// Longest throttle time of a producer (ms), however slow the store.
 const THROTTLE_MS_MAX: f64 = 1_000.0;
-/// Throttle time midway between where throttling begins and the bound, as a part of the time that the store takes for
-/// half of `unuploaded_bytes_max`. An upload frees its bytes all at once: if all producers still slept then, WAL and
-/// store would be idle.
+/// Throttle time midway between where throttling begins and the bound, as a part of the time that the store
+/// takes for half of `unuploaded_bytes_max`. An upload frees its bytes all at once: if all producers still
+/// slept then, WAL and store would be idle.
 const THROTTLE_MIDWAY: f64 = 1.0 / 16.0;
 
 /// How long a stopping broker waits for a separate WAL store.
@@ -48,8 +49,8 @@ impl Partitions {
         topic.owned_by(self.shared.config.node_id).filter_map(|index| self.get(topic.id, index)).collect()
     }
 
-    /// The throttle time of produce responses, so that the store keeps up: zero below half of `unuploaded_bytes_max`,
-    /// longer towards the bound, and longer for a slower store.
+    /// The throttle time of produce responses, so that the store keeps up: zero below half of
+    /// `unuploaded_bytes_max`, longer towards the bound, and longer for a slower store.
     pub fn produce_throttle_ms(&self) -> i32 {
         let shared = &self.shared;
         let half = shared.config.unuploaded_bytes_max as f64 / 2.0;
@@ -116,9 +117,9 @@ impl Partitions {
         self.shared.wal.close().await;
     }
 
-    /// As [`Partitions::close`], but uploads everything first and records in the metadata that the WAL holds nothing
-    /// more, so that one of the other kind may follow. What the store does not accept within `patience` stays in the
-    /// WAL.
+    /// As [`Partitions::close`], but uploads everything first and records in the metadata that the WAL holds
+    /// nothing more, so that one of the other kind may follow. What the store does not accept within
+    /// `patience` stays in the WAL.
     pub async fn seal(&self, patience: Duration) {
         self.stopping.cancel();
         self.tasks.ended().await;

@@ -47,8 +47,8 @@ impl Producer {
 pub(crate) struct Producers(pub HashMap<i64, Producer>);
 
 impl Producers {
-    /// Checks the sequence numbers of a client's batch. Returns the original if it is a duplicate, `None` if it may
-    /// be appended.
+    /// Checks the sequence numbers of a client's batch. Returns the original if it is a duplicate, `None` if
+    /// it may be appended.
     pub fn check<B: AsRef<[u8]>>(&self, batch: &Batch<B>) -> Result<Option<Written>, Refusal> {
         let (producer_id, epoch) = (batch.producer_id(), batch.producer_epoch());
         if producer_id < 0 {
@@ -133,8 +133,8 @@ impl Producers {
         producer
     }
 
-    /// Forgets producers without a batch since `oldest_ms`, and of more than `count_max` those idle for longest;
-    /// never one that `keep` names.
+    /// Forgets producers without a batch since `oldest_ms`, and of more than `count_max` those idle for
+    /// longest; never one that `keep` names.
     pub fn expire(&mut self, oldest_ms: i64, count_max: usize, keep: impl Fn(i64) -> bool) {
         self.0.retain(|id, producer| producer.last_timestamp_ms >= oldest_ms || keep(*id));
         if self.0.len() > count_max {

@@ -33,8 +33,8 @@ struct Older {
 }
 
 impl Partition {
-    /// Complete batches from the one that holds `from` (or the next one) on, up to the isolation's bound. Empty when
-    /// `from` is at or above that bound.
+    /// Complete batches from the one that holds `from` (or the next one) on, up to the isolation's bound.
+    /// Empty when `from` is at or above that bound.
     pub async fn read(
         &self,
         from: i64,
@@ -96,7 +96,8 @@ impl Partition {
             // Empty but limited: there is a next batch, but it is too large or not visible yet.
             if !read.batches.is_empty() || !read.in_files.is_empty() || read.limited {
                 let state = self.state.lock();
-                // Compaction forgot an aborted transaction meanwhile: these batches may still hold its records.
+                // Compaction forgot an aborted transaction meanwhile: these batches may still hold its
+                // records.
                 if state.aborted_forgotten != older.aborted_forgotten {
                     continue;
                 }

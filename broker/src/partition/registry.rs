@@ -13,7 +13,8 @@ use super::open::opened;
 use super::{Partition, Shared, State};
 use crate::metadata::{Image, TopicImage};
 
-/// Opens and drops partitions as topics are created, extended and deleted, and as partitions change their owner.
+/// Opens and drops partitions as topics are created, extended and deleted, and as partitions change their
+/// owner.
 pub(crate) struct PartitionRegistry {
     shared: Arc<Shared>,
     open: RwLock<Open>,
@@ -77,8 +78,8 @@ impl PartitionRegistry {
         in_order.clone()
     }
 
-    /// Opens partitions that are new in the image and drops those that are gone. Looks only at topics that have
-    /// changed: the cost of a new topic does not grow with the number of partitions.
+    /// Opens partitions that are new in the image and drops those that are gone. Looks only at topics that
+    /// have changed: the cost of a new topic does not grow with the number of partitions.
     pub fn sync(&self, image: &Image) {
         let mut open = self.open.write();
         // Another task may have applied a newer image: going back would drop the partitions that it opened.

@@ -14,8 +14,8 @@ const PRELOADED_MAX: usize = 256;
 const PRELOADS_INFLIGHT: usize = 16;
 
 impl Shared {
-    /// Reads the beginning of each segment of a partition into the cache. Every upload adds a small segment to a coordinator's
-    /// partition, and a replay reads them one round trip at a time.
+    /// Reads the beginning of each segment of a partition into the cache. Every upload adds a small segment
+    /// to a coordinator's partition, and a replay reads them one round trip at a time.
     pub async fn preload(&self, (topic_id, index): PartitionId) {
         let Some(segments) = self.metadata.image().segments(topic_id, index).cloned() else { return };
         let limits = ReadLimits { bytes_max: 0, at_least_one: true };
@@ -28,7 +28,8 @@ impl Shared {
 }
 
 impl Partition {
-    /// Calls `each` with every durable batch, in order, including markers and the batches of open and aborted transactions.
+    /// Calls `each` with every durable batch, in order, including markers and the batches of open and aborted
+    /// transactions.
     pub async fn replay(
         &self,
         mut each: impl FnMut(Batch<Bytes>) -> Result<(), String>,

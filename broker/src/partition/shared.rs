@@ -13,8 +13,8 @@ use super::{Partition, Refusal};
 use crate::metadata::{Incarnation, Metadata};
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Stores, Wal};
 
-/// For this long after an append, reads from files leave the disk to writers. A producer that writes less often may
-/// have to wait for a consumer's reads.
+/// For this long after an append, reads from files leave the disk to writers. A producer that writes less
+/// often may have to wait for a consumer's reads.
 const APPENDED_LATELY: Duration = Duration::from_secs(1);
 
 /// Shared by all partitions of one broker.
@@ -37,14 +37,15 @@ pub(crate) struct Shared {
     pub metrics: StorageMetrics,
     /// Wakes the uploader.
     pub upload: Notify,
-    /// Shared by each write of a transaction, and exclusive while an upload is cut. So the store never has a part of a transaction's
-    /// end, even if the WAL is lost.
+    /// Shared by each write of a transaction, and exclusive while an upload is cut. So the store never has a
+    /// part of a transaction's end, even if the WAL is lost.
     pub cut: RwLock<()>,
     pub advances: Advances,
     unuploaded_bytes: AtomicUsize,
     /// Time of the last append, in milliseconds of [`Env::elapsed`].
     appended_at_ms: AtomicU64,
-    /// Bytes per second of the last upload of a full segment; before the first one, half of `unuploaded_bytes_max`.
+    /// Bytes per second of the last upload of a full segment; before the first one, half of
+    /// `unuploaded_bytes_max`.
     upload_pace: AtomicUsize,
     tail_cache: Mutex<TailCache>,
 }
@@ -94,8 +95,8 @@ impl Shared {
         Incarnation { node_id: self.config.node_id, epoch: self.epoch }
     }
 
-    /// Whether `bytes` more may be appended now. Checked before offsets are assigned: concurrent appends may exceed
-    /// the bounds by their own size.
+    /// Whether `bytes` more may be appended now. Checked before offsets are assigned: concurrent appends may
+    /// exceed the bounds by their own size.
     pub fn admit(&self, bytes: usize) -> Result<(), Refusal> {
         self.wal.accepting()?;
         let throttled = |what, waiting: usize, limit: usize| {

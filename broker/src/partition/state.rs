@@ -120,8 +120,8 @@ impl State {
         }
     }
 
-    /// Whether a reader at `from` would get a batch. The log may end in a gap: then the high watermark lies above
-    /// `from` and still there is nothing to read.
+    /// Whether a reader at `from` would get a batch. The log may end in a gap: then the high watermark lies
+    /// above `from` and still there is nothing to read.
     pub fn readable(&self, from: i64, isolation: Isolation) -> bool {
         let end = self.read_end(isolation);
         if from >= end || from >= self.log.batches_end {

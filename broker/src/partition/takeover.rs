@@ -1,4 +1,5 @@
-//! Recovers the partitions of another broker from its WAL, as that broker's restart would, and hands them to new owners.
+//! Recovers the partitions of another broker from its WAL, as that broker's restart would, and hands them to
+//! new owners.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +22,9 @@ use crate::storage::{
 };
 
 impl Partitions {
-    /// Takes over from a broker that this one has declared down; `failed` has the epoch that the declaration assigned. `assign`
-    /// chooses the new owners. Returns the partitions that have moved. A takeover that fails can be repeated.
+    /// Takes over from a broker that this one has declared down; `failed` has the epoch that the declaration
+    /// assigned. `assign` chooses the new owners. Returns the partitions that have moved. A takeover that
+    /// fails can be repeated.
     pub(crate) async fn take_over(
         &self,
         failed: Incarnation,

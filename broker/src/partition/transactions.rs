@@ -101,7 +101,8 @@ impl TransactionIndex {
         }
     }
 
-    /// Forgets an aborted transaction of which neither a record nor the marker is left; returns whether it was known.
+    /// Forgets an aborted transaction of which neither a record nor the marker is left; returns whether it
+    /// was known.
     pub fn forget(&mut self, producer_id: i64, marker: i64) -> bool {
         let at = self.aborted.partition_point(|aborted| aborted.last_offset < marker);
         let is_it = |held: &Aborted| held.last_offset == marker && held.producer_id == producer_id;
@@ -115,9 +116,9 @@ impl TransactionIndex {
         open.into_iter().chain(undecided).fold(high_watermark, i64::min)
     }
 
-    /// The aborted transactions that overlap `from..end`, and for which `is_read` finds a record or the marker there.
-    /// One of which compaction has left nothing must not be listed: a reader would skip the producer's records until
-    /// a marker that never comes.
+    /// The aborted transactions that overlap `from..end`, and for which `is_read` finds a record or the
+    /// marker there. One of which compaction has left nothing must not be listed: a reader would skip the
+    /// producer's records until a marker that never comes.
     pub fn aborted_in(
         &self,
         from: i64,

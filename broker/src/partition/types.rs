@@ -43,8 +43,8 @@ pub struct Appended {
 
 /// Resolves once an append is durable, after the high watermark has advanced; in the order of offsets.
 ///
-/// While the disk is full it stays pending: the records are kept and written once there is space. The caller bounds
-/// the wait (the produce request's timeout).
+/// While the disk is full it stays pending: the records are kept and written once there is space. The caller
+/// bounds the wait (the produce request's timeout).
 #[derive(Debug)]
 pub struct Durable(Option<oneshot::Receiver<Result<(), WalError>>>);
 

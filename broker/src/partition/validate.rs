@@ -1,7 +1,8 @@
 //! Checks produced batches before they get an offset (Kafka's `LogValidator`).
 //!
-//! Headers and checksums only. Records are decoded only where each must be checked: on compacted topics, which need keys, on
-//! topics that limit the age of timestamps, and to name the records for which a batch is rejected.
+//! Headers and checksums only. Records are decoded only where each must be checked: on compacted topics,
+//! which need keys, on topics that limit the age of timestamps, and to name the records for which a batch is
+//! rejected.
 
 use bytes::Bytes;
 use towpath_wire::batch::{Batch, BatchError, TimestampType as BatchTime, views};

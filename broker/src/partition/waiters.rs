@@ -36,8 +36,8 @@ impl Waiters {
         Durable::pending(wait)
     }
 
-    /// Removes and returns the producers whose offset is reached. The caller notifies them in this order, after it
-    /// has released the lock.
+    /// Removes and returns the producers whose offset is reached. The caller notifies them in this order,
+    /// after it has released the lock.
     pub fn reached(&mut self, high_watermark: i64) -> Vec<oneshot::Sender<Result<(), WalError>>> {
         let count = self.producers.partition_point(|(end, _)| *end <= high_watermark);
         self.producers.drain(..count).map(|(_, done)| done).collect()

@@ -27,8 +27,8 @@ pub enum WalLocation {
 }
 
 impl WalLocation {
-    /// Claims the configured location, unless a WAL of the other kind may still hold records. Called before the
-    /// broker registers itself, which fences a running broker of the same id.
+    /// Claims the configured location, unless a WAL of the other kind may still hold records. Called before
+    /// the broker registers itself, which fences a running broker of the same id.
     pub fn claim(config: &StorageConfig, image: &Image) -> Result<WalLocation, Problem> {
         may_open(config, image)?;
         Ok(match config.wal {
@@ -38,8 +38,8 @@ impl WalLocation {
                 WalLocation::Disk(Arc::new(files))
             }
             WalKind::Object => {
-                // A broker with a disk WAL notices its successor only at its next upload. If it runs on this machine,
-                // its lock shows that.
+                // A broker with a disk WAL notices its successor only at its next upload. If it runs on this
+                // machine, its lock shows that.
                 let other = unsealed(image, config.node_id, WalKind::Disk).is_some();
                 if other && config.wal_directory.is_dir() {
                     drop(DiskFileSystem::open(&config.wal_directory)?);

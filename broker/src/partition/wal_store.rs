@@ -1,4 +1,5 @@
-//! The background work for WALs in separate stores: notices the loss of such a store, and empties the stores that a broker has left.
+//! The background work for WALs in separate stores: notices the loss of such a store, and empties the stores
+//! that a broker has left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,8 @@ impl Shared {
         })
     }
 
-    /// Deletes a broker's slots before `epoch` from the stores that do not have its current WAL, and then removes those stores
-    /// from the metadata.
+    /// Deletes a broker's slots before `epoch` from the stores that do not have its current WAL, and then
+    /// removes those stores from the metadata.
     pub(super) async fn collect_former_wals(&self, node_id: i32, epoch: i64) {
         let Some(wal) = self.metadata.image().wal(node_id).cloned() else { return };
         let in_main = async {
@@ -112,8 +113,8 @@ impl Shared {
     }
 }
 
-/// Without its WAL store, the broker's memory may be the only copy of acknowledged records, and no other broker could take over. So
-/// the broker stops, which uploads those records to the main store.
+/// Without its WAL store, the broker's memory may be the only copy of acknowledged records, and no other
+/// broker could take over. So the broker stops, which uploads those records to the main store.
 async fn detach_when_lost(shared: Arc<Shared>, url: String) {
     let Ok(store) = shared.stores.at(Some(&url)).await else { return };
     loop {
@@ -128,8 +129,8 @@ async fn detach_when_lost(shared: Arc<Shared>, url: String) {
     }
 }
 
-/// Returns the WAL store's last error; `None` as soon as any write succeeds, or the main store fails too. One lost or large request
-/// must not stop the broker, so independent requests decide.
+/// Returns the WAL store's last error; `None` as soon as any write succeeds, or the main store fails too. One
+/// lost or large request must not stop the broker, so independent requests decide.
 async fn confirm_loss(shared: &Shared, store: &Arc<dyn ObjectStore>) -> Option<String> {
     let (env, probe) = (&shared.env, Path::from(format!("probe/writable-{}", shared.config.node_id)));
     let durable_below = *shared.wal.durable().borrow();
@@ -163,7 +164,8 @@ async fn main_round_trip(shared: &Shared, probe: &Path) -> Option<Duration> {
         .then(|| (shared.env.elapsed() - began).min(TICK))
 }
 
-/// Finds out before a failure that this broker could not take over another one, or that its own store has been emptied.
+/// Finds out before a failure that this broker could not take over another one, or that its own store has
+/// been emptied.
 async fn check_periodically(shared: Arc<Shared>) {
     let in_use = |image: &crate::metadata::Image| -> Vec<_> {
         let unsealed = image.wals.iter().filter(|(_, wal)| wal.sealed_by.is_none());

@@ -1,9 +1,10 @@
-//! Quotas of clients, as Apache Kafka has them: what counts towards each quota, and how long a client that exceeds one is
-//! throttled.
+//! Quotas of clients, as Apache Kafka has them: what counts towards each quota, and how long a client that
+//! exceeds one is throttled.
 //!
-//! The quotas themselves are part of the metadata. [`Quotas`] looks them up at each request and remembers only what clients used
-//! in the last seconds. Throttling mutes the client's connection (KIP-219): the response is sent immediately with the throttle
-//! time, and nothing more is read from it meanwhile. Without any quota, every function returns at once.
+//! The quotas themselves are part of the metadata. [`Quotas`] looks them up at each request and remembers
+//! only what clients used in the last seconds. Throttling mutes the client's connection (KIP-219): the
+//! response is sent immediately with the throttle time, and nothing more is read from it meanwhile. Without
+//! any quota, every function returns at once.
 
 mod precedence;
 mod rate;
@@ -86,11 +87,11 @@ impl Quotas {
         limit.map_or(usize::MAX, |(limit, _)| (limit.per_second * window_s) as usize)
     }
 
-    /// Counts a Fetch response with `bytes` of records, if it may be sent. Otherwise the client is throttled, and is to get
-    /// an empty one.
+    /// Counts a Fetch response with `bytes` of records, if it may be sent. Otherwise the client is throttled,
+    /// and is to get an empty one.
     ///
-    /// The first response in a while may always be sent: it exceeds the quota only if a single batch does, which the client
-    /// would never get. (From Kafka it does not.)
+    /// The first response in a while may always be sent: it exceeds the quota only if a single batch does,
+    /// which the client would never get. (From Kafka it does not.)
     pub fn may_send(&self, client: &ClientContext, bytes: usize) -> bool {
         let Some((limit, key)) = self.limit(Quota::ConsumerByteRate, client) else { return true };
         let now_ms = self.now_ms();
@@ -120,8 +121,8 @@ impl Quotas {
         wait_ms > 0
     }
 
-    /// Counts that a client creates or deletes `partitions`. `is_strict`: the client understands a refusal (KIP-599), and
-    /// gets one as long as its quota is used up. Others are throttled afterwards.
+    /// Counts that a client creates or deletes `partitions`. `is_strict`: the client understands a refusal
+    /// (KIP-599), and gets one as long as its quota is used up. Others are throttled afterwards.
     pub fn mutate(
         &self,
         client: &ClientContext,

@@ -13,8 +13,8 @@ pub struct Limit {
     pub by_client_id: bool,
 }
 
-/// Finds the most specific quota, in the order of Kafka's `ClientQuotaManager`. As there, a quota by client id does not
-/// hold for clients without one.
+/// Finds the most specific quota, in the order of Kafka's `ClientQuotaManager`. As there, a quota by client
+/// id does not hold for clients without one.
 pub fn limit_of_client(quotas: &ClientQuotas, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
     let named = |name: &str| Some(EntityName::Named(name.to_owned()));
     let (user, id, default) = (named(user), named(client_id), Some(EntityName::Default));

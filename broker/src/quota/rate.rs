@@ -1,5 +1,5 @@
-//! The rate of something over the last seconds, measured as Kafka does (`Rate` over `WindowedSum`): so throttle times
-//! are the same.
+//! The rate of something over the last seconds, measured as Kafka does (`Rate` over `WindowedSum`): so
+//! throttle times are the same.
 
 use std::collections::VecDeque;
 
@@ -62,7 +62,8 @@ impl Rate {
         }
     }
 
-    /// The time since the oldest sample began. If less than all whole samples are there, the others count as empty.
+    /// The time since the oldest sample began. If less than all whole samples are there, the others count as
+    /// empty.
     fn window_ms(&self, now_ms: u64) -> u64 {
         let elapsed_ms = self.samples.front().map_or(0, |oldest| now_ms.saturating_sub(oldest.from_ms));
         let missing = (SAMPLES - 1).saturating_sub(elapsed_ms / SAMPLE_MS);

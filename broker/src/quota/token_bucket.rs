@@ -1,4 +1,5 @@
-//! A token bucket (KIP-599): unlike with a [`super::rate::Rate`], a burst throttles a client only until its tokens are refilled.
+//! A token bucket (KIP-599): unlike with a [`super::rate::Rate`], a burst throttles a client only until its
+//! tokens are refilled.
 
 use super::rate::{SAMPLE_MS, SAMPLES};
 
@@ -44,7 +45,8 @@ impl TokenBucket {
     }
 }
 
-/// The most that a client can have. Kafka's `controller.quota.window.*` have the defaults of the other quotas.
+/// The most that a client can have. Kafka's `controller.quota.window.*` have the defaults of the other
+/// quotas.
 fn burst(per_second: f64) -> f64 {
     per_second * (SAMPLES * SAMPLE_MS) as f64 / 1_000.0
 }

@@ -1,4 +1,5 @@
-//! The parsed forms of Produce and Fetch requests. `api` handles them, and `zones` passes them between brokers.
+//! The parsed forms of Produce and Fetch requests. `api` handles them, and `zones` passes them between
+//! brokers.
 
 pub mod fetch;
 pub mod produce;

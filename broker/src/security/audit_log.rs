@@ -1,5 +1,5 @@
-//! The audit log: denied requests, and changes of permissions. Its lines have the target `towpath::audit`, so that a filter can
-//! select them.
+//! The audit log: denied requests, and changes of permissions. Its lines have the target `towpath::audit`, so
+//! that a filter can select them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::server::ClientContext;
 const TARGET: &str = "towpath::audit";
 /// The same refusal of the same client is logged once in this time.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Most refusals of one principal logged in that time. Clients choose the names that they ask for, and could fill the log.
+/// Most refusals of one principal logged in that time. Clients choose the names that they ask for, and could
+/// fill the log.
 const LINES_MAX: usize = 100;
 /// Principals whose refusals are logged in that time.
 const PRINCIPALS_MAX: usize = 1_000;

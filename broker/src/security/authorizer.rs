@@ -1,5 +1,5 @@
-//! Decides what clients may do, by the rules of Apache Kafka's `StandardAuthorizer`: super users may do everything; otherwise a
-//! deny ACL overrides allow ACLs, and an operation that no ACL allows is denied.
+//! Decides what clients may do, by the rules of Apache Kafka's `StandardAuthorizer`: super users may do
+//! everything; otherwise a deny ACL overrides allow ACLs, and an operation that no ACL allows is denied.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -95,7 +95,8 @@ struct Asking<'a> {
 }
 
 impl Access<'_> {
-    /// Checks that the client may do what it asks for. A refusal is logged, and the error is Kafka's for this type of resource.
+    /// Checks that the client may do what it asks for. A refusal is logged, and the error is Kafka's for this
+    /// type of resource.
     pub fn check(&self, operation: Operation, resource: Resource) -> Result<(), ResponseError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let allowed = asking.rights(resource).permit(operation);
@@ -103,8 +104,8 @@ impl Access<'_> {
         if allowed { Ok(()) } else { Err(resource.authorization_error()) }
     }
 
-    /// Whether the client may do this. For lists that leave out what it may not see, and where another right would do: a refusal
-    /// is not logged.
+    /// Whether the client may do this. For lists that leave out what it may not see, and where another right
+    /// would do: a refusal is not logged.
     pub fn allows(&self, operation: Operation, resource: Resource) -> bool {
         self.asking.as_ref().is_none_or(|asking| asking.rights(resource).permit(operation))
     }
@@ -117,8 +118,8 @@ impl Access<'_> {
             || asking.acls.allow_somewhere(&asking.client.principal, asking.host, resource_type, operation)
     }
 
-    /// Checks that the client may send the requests of the linking service. They write what Kafka's own APIs never would, so no
-    /// ACL allows them, not even to a super user.
+    /// Checks that the client may send the requests of the linking service. They write what Kafka's own APIs
+    /// never would, so no ACL allows them, not even to a super user.
     pub fn check_link(&self) -> Result<(), ResponseError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let allowed = asking.rules.link_principals.contains(&asking.client.principal);
@@ -126,7 +127,8 @@ impl Access<'_> {
         if allowed { Ok(()) } else { Err(ResponseError::ClusterAuthorizationFailed) }
     }
 
-    /// The operations that the client may do on a resource, as the `authorized_operations` of many responses have them.
+    /// The operations that the client may do on a resource, as the `authorized_operations` of many responses
+    /// have them.
     pub fn operations(&self, resource: Resource) -> i32 {
         let rights = self.asking.as_ref().map_or(Rights::EVERYTHING, |asking| asking.rights(resource));
         let permitted =

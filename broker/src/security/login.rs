@@ -7,8 +7,8 @@
 //!                 wrong proof   ▼  └───── SaslHandshake ────────┘
 //!                            failed: one response, then the connection ends
 //! ```
-//! While a client re-authenticates, its session continues. After a rejected token, the exchange continues for one more
-//! message, and then it has failed (RFC 7628).
+//! While a client re-authenticates, its session continues. After a rejected token, the exchange continues for
+//! one more message, and then it has failed (RFC 7628).
 
 use std::time::Duration;
 
@@ -146,8 +146,8 @@ impl Login {
         state.in_tokens && state.exchange.is_some()
     }
 
-    /// Begins an exchange, whose messages come without Kafka's headers if it is `in_tokens`. `false`: the client has
-    /// logged in, and its session does not end.
+    /// Begins an exchange, whose messages come without Kafka's headers if it is `in_tokens`. `false`: the
+    /// client has logged in, and its session does not end.
     pub fn begin(&self, mechanism: Mechanism, in_tokens: bool) -> bool {
         let mut state = self.state.lock();
         if state.session.as_ref().is_some_and(|session| session.ends_at.is_none()) {

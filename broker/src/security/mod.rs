@@ -1,6 +1,7 @@
 //! Authentication and authorization of clients.
 //!
-//! [`Authorizer`] decides by the ACLs in the metadata. Request handlers in [`crate::api`] call it through an [`Access`].
+//! [`Authorizer`] decides by the ACLs in the metadata. Request handlers in [`crate::api`] call it through an
+//! [`Access`].
 
 pub mod acl;
 mod audit_log;

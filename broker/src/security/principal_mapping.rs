@@ -1,4 +1,5 @@
-//! From the name in a client's certificate to the name of its principal: Kafka's `ssl.principal.mapping.rules`.
+//! From the name in a client's certificate to the name of its principal: Kafka's
+//! `ssl.principal.mapping.rules`.
 
 use regex::{Captures, Regex};
 use towpath_env::Problem;
@@ -36,8 +37,9 @@ impl Default for PrincipalMapping {
 }
 
 impl PrincipalMapping {
-    /// Reads rules that are separated by commas: `RULE:PATTERN/REPLACEMENT/`, followed by `L` or `U` for lower or upper
-    /// case, and `DEFAULT`. A backslash before a slash makes it part of a pattern or replacement.
+    /// Reads rules that are separated by commas: `RULE:PATTERN/REPLACEMENT/`, followed by `L` or `U` for
+    /// lower or upper case, and `DEFAULT`. A backslash before a slash makes it part of a pattern or
+    /// replacement.
     ///
     /// # Errors
     /// Which rule is wrong, with a fix.
@@ -115,8 +117,9 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     Some((&text[..at], &text[at + 1..]))
 }
 
-/// Puts groups where `$1` stands. As in Java, `$12` is group 1 and a `2` if there are fewer than 12 groups, and a backslash
-/// takes the meaning from the character after it. A group that does not exist stays as it is written.
+/// Puts groups where `$1` stands. As in Java, `$12` is group 1 and a `2` if there are fewer than 12 groups,
+/// and a backslash takes the meaning from the character after it. A group that does not exist stays as it is
+/// written.
 fn expand(replacement: &str, found: &Captures) -> String {
     let mut out = String::new();
     let mut rest = replacement.chars().peekable();

@@ -9,8 +9,8 @@ use towpath_wire::scram::{Hash, attribute};
 
 use crate::metadata::ScramCredential;
 
-/// The longest first message. A name and a nonce fit many times; what follows from it is kept until the client's last message,
-/// and no budget counts it.
+/// The longest first message. A name and a nonce fit many times; what follows from it is kept until the
+/// client's last message, and no budget counts it.
 const GREETING_BYTES_MAX: usize = 4 * 1024;
 
 impl ScramCredential {
@@ -47,7 +47,8 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// Reads `n,,n=NAME,r=NONCE`. `None`: it is malformed or too long, binds to a channel, or asks for the rights of another user.
+    /// Reads `n,,n=NAME,r=NONCE`. `None`: it is malformed or too long, binds to a channel, or asks for the
+    /// rights of another user.
     pub fn parse(message: &[u8]) -> Option<Greeting> {
         if message.len() > GREETING_BYTES_MAX {
             return None;
@@ -106,7 +107,8 @@ pub enum Rejection {
 }
 
 impl Challenge {
-    /// Answers a greeting with the server's first message. `nonce` is fresh randomness in printable ASCII without commas.
+    /// Answers a greeting with the server's first message. `nonce` is fresh randomness in printable ASCII
+    /// without commas.
     pub fn new(
         hash: Hash,
         greeting: Greeting,
@@ -145,9 +147,9 @@ impl Challenge {
         Ok(format!("v={}", BASE64.encode(self.hash.sign(server_key, signed.as_bytes()))))
     }
 
-    /// librdkafka up to 2.6.0 writes its own nonce once more in front of the combined nonce. Exactly that form is accepted too. It
-    /// contains the broker's fresh nonce and the proof signs it, so a recorded message is invalid in any other exchange
-    /// (CVE-2024-56128).
+    /// librdkafka up to 2.6.0 writes its own nonce once more in front of the combined nonce. Exactly that
+    /// form is accepted too. It contains the broker's fresh nonce and the proof signs it, so a recorded
+    /// message is invalid in any other exchange (CVE-2024-56128).
     fn is_own_nonce(&self, nonce: &str) -> bool {
         nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce)
     }

@@ -1,5 +1,5 @@
-//! The broker's side of TLS: whose certificates a listener accepts, and the principal of a client's certificate. Its own
-//! certificate is renewed by [`Certificate`].
+//! The broker's side of TLS: whose certificates a listener accepts, and the principal of a client's
+//! certificate. Its own certificate is renewed by [`Certificate`].
 
 #[cfg(test)]
 mod legacy_tests;

@@ -17,8 +17,8 @@ use crate::metadata::{Metadata, ScramCredential};
 pub struct Users {
     metadata: Metadata,
     from_file: BTreeMap<String, BTreeMap<Hash, ScramCredential>>,
-    /// Passwords that may be hashed at a time. Whoever has not logged in may ask for it, and uploads and merging need the same
-    /// threads.
+    /// Passwords that may be hashed at a time. Whoever has not logged in may ask for it, and uploads and
+    /// merging need the same threads.
     hashing: Arc<Semaphore>,
 }
 
@@ -107,8 +107,8 @@ impl Users {
             if second.exists && !first.exists { (Hash::Sha256, second) } else { (Hash::Sha512, first) };
         // Never closed.
         let Ok(turn) = Arc::clone(&self.hashing).acquire_owned().await else { return false };
-        // Hashing takes milliseconds: with low priority it delays nobody who has logged in. It goes on when its client has gone,
-        // and so does its turn.
+        // Hashing takes milliseconds: with low priority it delays nobody who has logged in. It goes on when
+        // its client has gone, and so does its turn.
         let check = move || {
             let _turn = turn;
             found.credential.is_of(hash, &password) && found.exists
@@ -126,8 +126,8 @@ impl Users {
         }
     }
 
-    /// A salt that looks like those of Kafka's tools (a number of 130 bits in base 36), and is always the same for a name:
-    /// another one each time would tell that there is no such user.
+    /// A salt that looks like those of Kafka's tools (a number of 130 bits in base 36), and is always the
+    /// same for a name: another one each time would tell that there is no such user.
     fn salt(&self, name: &str, hash: Hash) -> Bytes {
         let random = hash.sign(&self.secret(), format!("salt {name}").as_bytes());
         // 130 bits, in limbs of 32, the lowest first.

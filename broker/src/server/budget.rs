@@ -1,9 +1,9 @@
 //! Bytes in flight over all connections, and each connection's share of them.
 //!
-//! Back-pressure is by waiting: a connection that can't charge its next bytes is not read, so the client's own
-//! socket fills. A connection that waits in the middle of a frame keeps what it has charged; for that not to become a
-//! deadlock, one holder at a time may overdraw the budget until its charge ends. The most that can be held is
-//! therefore the budget and one frame.
+//! Back-pressure is by waiting: a connection that can't charge its next bytes is not read, so the client's
+//! own socket fills. A connection that waits in the middle of a frame keeps what it has charged; for that not
+//! to become a deadlock, one holder at a time may overdraw the budget until its charge ends. The most that
+//! can be held is therefore the budget and one frame.
 
 use std::sync::Arc;
 
@@ -62,8 +62,8 @@ impl Charge {
         }
     }
 
-    /// Holds `bytes` more, waiting while the budget is used up, without the right to overdraw: for callers that
-    /// hold nothing yet.
+    /// Holds `bytes` more, waiting while the budget is used up, without the right to overdraw: for callers
+    /// that hold nothing yet.
     pub async fn grow_within(&mut self, bytes: u32) {
         let budget = Arc::clone(&self.budget);
         // As above: never closed.

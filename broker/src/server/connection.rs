@@ -1,9 +1,10 @@
 //! One client connection: frames in, responses out, strictly in order.
 //!
-//! As in Kafka, a request is processed after the response to the previous one, with one exception: requests that only wait for
-//! durability (Produce, MirrorAppend) follow each other at once. Their ordered part has run when the handler returns its future,
-//! so their records are in the log in the order sent, and one `fdatasync` can acknowledge many. One frame is read ahead, so that
-//! a client that disconnects during a long wait is noticed.
+//! As in Kafka, a request is processed after the response to the previous one, with one exception: requests
+//! that only wait for durability (Produce, MirrorAppend) follow each other at once. Their ordered part has
+//! run when the handler returns its future, so their records are in the log in the order sent, and one
+//! `fdatasync` can acknowledge many. One frame is read ahead, so that a client that disconnects during a long
+//! wait is noticed.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -161,12 +162,14 @@ pub trait Handler: Send {
         Duration::ZERO
     }
 
-    /// Called when no request is in progress. If the future completes before the next request, the connection is closed.
+    /// Called when no request is in progress. If the future completes before the next request, the connection
+    /// is closed.
     fn client_is_stuck(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
 
-    /// Whether a stopping broker still processes the requests that the client has sent before it saw the end of the connection.
+    /// Whether a stopping broker still processes the requests that the client has sent before it saw the end
+    /// of the connection.
     fn processes_late_requests(&self) -> bool {
         false
     }
@@ -445,7 +448,8 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
         written
     }
 
-    /// Forgets the oldest request, which is answered. Its share of the budget is held until the write is done.
+    /// Forgets the oldest request, which is answered. Its share of the budget is held until the write is
+    /// done.
     fn finish_front(&mut self) -> Option<Charge> {
         let done = self.in_flight.pop_front()?;
         self.in_flight_bytes -= done.frame_bytes;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Kafka's default for `connection.failed.authentication.delay.ms`: how long a failed login waits for its answer.
+/// Kafka's default for `connection.failed.authentication.delay.ms`: how long a failed login waits for its
+/// answer.
 const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
 /// The longest delay. Clients wait for longer.
 const FAILED_LOGIN_DELAY_MAX: Duration = Duration::from_secs(3);

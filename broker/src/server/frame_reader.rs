@@ -1,5 +1,5 @@
-//! Reads length-prefixed frames from one connection, within the bounds on their size, their pace and the bytes
-//! in flight.
+//! Reads length-prefixed frames from one connection, within the bounds on their size, their pace and the
+//! bytes in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::inlet::Inlet;
 const READ_BUFFER_BYTES: usize = 4 * 1024;
 /// The usual [`ReadLimits::charge_step_bytes`].
 pub const CHARGE_STEP_BYTES: usize = 256 * 1024;
-/// Memory reserved on the announced size alone; the rest once that much has arrived, perhaps with a copy. A producer's
-/// default request fits, of up to 1 MiB and its header.
+/// Memory reserved on the announced size alone; the rest once that much has arrived, perhaps with a copy. A
+/// producer's default request fits, of up to 1 MiB and its header.
 const RESERVED_UNSEEN_MAX: usize = 2 * 1024 * 1024;
 /// Bytes of the length prefix.
 const PREFIX_BYTES: usize = 4;
@@ -61,8 +61,8 @@ pub enum ReadError {
     Io(#[from] std::io::Error),
 }
 
-/// What most likely sent this length prefix, and what to do. Other protocols begin with text or a type where Kafka's has
-/// a length.
+/// What most likely sent this length prefix, and what to do. Other protocols begin with text or a type where
+/// Kafka's has a length.
 fn cause(announced: i32) -> &'static str {
     match announced.to_be_bytes() {
         // A handshake record of SSL 3 or any TLS.
@@ -89,8 +89,8 @@ pub struct ReadLimits {
     pub frame_timeout: Duration,
     /// Where the bytes are charged.
     pub budget: Arc<ByteBudget>,
-    /// A frame is charged in steps of this size as it arrives, so that a client that announces much and sends nothing
-    /// holds little.
+    /// A frame is charged in steps of this size as it arrives, so that a client that announces much and sends
+    /// nothing holds little.
     pub charge_step_bytes: usize,
 }
 
@@ -173,7 +173,8 @@ impl<R: Inlet> FrameReader<R> {
             }
             let charged = charge.bytes() - bytes.len();
             let mut room = (&mut *bytes).limit(charged);
-            // A client that is slower than the socket gathers has sent something in half of the time, or has stopped.
+            // A client that is slower than the socket gathers has sent something in half of the time, or has
+            // stopped.
             self.io.get_ref().await_bytes(*size - room.get_ref().len());
             let mut read = timeout(waited / 2, self.io.read_buf(&mut room)).await;
             if read.is_err() {

@@ -1,5 +1,6 @@
-//! Recognizes a producer that cannot send because it has reached its own limit of requests in flight. The protocol does not report
-//! that limit, so the broker infers it from the timing and the sizes of a connection's requests.
+//! Recognizes a producer that cannot send because it has reached its own limit of requests in flight. The
+//! protocol does not report that limit, so the broker infers it from the timing and the sizes of a
+//! connection's requests.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::storage::Urgency;
 const USUAL_LIMIT: usize = 5;
 /// A producer that has records waiting sends each further request within this time.
 const PROMPT: Duration = Duration::from_millis(10);
-/// A producer that is silent for this long, and sends promptly after a response, was waiting for that response.
+/// A producer that is silent for this long, and sends promptly after a response, was waiting for that
+/// response.
 const SILENCE: Duration = Duration::from_millis(40);
 /// A batch of more than half of Java's default `batch.size` may have no room for another record.
 const FULL_BATCH_BYTES_MIN: usize = 8 << 10;
@@ -46,8 +48,9 @@ struct Window {
 }
 
 impl ProducesInFlight {
-    /// If the producer is now blocked, returns the `wal_end` of its oldest request, whose response unblocks it. While that request
-    /// is being written, the others therefore wait, and all requests of the next window share one put.
+    /// If the producer is now blocked, returns the `wal_end` of its oldest request, whose response unblocks
+    /// it. While that request is being written, the others therefore wait, and all requests of the next
+    /// window share one put.
     pub fn arrived(&self, request: Produced) -> Option<(u64, Urgency)> {
         let window = &mut *self.0.lock();
         window.requests.push_back(request);
@@ -60,7 +63,8 @@ impl ProducesInFlight {
         if count < window.peak || count > USUAL_LIMIT || !window.is_peak_the_limit {
             return None;
         }
-        // If batches can grow, the first one has everything that was waiting, and the others are much smaller.
+        // If batches can grow, the first one has everything that was waiting, and the others are much
+        // smaller.
         let sizes = || window.requests.iter().map(|request| request.batch_bytes_max);
         let are_full = count > 1 && sizes().min()? >= FULL_BATCH_BYTES_MIN.max(sizes().max()? / 2);
         let is_prompt = since_response <= PROMPT * count as u32;

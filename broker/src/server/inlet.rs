@@ -1,7 +1,8 @@
 //! The receiving side of a client's socket.
 //!
-//! A client may encrypt and send each record of a batch by itself, as librdkafka does without compression. A broker that woke up for
-//! each would do little else. So while the rest of a large frame is on its way, the socket gathers more before it wakes the reader.
+//! A client may encrypt and send each record of a batch by itself, as librdkafka does without compression. A
+//! broker that woke up for each would do little else. So while the rest of a large frame is on its way, the
+//! socket gathers more before it wakes the reader.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +19,8 @@ use tokio_rustls::server::TlsStream;
 
 /// At most this much is gathered.
 const GATHERED_BYTES_MAX: usize = 32 * 1024;
-/// The decryption may hold one record that has not arrived whole; no record of TLS is longer (RFC 5246, 6.2.3).
+/// The decryption may hold one record that has not arrived whole; no record of TLS is longer (RFC 5246,
+/// 6.2.3).
 const TLS_RECORD_BYTES_MAX: usize = (16 + 2) * 1024 + 5;
 
 sockopt_impl!(
@@ -60,11 +62,13 @@ impl GatheringSocket {
         GatheringSocket { stream, expected: Arc::default(), low_water: 1 }
     }
 
-    /// Encryption adds bytes and takes none away: what is expected comes at least, but for what is being decrypted.
+    /// Encryption adds bytes and takes none away: what is expected comes at least, but for what is being
+    /// decrypted.
     fn gather(&mut self) {
         let expected = self.expected.load(Ordering::Relaxed);
         let low_water = expected.saturating_sub(TLS_RECORD_BYTES_MAX).clamp(1, GATHERED_BYTES_MAX);
-        // The kernel wakes the reader at once if enough is there already. A socket that refuses the option still works.
+        // The kernel wakes the reader at once if enough is there already. A socket that refuses the option
+        // still works.
         if low_water != self.low_water && setsockopt(&self.stream, LowWater, &(low_water as i32)).is_ok() {
             self.low_water = low_water;
         }

@@ -6,14 +6,16 @@ use serde::{Deserialize, Serialize};
 pub enum Library {
     Java,
     Librdkafka,
-    /// The connection has sent no ApiVersions request, or one of version 2. KafkaJS sends that version on its first connection only.
+    /// The connection has sent no ApiVersions request, or one of version 2. KafkaJS sends that version on its
+    /// first connection only.
     MaybeKafkaJs,
     #[serde(other)]
     Other,
 }
 
 impl Library {
-    /// Takes the version and the fields of an ApiVersions request. The bindings of librdkafka send their own names.
+    /// Takes the version and the fields of an ApiVersions request. The bindings of librdkafka send their own
+    /// names.
     pub fn of(api_version: i16, software_name: &str, software_version: &str) -> Library {
         if software_name.starts_with("confluent-kafka")
             || [software_name, software_version].iter().any(|text| text.contains("rdkafka"))

@@ -38,7 +38,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Failed accepts are logged once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Kafka's default for `sasl.server.max.receive.size`: the largest request of a client that has not logged in.
+/// Kafka's default for `sasl.server.max.receive.size`: the largest request of a client that has not logged
+/// in.
 const LOGIN_BYTES_MAX: usize = 512 * 1024;
 /// Requests in flight of all such clients together. They are no part of what the others share.
 const LOGIN_BYTES_INFLIGHT_MAX: usize = 64 * 1024 * 1024;
@@ -62,7 +63,8 @@ pub struct ListenerContext {
     pub refusals: Arc<Refusals>,
     /// Whether a listener encrypts, or has its clients log in.
     pub has_guests: bool,
-    /// The listener for other brokers. It has reserves, because clients' requests wait for those between brokers.
+    /// The listener for other brokers. It has reserves, because clients' requests wait for those between
+    /// brokers.
     pub peer_listener: Option<String>,
     /// How fast an address may open connections.
     pub quotas: Arc<Quotas>,
@@ -333,7 +335,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
         CloseReason::Unauthenticated(refused)
     }
 
-    /// Serves a client that needed `taken` so far. If it must log in, the rest of the time limit is left for that.
+    /// Serves a client that needed `taken` so far. If it must log in, the rest of the time limit is left for
+    /// that.
     async fn serve<R: Inlet, W: Outlet>(
         &self,
         reader: R,
@@ -389,7 +392,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
 /// File descriptors that the broker itself needs: WAL, store, pages, `fetch_files_max` by default.
 const OWN_FILES: usize = 384;
 
-/// The configured bounds of connections, or what the limit of open files leaves: for those not logged in at most a quarter.
+/// The configured bounds of connections, or what the limit of open files leaves: for those not logged in at
+/// most a quarter.
 fn within_files(connections: usize, guests: usize, files: Option<u64>) -> (usize, usize) {
     let Some(files) = files.and_then(|files| usize::try_from(files).ok()) else {
         return (connections, guests);
@@ -428,7 +432,8 @@ impl Drop for Open {
     }
 }
 
-/// Logs the end of every connection at a low level. [`super::Refusals`] warns of a client's fault, rate-limited.
+/// Logs the end of every connection at a low level. [`super::Refusals`] warns of a client's fault,
+/// rate-limited.
 fn note_end(connection: u64, peer: SocketAddr, reason: &CloseReason) {
     match reason {
         CloseReason::Bug(_) => tracing::error!(connection, %peer, %reason, "connection closed"),

@@ -1,6 +1,7 @@
 //! Client connections: the listeners, frames in flight and their bounds, responses in order.
 //!
-//! Requests are interpreted by a [`Handler`], one for each connection, which the caller of the [`Listener`] supplies.
+//! Requests are interpreted by a [`Handler`], one for each connection, which the caller of the [`Listener`]
+//! supplies.
 
 mod budget;
 mod client;

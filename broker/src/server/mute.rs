@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Until when a connection is muted, on the clock of [`towpath_env::Env::elapsed`]. Clones are of the same connection.
+/// Until when a connection is muted, on the clock of [`towpath_env::Env::elapsed`]. Clones are of the same
+/// connection.
 #[derive(Clone, Debug, Default)]
 pub struct Mute {
     /// Zero: it never was.

@@ -1,5 +1,6 @@
-//! Keeps consumers that are older than Kafka 0.11 out of their groups. They cannot fetch here, and would own partitions that other
-//! members could consume. Their group requests do not identify them, because some current libraries use the same versions.
+//! Keeps consumers that are older than Kafka 0.11 out of their groups. They cannot fetch here, and would own
+//! partitions that other members could consume. Their group requests do not identify them, because some
+//! current libraries use the same versions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl OutdatedConsumers {
     }
 }
 
-/// The first topic in the body of such a consumer's Fetch request. The codec has no decoder for these versions.
+/// The first topic in the body of such a consumer's Fetch request. The codec has no decoder for these
+/// versions.
 pub fn topic_of_outdated_read(api_key: i16, version: i16, body: &[u8]) -> Option<&str> {
     // Only 32-bit fields precede the name, of which the last is the number of topics.
     let fields = match (ApiKey::try_from(api_key), version) {

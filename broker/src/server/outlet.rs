@@ -15,9 +15,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::inlet::GatheringSocket;
 
-/// At most this much may wait unsent in a socket; what is in flight is bounded by the network alone (Kafka bounds both
-/// together, at 100 KB). A consumer on the same machine that is slower than the broker then takes over much of the
-/// kernel's work of sending, and a GB out of the page cache costs the broker half.
+/// At most this much may wait unsent in a socket; what is in flight is bounded by the network alone (Kafka
+/// bounds both together, at 100 KB). A consumer on the same machine that is slower than the broker then takes
+/// over much of the kernel's work of sending, and a GB out of the page cache costs the broker half.
 const UNSENT_BYTES: u32 = 16 * 1024;
 
 /// A socket's sending side.
@@ -25,8 +25,8 @@ pub trait Outlet: AsyncWrite + Unpin + Send + 'static {
     /// Whether it is worth trying [`Outlet::send_file`].
     const SENDS_FILES: bool = false;
 
-    /// Sends what it can of a part of a file, without a copy; how many bytes. None if that does not work here: then the
-    /// part is to be read and written.
+    /// Sends what it can of a part of a file, without a copy; how many bytes. None if that does not work
+    /// here: then the part is to be read and written.
     fn send_file(
         &mut self,
         _file: &File,
@@ -45,7 +45,8 @@ impl Outlet for OwnedWriteHalf {
             let mut at = part.start;
             match sendfile(socket, file, Some(&mut at), (part.end - part.start) as usize) {
                 Err(Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
-                // `sendfile` does not say whether the file or the client failed; reading and writing separately does.
+                // `sendfile` does not say whether the file or the client failed; reading and writing
+                // separately does.
                 sent => Ok(sent.unwrap_or(0)),
             }
         };

@@ -1,5 +1,5 @@
-//! Logs rejected requests and connections, rate-limited. The protocol often carries no reason: the client sees a closed
-//! connection or an error code at best, and its owner finds the reason here.
+//! Logs rejected requests and connections, rate-limited. The protocol often carries no reason: the client
+//! sees a closed connection or an error code at best, and its owner finds the reason here.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -52,7 +52,8 @@ impl Refusals {
         }
     }
 
-    /// Logs that `client` sent something that is not a request. Its id is known from earlier requests on the connection.
+    /// Logs that `client` sent something that is not a request. Its id is known from earlier requests on the
+    /// connection.
     pub fn log_unreadable(&self, client: &ClientContext, reason: &CloseReason) {
         if let Some(repeated) = self.due(client, reason.label().into()) {
             let (client_id, peer) = (&*client.client_id, client.peer);

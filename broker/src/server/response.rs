@@ -98,7 +98,8 @@ impl Response {
         Response { remaining: size + PREFIX_BYTES, parts, charges: Vec::new(), bulk: false }
     }
 
-    /// Overwrites the INT32 with which the body of this frame begins, after a response header of version `header_version`.
+    /// Overwrites the INT32 with which the body of this frame begins, after a response header of version
+    /// `header_version`.
     pub fn set_first_field(&mut self, header_version: i16, value: i32) {
         let Some(Part::Memory(first)) = self.parts.front_mut() else { return };
         // Nothing is copied: only this response holds its head.

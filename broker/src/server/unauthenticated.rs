@@ -1,8 +1,8 @@
-//! Unauthenticated connections: their TLS handshake or SASL exchange is in progress. They are counted separately from
-//! authenticated connections.
+//! Unauthenticated connections: their TLS handshake or SASL exchange is in progress. They are counted
+//! separately from authenticated connections.
 //!
-//! When there are too many, the oldest connection of the address with the most is closed, so that a host that connects and stays
-//! silent cannot lock out other clients.
+//! When there are too many, the oldest connection of the address with the most is closed, so that a host that
+//! connects and stays silent cannot lock out other clients.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;

@@ -10,7 +10,8 @@ use super::{StorageConfig, StorePrices};
 const DEFAULT_DELAY: Duration = Duration::from_millis(250);
 /// A longer delay would look like a failure of the store.
 const DELAY_MAX: Duration = Duration::from_secs(1);
-/// The part of a budget that regular puts may use. The rest refills the reserve, even if the broker is never idle.
+/// The part of a budget that regular puts may use. The rest refills the reserve, even if the broker is never
+/// idle.
 const REGULAR_SHARE: f64 = 7.0 / 8.0;
 
 /// The default has neither a delay nor a budget.

@@ -31,75 +31,77 @@ pub struct StorageConfig {
     pub wal_file_bytes: usize,
     /// The maximum number of empty WAL files that are kept for reuse. Metric: `wal_spare_files`.
     pub wal_spare_files_max: usize,
-    /// The maximum size of one group commit: one write and `fdatasync` of the disk WAL, or one object of the object WAL.
-    /// While the put budget is exhausted, an object may grow to `wal_queue_bytes_max` divided by `wal_puts_inflight_max`.
+    /// The maximum size of one group commit: one write and `fdatasync` of the disk WAL, or one object of the
+    /// object WAL. While the put budget is exhausted, an object may grow to `wal_queue_bytes_max` divided by
+    /// `wal_puts_inflight_max`.
     pub wal_group_bytes_max: usize,
-    /// The maximum number of bytes queued for the WAL. Above the limit, produce requests fail with a retriable error.
-    /// Metric: `wal_queued_bytes`.
+    /// The maximum number of bytes queued for the WAL. Above the limit, produce requests fail with a
+    /// retriable error. Metric: `wal_queued_bytes`.
     pub wal_queue_bytes_max: usize,
     /// The maximum number of concurrent PUT requests of the object WAL. Metric: `wal_slots_inflight`.
     pub wal_puts_inflight_max: usize,
-    /// The longest time for which the object WAL collects records before it writes them, up to 1,000. With this key, there is no
-    /// put budget. If unset, the delay follows from the budget.
+    /// The longest time for which the object WAL collects records before it writes them, up to 1,000. With
+    /// this key, there is no put budget. If unset, the delay follows from the budget.
     pub wal_batching_delay_ms: Option<u64>,
-    /// The put budget: the maximum monthly cost of the object WAL's PUT requests, in US dollars at AWS's list prices. Only
-    /// transactions exceed it. If unset, the budget is 60, or unlimited with `wal_store`, with a folder as the store, or with
-    /// `wal_flush_interval_ms`. Metric: `wal_budget_reserve_ratio`.
+    /// The put budget: the maximum monthly cost of the object WAL's PUT requests, in US dollars at AWS's list
+    /// prices. Only transactions exceed it. If unset, the budget is 60, or unlimited with `wal_store`, with a
+    /// folder as the store, or with `wal_flush_interval_ms`. Metric: `wal_budget_reserve_ratio`.
     pub wal_dollars_per_month_max: Option<u32>,
-    /// The put budget as a sustained rate of PUT requests, instead of `wal_dollars_per_month_max`; 0 is unlimited.
+    /// The put budget as a sustained rate of PUT requests, instead of `wal_dollars_per_month_max`; 0 is
+    /// unlimited.
     pub wal_puts_per_second_max: Option<u32>,
-    /// The minimum interval between PUT requests of the object WAL while others are in flight, unless a group commit is
-    /// full. If unset, the interval is 20 ms. Setting it disables the default put budget.
+    /// The minimum interval between PUT requests of the object WAL while others are in flight, unless a group
+    /// commit is full. If unset, the interval is 20 ms. Setting it disables the default put budget.
     pub wal_flush_interval_ms: Option<u64>,
-    /// The timeout of one request of the object WAL, after which the broker checks whether the request succeeded. A PUT
-    /// request of more than 8 MiB gets proportionally longer. After twice this time, produce requests fail with a
-    /// retriable error.
+    /// The timeout of one request of the object WAL, after which the broker checks whether the request
+    /// succeeded. A PUT request of more than 8 MiB gets proportionally longer. After twice this time, produce
+    /// requests fail with a retriable error.
     #[serde(rename = "wal_request_timeout_ms", with = "milliseconds")]
     pub wal_request_timeout: Duration,
-    /// How long a broker with the object WAL serves requests after it has confirmed that no other broker has taken over.
-    /// When the lease expires, responses wait for its renewal. After three lease periods, the broker closes their connections.
-    /// A broker of a cluster uses at most 1,500 ms.
+    /// How long a broker with the object WAL serves requests after it has confirmed that no other broker has
+    /// taken over. When the lease expires, responses wait for its renewal. After three lease periods, the
+    /// broker closes their connections. A broker of a cluster uses at most 1,500 ms.
     #[serde(rename = "wal_lease_ms", with = "milliseconds")]
     pub wal_lease: Duration,
     /// Start with another WAL than the one the store names, and lose the records that only that one held.
     #[serde(skip)]
     pub wal_accept_loss: bool,
-    /// The maximum number of bytes that are not yet uploaded to the object store. Producers are throttled above half of the
-    /// limit, and receive a retriable error above the limit. Metric: `unuploaded_bytes`.
+    /// The maximum number of bytes that are not yet uploaded to the object store. Producers are throttled
+    /// above half of the limit, and receive a retriable error above the limit. Metric: `unuploaded_bytes`.
     pub unuploaded_bytes_max: usize,
     /// The broker uploads a segment when this many bytes are waiting.
     pub segment_bytes: usize,
     /// The broker uploads a segment when the oldest batch has waited this long.
     #[serde(rename = "segment_age_max_ms", with = "milliseconds")]
     pub segment_age_max: Duration,
-    /// Upload recovered records right after the start, so that a broker that crashes repeatedly does not accumulate
-    /// WAL files.
+    /// Upload recovered records right after the start, so that a broker that crashes repeatedly does not
+    /// accumulate WAL files.
     #[serde(skip)]
     pub upload_at_start: bool,
     /// The size of the cache of recently uploaded batches, which serves fetches near the log end. Metric:
     /// `tail_cache_bytes`.
     pub tail_cache_bytes_max: usize,
-    /// The size of the cache of segment pages and indexes, which serves catch-up reads. Most reads from a `file://` store
-    /// bypass it. Metric: `block_cache_bytes`.
+    /// The size of the cache of segment pages and indexes, which serves catch-up reads. Most reads from a
+    /// `file://` store bypass it. Metric: `block_cache_bytes`.
     pub block_cache_bytes_max: usize,
     /// The maximum number of bytes that a catch-up read requests from the store at a time.
     pub read_ahead_bytes: usize,
-    /// The maximum number of bytes that are requested from a remote store before the consumers that catch up have reached
-    /// them; 0 disables prefetching. Metric: `prefetched_bytes`.
+    /// The maximum number of bytes that are requested from a remote store before the consumers that catch up
+    /// have reached them; 0 disables prefetching. Metric: `prefetched_bytes`.
     pub prefetch_bytes_max: usize,
     /// The store is a folder of this machine, so fetches of old data can be sent directly from its files.
     #[serde(skip)]
     pub store_is_folder: bool,
-    /// The maximum number of files of a `file://` store that are open for zero-copy catch-up reads. Further reads are
-    /// copied through memory. Metric: `fetch_files`.
+    /// The maximum number of files of a `file://` store that are open for zero-copy catch-up reads. Further
+    /// reads are copied through memory. Metric: `fetch_files`.
     pub fetch_files_max: usize,
-    /// The maximum size of a producer state snapshot that is stored in the metadata log. A larger snapshot is a separate
-    /// object, which costs two more requests per upload.
+    /// The maximum size of a producer state snapshot that is stored in the metadata log. A larger snapshot is
+    /// a separate object, which costs two more requests per upload.
     pub snapshot_inline_bytes_max: usize,
     /// The maximum memory that merging uses for segment data. Larger merges proceed in slices.
     pub merge_bytes_max: usize,
-    /// The target size of one partition's contiguous data in a merged segment. Data of at least half this size is not
-    /// merged again.
+    /// The target size of one partition's contiguous data in a merged segment. Data of at least half this
+    /// size is not merged again.
     ///
     /// By default that is one read-ahead, so longer runs would save no requests.
     pub merge_run_bytes: usize,
@@ -107,38 +109,40 @@ pub struct StorageConfig {
     pub merge_layers_max: usize,
     /// The maximum number of times that the same data is merged.
     pub merge_generations_max: u8,
-    /// Sweep for orphan objects right after the start, so that a broker that crashes repeatedly does not accumulate
-    /// them.
+    /// Sweep for orphan objects right after the start, so that a broker that crashes repeatedly does not
+    /// accumulate them.
     #[serde(skip)]
     pub sweep_at_start: bool,
-    /// How often the broker lists the store to find unreferenced objects. It also does so at startup, and again
-    /// `delete_grace_ms` later.
+    /// How often the broker lists the store to find unreferenced objects. It also does so at startup, and
+    /// again `delete_grace_ms` later.
     #[serde(rename = "orphan_sweep_interval_ms", with = "milliseconds")]
     pub orphan_sweep_interval: Duration,
-    /// How long an unreferenced object, including an object of the WAL, is kept before it is deleted; in a `wal_store`,
-    /// at most 30 s. Metric: `objects_barred`.
+    /// How long an unreferenced object, including an object of the WAL, is kept before it is deleted; in a
+    /// `wal_store`, at most 30 s. Metric: `objects_barred`.
     #[serde(rename = "delete_grace_ms", with = "milliseconds")]
     pub delete_grace: Duration,
     /// How often the broker checks for partitions to compact (Kafka's `log.cleaner.backoff.ms`).
     #[serde(rename = "compact_interval_ms", with = "milliseconds")]
     pub compact_interval: Duration,
-    /// The size of the key map of a compaction pass, which uses 24 bytes per key and is filled to three quarters. When the
-    /// map is full, the next pass continues from that offset. Metric: `compaction_map_bytes`.
+    /// The size of the key map of a compaction pass, which uses 24 bytes per key and is filled to three
+    /// quarters. When the map is full, the next pass continues from that offset. Metric:
+    /// `compaction_map_bytes`.
     pub compact_map_bytes_max: usize,
-    /// The target size of an object that compaction writes. The retained batches of a single segment may exceed it. Metric:
-    /// `compaction_buffered_bytes`.
+    /// The target size of an object that compaction writes. The retained batches of a single segment may
+    /// exceed it. Metric: `compaction_buffered_bytes`.
     pub compact_object_bytes_max: usize,
-    /// The maximum memory for the batches that compaction retains from one segment. A partition that needs more is not
-    /// compacted. The effective limit is at least `merge_bytes_max`, and at least `unuploaded_bytes_max` plus
-    /// `wal_queue_bytes_max`. Metric: `compaction_uncleanable_partitions`.
+    /// The maximum memory for the batches that compaction retains from one segment. A partition that needs
+    /// more is not compacted. The effective limit is at least `merge_bytes_max`, and at least
+    /// `unuploaded_bytes_max` plus `wal_queue_bytes_max`. Metric: `compaction_uncleanable_partitions`.
     ///
     /// See [`StorageConfig::compact_range_bytes`].
     pub compact_range_bytes_max: usize,
-    /// The maximum number of bytes per second that compaction reads and writes. Compaction also idles for at least half of
-    /// the time.
+    /// The maximum number of bytes per second that compaction reads and writes. Compaction also idles for at
+    /// least half of the time.
     pub compact_bytes_per_second_max: usize,
-    /// The number of uncompacted bytes that a partition needs before it is compacted. The topic's `segment.bytes` applies
-    /// if it is smaller, and data older than the topic's `segment.ms` always qualifies.
+    /// The number of uncompacted bytes that a partition needs before it is compacted. The topic's
+    /// `segment.bytes` applies if it is smaller, and data older than the topic's `segment.ms` always
+    /// qualifies.
     pub compact_dirty_bytes_min: u64,
     /// How often the broker applies retention, expires producer IDs and deletes objects.
     #[serde(rename = "maintenance_interval_ms", with = "milliseconds")]
@@ -146,8 +150,8 @@ pub struct StorageConfig {
     /// How long the state of an idle producer is kept (Kafka's `producer.id.expiration.ms`).
     #[serde(rename = "producer_expiry_ms", with = "milliseconds")]
     pub producer_expiry: Duration,
-    /// The maximum number of producers whose state is kept per partition. At the limit, the producer that has been idle the
-    /// longest is removed.
+    /// The maximum number of producers whose state is kept per partition. At the limit, the producer that has
+    /// been idle the longest is removed.
     pub producers_per_partition_max: usize,
 }
 
@@ -207,8 +211,8 @@ impl StorageConfig {
         }
     }
 
-    /// How long uploaded slots stay in the main store, or in a separate one. A fast store gets hundreds of slots per second, and on
-    /// S3 Express a takeover must list them all.
+    /// How long uploaded slots stay in the main store, or in a separate one. A fast store gets hundreds of
+    /// slots per second, and on S3 Express a takeover must list them all.
     pub fn wal_delete_grace(&self, wal_store: Option<&str>) -> Duration {
         wal_store.map_or(self.delete_grace, |_| self.delete_grace.min(WAL_STORE_GRACE_MAX))
     }
@@ -223,9 +227,9 @@ impl StorageConfig {
         (self.wal_queue_bytes_max / self.wal_puts_inflight_max.max(1)).max(self.wal_group_bytes_max)
     }
 
-    /// The effective bound on what may remain of one segment, in bytes: at least what one segment can hold of a
-    /// partition. Everything that waits for an upload may belong to one partition. Concurrent appends may exceed that
-    /// bound, by at most the WAL's queue. Merged segments have their own bound.
+    /// The effective bound on what may remain of one segment, in bytes: at least what one segment can hold of
+    /// a partition. Everything that waits for an upload may belong to one partition. Concurrent appends may
+    /// exceed that bound, by at most the WAL's queue. Merged segments have their own bound.
     pub fn compact_range_bytes(&self) -> usize {
         let uploaded = self.unuploaded_bytes_max.saturating_add(self.wal_queue_bytes_max);
         self.compact_range_bytes_max.max(uploaded).max(self.merge_bytes_max)

@@ -76,7 +76,8 @@ impl RequestCost {
         self.spent_nanodollars.fetch_add(prices.nanodollars(verb) * requests, Ordering::Relaxed);
     }
 
-    /// Starts the projection. Earlier requests are left out, because those of the broker's startup do not recur.
+    /// Starts the projection. Earlier requests are left out, because those of the broker's startup do not
+    /// recur.
     pub fn start(&self, now: Duration) {
         *self.samples.lock() = VecDeque::from([self.sample(now)]);
     }

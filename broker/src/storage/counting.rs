@@ -1,4 +1,5 @@
-//! Counts every request of this process to the object store, by kind of object and operation, with bytes and duration.
+//! Counts every request of this process to the object store, by kind of object and operation, with bytes and
+//! duration.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The main store, and the separate stores that contain WALs. The metadata names those by URL, so each broker can open any of them.
+//! The main store, and the separate stores that contain WALs. The metadata names those by URL, so each broker
+//! can open any of them.
 //!
 //! ```text
 //! wal/NODE/EPOCH/SLOT   as in the main store
@@ -6,8 +7,9 @@
 //! wal-owner             the ID of the main store
 //! ```
 //!
-//! An empty WAL has no slots. Only its ID therefore tells it apart from an unmounted file system, a folder that is not shared, or a
-//! bucket that was created again. A fence in such a place would stop no writer, and recovery would lose its records.
+//! An empty WAL has no slots. Only its ID therefore tells it apart from an unmounted file system, a folder
+//! that is not shared, or a bucket that was created again. A fence in such a place would stop no writer, and
+//! recovery would lose its records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,7 +90,8 @@ impl Stores {
         })
     }
 
-    /// Reserves a WAL store for one main store. The brokers of two clusters would otherwise delete each other's slots.
+    /// Reserves a WAL store for one main store. The brokers of two clusters would otherwise delete each
+    /// other's slots.
     pub async fn claim(&self, url: &str, store_id: Uuid) -> Result<(), Problem> {
         if self.create(url, OWNER, store_id.to_string().into()).await? == store_id.to_string() {
             return Ok(());

@@ -1,8 +1,10 @@
-//! Evidence for a migration: the topics that clients request from this broker, and the writes that it rejects. Also the names of the
-//! sources' topics, which clients must not create here, and the owners of families.
+//! Evidence for a migration: the topics that clients request from this broker, and the writes that it
+//! rejects. Also the names of the sources' topics, which clients must not create here, and the owners of
+//! families.
 //!
-//! An application that fails for lack of a topic does not repeat its request. So while a topic is linked, each broker saves its table
-//! as the object `topic-use/NODE`. The broker reads that object when it starts, and other brokers read it while the broker is down.
+//! An application that fails for lack of a topic does not repeat its request. So while a topic is linked,
+//! each broker saves its table as the object `topic-use/NODE`. The broker reads that object when it starts,
+//! and other brokers read it while the broker is down.
 
 mod owners;
 mod table;
@@ -59,7 +61,8 @@ impl TopicUses {
         Ok(Arc::new(uses))
     }
 
-    /// Records that a client has named a topic, also if it is not authorized: the ACLs of a topic are copied only with the topic.
+    /// Records that a client has named a topic, also if it is not authorized: the ACLs of a topic are copied
+    /// only with the topic.
     pub fn requested(&self, image: &Image, client: &ClientContext, topic: &str) {
         let is_reserved = || self.table.lock().reserving(topic).next().is_some();
         let rank = match image.topic(topic) {
@@ -71,7 +74,8 @@ impl TopicUses {
         self.record(use_of(client, topic), rank);
     }
 
-    /// Records the error of a write, if the client drops the records and the topic or the error belongs to a migration.
+    /// Records the error of a write, if the client drops the records and the topic or the error belongs to a
+    /// migration.
     pub fn rejected(&self, client: &ClientContext, topic: &str, error: ResponseError) {
         if error == ResponseError::PolicyViolation || (is_final(error) && self.is_linked(topic)) {
             self.record(
@@ -81,7 +85,8 @@ impl TopicUses {
         }
     }
 
-    /// Records that a client may not describe a linked topic. A producer then drops its records, and never sends a Produce request.
+    /// Records that a client may not describe a linked topic. A producer then drops its records, and never
+    /// sends a Produce request.
     pub fn denied_lookup(&self, client: &ClientContext, topic: &str) {
         if self.is_linked(topic) {
             let rejected_with = Some(ResponseError::TopicAuthorizationFailed.code());
@@ -220,8 +225,8 @@ pub(crate) fn linked_sources(image: &Image) -> impl Iterator<Item = &str> {
     linked.filter_map(|topic| Some(topic.mirror.as_ref()?.source_cluster_id.as_str()))
 }
 
-/// Whether the records are lost unless the application handles the error. Clients recover from the errors of idempotence, and a move
-/// fences producers and aborts their transactions on purpose.
+/// Whether the records are lost unless the application handles the error. Clients recover from the errors of
+/// idempotence, and a move fences producers and aborts their transactions on purpose.
 fn is_final(error: ResponseError) -> bool {
     use ResponseError as E;
     !error.is_retriable()

@@ -1,4 +1,5 @@
-//! Which linking service owns each family. Services with separate journals know of each other only through this table.
+//! Which linking service owns each family. Services with separate journals know of each other only through
+//! this table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ pub(super) struct Owners {
     by_family: BTreeMap<(String, String), Owner>,
     /// When any claim was last accepted.
     latest_ms: u64,
-    /// Of all claims, also the expired ones. Each Metadata request is looked up here before any claim is visited.
+    /// Of all claims, also the expired ones. Each Metadata request is looked up here before any claim is
+    /// visited.
     client_ids: BTreeSet<String>,
 }
 
@@ -46,12 +48,13 @@ impl Owner {
 }
 
 impl Owners {
-    /// Accepts a renewal or a later generation, but never a claim only because the owner is silent. Returns whether the table must
-    /// be saved.
+    /// Accepts a renewal or a later generation, but never a claim only because the owner is silent. Returns
+    /// whether the table must be saved.
     pub fn claim(&mut self, claim: &FamilyClaim, now_ms: u64) -> bool {
         let key = (claim.family.clone(), claim.source_cluster_id.clone());
         if let Some(owner) = self.by_family.get(&key) {
-            // A renewal that was in flight must not undo the release. A later one comes from a journal that was restored from a backup.
+            // A renewal that was in flight must not undo the release. A later one comes from a journal that
+            // was restored from a backup.
             let is_just_released = owner.claim.is_released && now_ms < owner.expires_ms();
             let renews = claim.tenure == owner.claim.tenure && !is_just_released;
             if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
@@ -95,7 +98,8 @@ impl Owners {
     }
 }
 
-/// Combines the reports of several brokers. They differ if a broker has missed a claim, or if two claims arrived at the same time.
+/// Combines the reports of several brokers. They differ if a broker has missed a claim, or if two claims
+/// arrived at the same time.
 pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
     reports.sort_by_cached_key(|FamilyOwner { claim, silent_ms }| {
         let rank = std::cmp::Reverse((claim.tenure, claim.is_released));

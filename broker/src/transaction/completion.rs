@@ -1,4 +1,5 @@
-//! How a prepared transaction gets its markers and completes. This depends on whether the coordinator and the partitions share a WAL.
+//! How a prepared transaction gets its markers and completes. This depends on whether the coordinator and the
+//! partitions share a WAL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,8 @@ pub(super) trait Completion: Send + Sync {
     /// Begins to write the markers if the entry's latest state is a prepared transaction.
     fn begin(&self, inner: &Inner, shard: &Arc<Shard>, entry: &mut Entry) -> Result<Progress, ResponseError>;
 
-    /// Completes the prepared transaction that a request has found, or returns an error that the producer retries.
+    /// Completes the prepared transaction that a request has found, or returns an error that the producer
+    /// retries.
     fn require_completed(&self, inner: &Inner, shard: &Shard, entry: &mut Entry)
     -> Result<(), ResponseError>;
 
@@ -74,14 +76,16 @@ pub struct AdminMarker<'a> {
 }
 
 impl Transactions {
-    /// A marker in one partition would tear a transaction that a coordinator still runs, so an abort marker aborts the whole
-    /// transaction, and a commit marker is rejected. Returns whether there was such a transaction.
+    /// A marker in one partition would tear a transaction that a coordinator still runs, so an abort marker
+    /// aborts the whole transaction, and a commit marker is rejected. Returns whether there was such a
+    /// transaction.
     pub async fn abort_for_marker(&self, request: AdminMarker<'_>) -> Result<bool, ResponseError> {
         self.inner.completion.abort_for_marker(self, request).await
     }
 }
 
-/// A single broker queues the decision, the markers and the completed state in one WAL, under the lock of the transactional ID.
+/// A single broker queues the decision, the markers and the completed state in one WAL, under the lock of the
+/// transactional ID.
 struct SharedWal;
 
 impl Completion for SharedWal {

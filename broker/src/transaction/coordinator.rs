@@ -34,7 +34,8 @@ use crate::storage::Urgency;
 
 /// The coordinator's topic, named as in Apache Kafka.
 pub const STATE_TOPIC: &str = "__transaction_state";
-/// How long a request waits for its write. Then the outcome is unknown, and the client gets an error that it retries.
+/// How long a request waits for its write. Then the outcome is unknown, and the client gets an error that it
+/// retries.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the log reports that a limit is reached.
 const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -71,8 +72,8 @@ pub(super) struct Inner {
 }
 
 impl Transactions {
-    /// Starts to load `__transaction_state`, if it exists. Until the partition of a transactional ID is loaded, its producer gets
-    /// COORDINATOR_LOAD_IN_PROGRESS.
+    /// Starts to load `__transaction_state`, if it exists. Until the partition of a transactional ID is
+    /// loaded, its producer gets COORDINATOR_LOAD_IN_PROGRESS.
     pub fn open(
         partitions: Partitions,
         cluster: Option<Arc<Cluster>>,
@@ -240,8 +241,8 @@ impl Inner {
         found.ok_or(ResponseError::InvalidProducerIdMapping)
     }
 
-    /// A producer ID, if the entry's next transition may need one. It is allocated before the entry is locked, because that may
-    /// take a request to the store.
+    /// A producer ID, if the entry's next transition may need one. It is allocated before the entry is
+    /// locked, because that may take a request to the store.
     pub async fn spare_id(&self, entry: &Mutex<Entry>) -> Result<Option<i64>, ResponseError> {
         let is_needed = entry.lock().state.as_ref().is_none_or(Transaction::may_need_producer_id);
         if is_needed { self.next_producer_id().await.map(Some) } else { Ok(None) }
@@ -251,8 +252,9 @@ impl Inner {
         Context { now_ms: self.env.now_ms(), spare_id }
     }
 
-    /// Changes an entry under its lock; all records of the change share one WAL sync. A transaction that a crash left prepared
-    /// is completed first, so `change` never sees one. In a cluster, the producer retries until the markers are written.
+    /// Changes an entry under its lock; all records of the change share one WAL sync. A transaction that a
+    /// crash left prepared is completed first, so `change` never sees one. In a cluster, the producer retries
+    /// until the markers are written.
     pub fn change<T, E: From<ResponseError>>(
         &self,
         shard: &Shard,
@@ -271,8 +273,8 @@ impl Inner {
         change(&mut entry)
     }
 
-    /// Writes the states of a decision, and the markers after a prepared one. In a cluster, a task writes those markers and the
-    /// completion, and the states after the prepared one are dropped.
+    /// Writes the states of a decision, and the markers after a prepared one. In a cluster, a task writes
+    /// those markers and the completion, and the states after the prepared one are dropped.
     pub fn apply(
         &self,
         shard: &Arc<Shard>,
@@ -306,14 +308,15 @@ impl Inner {
         self.partitions.admit().map_err(|_| ResponseError::CoordinatorNotAvailable)
     }
 
-    /// Checks that all markers can be written. A backlog does not count: an open transaction hides the acknowledged records
-    /// of all producers, and `open_max` bounds what their ends add.
+    /// Checks that all markers can be written. A backlog does not count: an open transaction hides the
+    /// acknowledged records of all producers, and `open_max` bounds what their ends add.
     pub fn check_can_end(&self, prepared: &Transaction) -> Result<(), ResponseError> {
         self.partitions.accepting().map_err(|_| ResponseError::CoordinatorNotAvailable)?;
         self.completion.check_ready(self, prepared)
     }
 
-    /// Waits until the state that a response depends on is durable. Markers precede the entry's latest record in the WAL.
+    /// Waits until the state that a response depends on is durable. Markers precede the entry's latest record
+    /// in the WAL.
     pub async fn durable(&self, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
         let written_to = entry.lock().written_to;
         // A completed state is written without urgency, because usually no request waits for it.

@@ -1,8 +1,8 @@
-//! Adds the partitions that a producer always writes to when its transaction begins. In a cluster, each later addition would make
-//! a write wait for one more put of the coordinator.
+//! Adds the partitions that a producer always writes to when its transaction begins. In a cluster, each later
+//! addition would make a write wait for one more put of the coordinator.
 //!
-//! A wrong forecast costs one marker without records. Only transactions with an epoch of their own (KIP-890) get a forecast,
-//! because a delayed write of the previous transaction could otherwise enter this one.
+//! A wrong forecast costs one marker without records. Only transactions with an epoch of their own (KIP-890)
+//! get a forecast, because a delayed write of the previous transaction could otherwise enter this one.
 
 use std::collections::BTreeSet;
 

@@ -1,16 +1,18 @@
 //! Runs a transaction on mirror topics as a transaction of their source.
 //!
-//! The producer keeps the ID and epoch that this coordinator gave it, so it can change sides between two transactions. On the source
-//! it has a counterpart: another transactional ID, with its own producer ID and epoch. Sequence numbers restart
-//! with each epoch, so the counterpart then gets a new epoch too. They have a gap after a producer rollback, so the producer then gets a
-//! new counterpart, from which the source accepts any first sequence number (but see `partition/mirror/sequence_base`).
+//! The producer keeps the ID and epoch that this coordinator gave it, so it can change sides between two
+//! transactions. On the source it has a counterpart: another transactional ID, with its own producer ID and
+//! epoch. Sequence numbers restart with each epoch, so the counterpart then gets a new epoch too. They have a
+//! gap after a producer rollback, so the producer then gets a new counterpart, from which the source accepts
+//! any first sequence number (but see `partition/mirror/sequence_base`).
 //!
 //! ```text
 //! begin:  counterpart ─▶ Ongoing here, durable ─▶ AddPartitionsToTxn on the source ─▶ batches
 //! end:    decision here, durable ─▶ EndTxn on the source ─▶ the same outcome here, without markers
 //! ```
 //!
-//! The source may have aborted the transaction by itself, so a forwarded transaction cannot include anything on this cluster.
+//! The source may have aborted the transaction by itself, so a forwarded transaction cannot include anything
+//! on this cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,24 +50,26 @@ pub struct Counterpart {
     bumps_epoch: bool,
     /// Whether the current transaction is forwarded.
     pub(super) is_open: bool,
-    /// The only outcome that the source is asked for. The transaction may have ended there, so it gets no more partitions or batches:
-    /// they would begin another transaction, and its outcome would pass for this one's.
+    /// The only outcome that the source is asked for. The transaction may have ended there, so it gets no
+    /// more partitions or batches: they would begin another transaction, and its outcome would pass for this
+    /// one's.
     #[serde(default)]
     decision: Option<Outcome>,
 }
 
-/// What this coordinator has seen of a counterpart during its tenure. Its lock orders all requests to the source for one
-/// transactional ID, and is taken before the ID's own lock.
+/// What this coordinator has seen of a counterpart during its tenure. Its lock orders all requests to the
+/// source for one transactional ID, and is taken before the ID's own lock.
 #[derive(Default)]
 pub(super) struct AtSource {
     /// The partitions that the source is known to have in the open transaction.
     added: BTreeSet<(String, i32)>,
-    /// The partitions of the counterpart's committed transactions. In any other partition, an abort marker may precede the first
-    /// batch, and the source then demands sequence number 0.
+    /// The partitions of the counterpart's committed transactions. In any other partition, an abort marker
+    /// may precede the first batch, and the source then demands sequence number 0.
     committed: BTreeSet<(String, i32)>,
     /// The open transaction began in this tenure, and no EndTxn was sent for it.
     is_undecided: bool,
-    /// The next transaction may have the same epoch. Otherwise a delayed EndTxn, perhaps of a previous coordinator, could end it.
+    /// The next transaction may have the same epoch. Otherwise a delayed EndTxn, perhaps of a previous
+    /// coordinator, could end it.
     is_reusable: bool,
 }
 
@@ -144,7 +148,8 @@ impl Transactions {
 }
 
 impl Inner {
-    /// Returns once the transaction has the partitions on both clusters. Without `adds`, it must have them here already.
+    /// Returns once the transaction has the partitions on both clusters. Without `adds`, it must have them
+    /// here already.
     async fn enlist_forwarded(&self, request: Forward, adds: bool) -> Result<Counterpart, ResponseError> {
         let (shard, entry) = self.find(&request.transactional_id)?;
         self.await_completion(&entry).await;
@@ -261,8 +266,8 @@ impl Inner {
         )
     }
 
-    /// For EndTxn: ends the producer's transaction on the source, if it is forwarded. The caller keeps the lock until the transaction
-    /// has ended here too.
+    /// For EndTxn: ends the producer's transaction on the source, if it is forwarded. The caller keeps the
+    /// lock until the transaction has ended here too.
     pub(super) async fn end_at_source(
         &self,
         shard: &Arc<Shard>,
@@ -309,7 +314,8 @@ impl Inner {
         current: Option<ProducerEpoch>,
     ) -> Result<OwnedMutexGuard<AtSource>, ResponseError> {
         let lock = lock_source(entry).await;
-        // The fenced producer is told no outcome, so its successor need not wait for a source that rejects the request.
+        // The fenced producer is told no outcome, so its successor need not wait for a source that rejects
+        // the request.
         if let Some(open) = open_of(shard, entry, current)?
             && let Err(error) = self.abandon(shard, entry, &open).boxed().await
             && (current.is_some() || !hides_outcome(error))
@@ -340,7 +346,8 @@ impl Inner {
         Ok(decision)
     }
 
-    /// Ends a transaction on the source without its producer, and returns the outcome: an abort, unless a commit was decided.
+    /// Ends a transaction on the source without its producer, and returns the outcome: an abort, unless a
+    /// commit was decided.
     async fn abandon(
         &self,
         shard: &Arc<Shard>,
@@ -368,8 +375,9 @@ impl Inner {
         }
     }
 
-    /// Ends a forwarded transaction that has timed out, in the background. A crash may have separated its commit on the source from
-    /// its commit here, and the producer that retries must not be told that it was aborted.
+    /// Ends a forwarded transaction that has timed out, in the background. A crash may have separated its
+    /// commit on the source from its commit here, and the producer that retries must not be told that it was
+    /// aborted.
     pub(super) fn time_out_forwarded(&self, shard: &Arc<Shard>, entry: &Arc<Mutex<Entry>>) {
         let lock = Arc::clone(&entry.lock().at_source).try_lock_owned();
         let (Some(inner), Ok(lock)) = (self.me.upgrade(), lock) else { return };

@@ -1,5 +1,6 @@
-//! Transactions on the topics of a link. Their producers change clusters only between two transactions: while the link pauses the
-//! producers, a transaction that has one of its topics continues to its end, and no other transaction gets one.
+//! Transactions on the topics of a link. Their producers change clusters only between two transactions: while
+//! the link pauses the producers, a transaction that has one of its topics continues to its end, and no other
+//! transaction gets one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +24,9 @@ pub struct Links {
 }
 
 impl Transactions {
-    /// Checks that no open transaction has one of these topics, and returns the partitions of `__transaction_state` that it has
-    /// searched. It locks every ID, so it also finds a transaction that passed [`Inner::check_linked`] just before the pause.
+    /// Checks that no open transaction has one of these topics, and returns the partitions of
+    /// `__transaction_state` that it has searched. It locks every ID, so it also finds a transaction that
+    /// passed [`Inner::check_linked`] just before the pause.
     pub fn check_none_open(&self, topics: &[String]) -> Result<BTreeSet<i32>, String> {
         let mut searched = BTreeSet::new();
         let has_any = |state: &Transaction| state.partitions.keys().any(|topic| topics.contains(topic));
@@ -67,7 +69,8 @@ impl Inner {
         Ok(())
     }
 
-    /// An owner that has not learned of a producer rollback yet must not append the batches of a forwarded transaction.
+    /// An owner that has not learned of a producer rollback yet must not append the batches of a forwarded
+    /// transaction.
     pub(super) fn check_not_mirrored(
         &self,
         state: &Transaction,

@@ -1,5 +1,5 @@
-//! Loads the transactional IDs from `__transaction_state` at a start and when a partition arrives from another broker, and
-//! completes the transactions that were left prepared.
+//! Loads the transactional IDs from `__transaction_state` at a start and when a partition arrives from
+//! another broker, and completes the transactions that were left prepared.
 
 use std::collections::HashMap;
 use std::sync::Arc;

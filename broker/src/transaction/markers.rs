@@ -4,10 +4,11 @@
 //! Prepare ─▶ durable ─▶ a marker at each partition's owner ─▶ all durable ─▶ Complete
 //! ```
 //!
-//! A marker may be sent twice, and a copy may arrive after the producer's next transaction has begun. Before KIP-890 both
-//! transactions have the same epoch, so that copy would tear the second one. Therefore each marker and each verification
-//! (`verification`) carries the offset of its state in `__transaction_state`, and a partition ignores what is older than the latest
-//! that it has seen. The partition remembers that offset for one tenure, so a marker is only valid for the tenure that it names.
+//! A marker may be sent twice, and a copy may arrive after the producer's next transaction has begun. Before
+//! KIP-890 both transactions have the same epoch, so that copy would tear the second one. Therefore each
+//! marker and each verification (`verification`) carries the offset of its state in `__transaction_state`,
+//! and a partition ignores what is older than the latest that it has seen. The partition remembers that
+//! offset for one tenure, so a marker is only valid for the tenure that it names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +92,8 @@ impl Transactions {
     }
 }
 
-/// The error of a coordinator on another broker. A client must not take NOT_COORDINATOR for a statement about this broker.
+/// The error of a coordinator on another broker. A client must not take NOT_COORDINATOR for a statement about
+/// this broker.
 pub(super) fn error_of(code: i16) -> ResponseError {
     let error = ResponseError::try_from_code(code).filter(|error| *error != ResponseError::NotCoordinator);
     error.unwrap_or(ResponseError::CoordinatorNotAvailable)
@@ -159,8 +161,8 @@ impl Inner {
         state_offset: i64,
         missing: &mut BTreeSet<PartitionId>,
     ) {
-        // The tenures come from an image in which this broker is the coordinator. So they began before another coordinator could
-        // verify a later transaction.
+        // The tenures come from an image in which this broker is the coordinator. So they began before
+        // another coordinator could verify a later transaction.
         let image = self.metadata.image();
         if image.placement(shard.log.id()).is_none_or(|placement| placement.tenure != shard.log.tenure) {
             return;

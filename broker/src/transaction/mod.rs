@@ -1,15 +1,18 @@
-//! The transaction coordinator: producer IDs and epochs of transactional IDs, and their transactions (KIP-98, KIP-360, KIP-890).
+//! The transaction coordinator: producer IDs and epochs of transactional IDs, and their transactions (KIP-98,
+//! KIP-360, KIP-890).
 //!
-//! It alone writes `__transaction_state`, and each transactional ID belongs to one partition of that topic (`shard`). `state`
-//! decides without side effects; `requests` and `timeouts` write its decisions to the log, under the lock of the ID.
+//! It alone writes `__transaction_state`, and each transactional ID belongs to one partition of that topic
+//! (`shard`). `state` decides without side effects; `requests` and `timeouts` write its decisions to the log,
+//! under the lock of the ID.
 //!
 //! ```text
 //! EndTxn ─▶ PrepareCommit ─▶ a marker in each partition ─▶ CompleteCommit ─▶ (one WAL sync) ─▶ response
 //! ```
 //!
-//! The WAL makes records durable in the order in which they were queued, so no step waits for the step before it. If a marker
-//! survives a crash, the decision has survived too, and `load` writes the remaining markers. In a cluster the partitions
-//! have other WALs, so each step waits for the one before it (`markers`, `verification`). `completion` hides that difference.
+//! The WAL makes records durable in the order in which they were queued, so no step waits for the step before
+//! it. If a marker survives a crash, the decision has survived too, and `load` writes the remaining markers.
+//! In a cluster the partitions have other WALs, so each step waits for the one before it (`markers`,
+//! `verification`). `completion` hides that difference.
 //!
 //! Locks are taken in the order: transactional ID, the uploader's cut, group, partition.
 

@@ -8,8 +8,8 @@ use crate::metadata::{Entry, Metadata, ProposeError, Rejection};
 /// Ids that one metadata entry reserves, as in Kafka.
 const BLOCK: i64 = 1_000;
 
-/// Allocates producer ids. They start at 2^62, so that they never collide with ids mirrored from a source cluster.
-/// Ids that were reserved but not allocated before a restart are never used.
+/// Allocates producer ids. They start at 2^62, so that they never collide with ids mirrored from a source
+/// cluster. Ids that were reserved but not allocated before a restart are never used.
 #[derive(Default)]
 pub(super) struct ProducerIds {
     /// Next id and one past the last.

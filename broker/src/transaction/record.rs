@@ -1,5 +1,5 @@
-//! The records of `__transaction_state`, in Apache Kafka's formats: `TransactionLogKey` version 0 and `TransactionLogValue`
-//! version 1. A tombstone removes an expired transactional ID.
+//! The records of `__transaction_state`, in Apache Kafka's formats: `TransactionLogKey` version 0 and
+//! `TransactionLogValue` version 1. A tombstone removes an expired transactional ID.
 
 use bytes::{Buf, BufMut};
 use towpath_wire::varint;
@@ -11,7 +11,8 @@ const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
 const PREVIOUS_PRODUCER_ID_TAG: u64 = 0;
 const NEXT_PRODUCER_ID_TAG: u64 = 1;
-/// Towpath's own field, which Kafka's readers skip. Without it, a restart would fence a producer that retries an epoch bump.
+/// Towpath's own field, which Kafka's readers skip. Without it, a restart would fence a producer that retries
+/// an epoch bump.
 const PREVIOUS_EPOCH_TAG: u64 = 30_000;
 /// Towpath's own field: the producer's counterpart on a source, as JSON.
 const COUNTERPART_TAG: u64 = 30_001;

@@ -1,5 +1,5 @@
-//! The requests of transactional producers and of administrators. A response, even an error, is returned only once the state that
-//! it depends on is durable.
+//! The requests of transactional producers and of administrators. A response, even an error, is returned only
+//! once the state that it depends on is durable.
 
 use std::sync::Arc;
 
@@ -123,8 +123,9 @@ impl Transactions {
         self.add_partitions(from, &[(OFFSETS_TOPIC, index)]).await
     }
 
-    /// Calls `append` under the lock of the producer's transaction, so that no marker can precede the appended batches (KIP-890).
-    /// `append` must skip the partitions that the transaction lacks. Never waits: the WAL orders the batches after the state.
+    /// Calls `append` under the lock of the producer's transaction, so that no marker can precede the
+    /// appended batches (KIP-890). `append` must skip the partitions that the transaction lacks. Never waits:
+    /// the WAL orders the batches after the state.
     pub fn produce<T>(
         &self,
         from: Requester<'_>,
@@ -167,8 +168,9 @@ impl Transactions {
         Ok(inner.groups.await_commit(queued?).await?)
     }
 
-    /// EndTxn: returns the epoch of the producer's next transaction, once the markers are durable and visible. If a partition
-    /// of a cluster is offline, it returns with the durable decision alone, as Kafka always does.
+    /// EndTxn: returns the epoch of the producer's next transaction, once the markers are durable and
+    /// visible. If a partition of a cluster is offline, it returns with the durable decision alone, as Kafka
+    /// always does.
     pub async fn end(
         &self,
         from: Requester<'_>,
@@ -283,7 +285,8 @@ impl Inner {
         let mut expected = Vec::new();
         if self.cluster.is_some() && state.check_producer(producer).is_ok() {
             if begins {
-                // The topics of a link are left out, because a producer cutover waits for the transactions that have them.
+                // The topics of a link are left out, because a producer cutover waits for the transactions
+                // that have them.
                 let image = self.metadata.image();
                 expected = entry.forecast.begin();
                 expected.retain(|(topic, _)| {

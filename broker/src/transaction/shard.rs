@@ -25,7 +25,8 @@ pub(super) struct Entry {
     pub id: Arc<str>,
     /// As the log has it, durable or not. `None` before the first record and after a tombstone.
     pub state: Option<Transaction>,
-    /// The offset after its latest record. A response about the ID is sent once the log is durable up to there.
+    /// The offset after its latest record. A response about the ID is sent once the log is durable up to
+    /// there.
     pub written_to: i64,
     pub connections: Connections,
     pub forecast: Forecast,
@@ -170,8 +171,8 @@ pub(super) fn weight(id: &str) -> i64 {
     id.len().div_ceil(COUNTED_ID_BYTES) as i64
 }
 
-/// The partition of a transactional ID, as in Kafka: the absolute value of Java's `String.hashCode`, modulo the partition count.
-/// Stored states depend on this function.
+/// The partition of a transactional ID, as in Kafka: the absolute value of Java's `String.hashCode`, modulo
+/// the partition count. Stored states depend on this function.
 pub(super) fn index_of(id: &str, partitions: usize) -> usize {
     let hash = id.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
     hash.checked_abs().unwrap_or(0) as usize % partitions.max(1)

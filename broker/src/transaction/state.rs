@@ -1,5 +1,5 @@
-//! The state machine of one transactional ID, without side effects. Each request returns the states to write, in order; a repeated
-//! request returns none.
+//! The state machine of one transactional ID, without side effects. Each request returns the states to write,
+//! in order; a repeated request returns none.
 //!
 //! ```text
 //! Empty ──add──▶ Ongoing ──commit──▶ PrepareCommit ──markers──▶ CompleteCommit ──add──▶ Ongoing
@@ -13,7 +13,8 @@ use kafka_protocol::ResponseError;
 use super::forwarded::Counterpart;
 use crate::partition::{Outcome, ProducerEpoch};
 
-/// The highest epoch that a producer gets. The epoch above it is reserved for the markers that fence this one.
+/// The highest epoch that a producer gets. The epoch above it is reserved for the markers that fence this
+/// one.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// Partition indexes by topic name.
@@ -52,7 +53,8 @@ impl Status {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub producer: ProducerEpoch,
-    /// The producer's previous ID and epoch, while the producer may not know the current ones. A request with them is a retry.
+    /// The producer's previous ID and epoch, while the producer may not know the current ones. A request with
+    /// them is a retry.
     pub(super) previous: Option<ProducerEpoch>,
     /// Replaces the producer ID once the markers are written, because its epochs are exhausted.
     pub(super) next_producer_id: Option<i64>,
@@ -85,7 +87,8 @@ impl Context {
 pub(super) type Decision = Result<Vec<Transaction>, ResponseError>;
 
 impl Transaction {
-    /// InitProducerId for an unknown transactional ID. A producer whose ID has expired sends its `current` epoch.
+    /// InitProducerId for an unknown transactional ID. A producer whose ID has expired sends its `current`
+    /// epoch.
     pub(super) fn first(current: Option<ProducerEpoch>, timeout_ms: i32, context: Context) -> Decision {
         let producer = ProducerEpoch { id: context.spare_id()?, epoch: 0 };
         Ok(vec![Transaction::empty(producer, current, timeout_ms, context.now_ms)])
@@ -110,7 +113,8 @@ impl Transaction {
         }
     }
 
-    /// Whether the next request may exhaust the epochs. Fencing a producer with an open transaction bumps the epoch twice.
+    /// Whether the next request may exhaust the epochs. Fencing a producer with an open transaction bumps the
+    /// epoch twice.
     pub(super) fn may_need_producer_id(&self) -> bool {
         self.producer.epoch >= EPOCH_MAX - 1
     }
@@ -123,8 +127,8 @@ impl Transaction {
         self.status == Status::Ongoing && self.started_ms.saturating_add(self.timeout_ms.into()) < now_ms
     }
 
-    /// InitProducerId. A new instance of the producer sends no `current` epoch, and fences all others. A running instance sends
-    /// its epoch to recover from an error (KIP-360).
+    /// InitProducerId. A new instance of the producer sends no `current` epoch, and fences all others. A
+    /// running instance sends its epoch to recover from an error (KIP-360).
     pub(super) fn init(&self, current: Option<ProducerEpoch>, timeout_ms: i32, context: Context) -> Decision {
         match current {
             Some(_) if current == self.previous => return Ok(Vec::new()),
@@ -209,7 +213,8 @@ impl Transaction {
             return if decided == outcome { Ok(Vec::new()) } else { Err(ResponseError::InvalidTxnState) };
         }
         self.check_producer(producer)?;
-        // A producer cannot know whether a failed Produce request has begun the transaction, so it may abort without one.
+        // A producer cannot know whether a failed Produce request has begun the transaction, so it may abort
+        // without one.
         if self.status != Status::Ongoing && outcome == Outcome::Commit {
             return Err(ResponseError::InvalidTxnState);
         }

@@ -1,5 +1,5 @@
-//! In a cluster, a partition's owner verifies the first write of a transaction with the coordinator (KIP-890). `markers` explains
-//! how verifications and markers are ordered.
+//! In a cluster, a partition's owner verifies the first write of a transaction with the coordinator
+//! (KIP-890). `markers` explains how verifications and markers are ordered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::group::{Commit, OFFSETS_TOPIC};
 use crate::partition::{CoordinatorOrder, Partition, ProducerEpoch};
 use crate::safeguard::Safeguard;
 
-/// How long a write waits for a coordinator that is moving. After an error, some clients back off for seconds.
+/// How long a write waits for a coordinator that is moving. After an error, some clients back off for
+/// seconds.
 const COORDINATOR_WAIT: Duration = Duration::from_secs(1);
 const COORDINATOR_RETRY: Duration = Duration::from_millis(25);
 
@@ -40,7 +41,8 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// Calls `append`, unless the transaction lacks the partition or its marker has arrived since the verification.
+    /// Calls `append`, unless the transaction lacks the partition or its marker has arrived since the
+    /// verification.
     pub(crate) fn append<T>(
         &self,
         partition: &Partition,
@@ -110,7 +112,8 @@ impl Transactions {
     ) -> Result<Verified, ResponseError> {
         let mut image = self.inner.metadata.image();
         if image.topic(STATE_TOPIC).is_none() {
-            // Another broker may have created the topic a moment ago, and the error below is fatal for the producer.
+            // Another broker may have created the topic a moment ago, and the error below is fatal for the
+            // producer.
             image =
                 self.inner.metadata.refresh().await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
         }
@@ -130,7 +133,8 @@ impl Transactions {
         verified.map_err(error_of)
     }
 
-    /// The coordinator's side. It responds once the state is durable: a batch must not survive a crash that its transaction does not.
+    /// The coordinator's side. It responds once the state is durable: a batch must not survive a crash that
+    /// its transaction does not.
     pub async fn check(&self, request: Verify) -> Result<Verified, ResponseError> {
         let inner = &*self.inner;
         let (shard, entry) = inner.find(&request.transactional_id)?;
@@ -183,7 +187,8 @@ impl Transactions {
             // A delayed request would overwrite later offsets.
             order.offsets_connection = order.offsets_connection.max(from.connection_id);
             inner.check_connection(order.offsets_connection == from.connection_id)?;
-            // If the partition has left and returned, the groups write to a tenure that this verification was not for.
+            // If the partition has left and returned, the groups write to a tenure that this verification was
+            // not for.
             if log.is_frozen() {
                 return Err(ResponseError::NotCoordinator.into());
             }

@@ -1,4 +1,5 @@
-//! The owner's side of staged produce requests: appends them in order, and keeps the responses until the front collects them.
+//! The owner's side of staged produce requests: appends them in order, and keeps the responses until the
+//! front collects them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -55,14 +56,15 @@ pub(crate) struct Inbox {
 struct Order {
     /// The epoch and the number of the latest delivery.
     latest: Option<(i64, u64)>,
-    /// By client connection: fires when its latest request is appended. A request that waits for its transaction coordinator
-    /// delays only its own connection.
+    /// By client connection: fires when its latest request is appended. A request that waits for its
+    /// transaction coordinator delays only its own connection.
     turns: BTreeMap<SocketAddr, CancellationToken>,
 }
 
 impl Inbox {
     /// Returns once the requests have their places in the order of their connections.
-    /// The future of `append` is first polled in the request's turn, and drops its guard when the next request may follow.
+    /// The future of `append` is first polled in the request's turn, and drops its guard when the next
+    /// request may follow.
     pub async fn deliver<F: Future<Output = Option<Blob>> + Send + 'static>(
         &self,
         zones: &Zones,
@@ -113,7 +115,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// The responses since the last call, so that a slow topic does not delay the other requests of its object.
+    /// The responses since the last call, so that a slow topic does not delay the other requests of its
+    /// object.
     pub async fn collect(&self, object: Uuid) -> Result<Vec<Finished>, String> {
         let unknown = || format!("no request of {} is in progress", staging::key(object));
         let responses = self.responses.lock().get(&object).cloned().ok_or_else(unknown)?;

@@ -1,8 +1,8 @@
-//! The front's side of staged produce requests: one lane per owner collects requests into staging objects, and delivers the objects
-//! in order. The puts overlap, and so do the waits for the owner's WAL.
+//! The front's side of staged produce requests: one lane per owner collects requests into staging objects,
+//! and delivers the objects in order. The puts overlap, and so do the waits for the owner's WAL.
 //!
-//! A request with an unknown outcome *breaks* its connection. No later request of that connection is delivered, because it could
-//! overtake the client's retry.
+//! A request with an unknown outcome *breaks* its connection. No later request of that connection is
+//! delivered, because it could overtake the client's retry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(crate) struct Lanes(Mutex<BTreeMap<i32, Lane>>);
 
 struct Lane {
     queue: mpsc::UnboundedSender<(Waiting, [Bytes; 2])>,
-    /// Bounds the queue in bytes. The limit on requests in flight applies first, unless clients abandon their connections.
+    /// Bounds the queue in bytes. The limit on requests in flight applies first, unless clients abandon their
+    /// connections.
     room: Arc<Semaphore>,
     budget: Arc<Mutex<PutBudget>>,
 }
@@ -56,7 +57,8 @@ struct Staged {
 }
 
 impl Zones {
-    /// Queues a request. The receiver gets the owner's response; if it fails instead, `broken` has been cancelled.
+    /// Queues a request. The receiver gets the owner's response; if it fails instead, `broken` has been
+    /// cancelled.
     pub(crate) fn stage(
         self: &Arc<Self>,
         owner: i32,

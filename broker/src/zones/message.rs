@@ -52,7 +52,8 @@ pub(crate) struct Locate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob(String);
 
-/// The client on whose behalf a front acts, and the header of its request. The owner authorizes the client, not the front.
+/// The client on whose behalf a front acts, and the header of its request. The owner authorizes the client,
+/// not the front.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Sender {
     pub principal: Principal,

@@ -1,14 +1,17 @@
-//! Keeps record bytes inside their availability zone by passing them through the object store, whose traffic is free in a region.
+//! Keeps record bytes inside their availability zone by passing them through the object store, whose traffic
+//! is free in a region.
 //!
-//! For each owner of partitions, every other zone has one *front* (`placement`), which serves that zone's clients:
+//! For each owner of partitions, every other zone has one *front* (`placement`), which serves that zone's
+//! clients:
 //!
 //! ```text
 //! fetch     owner's WAL slots and segments ─▶ front (`reader`) ─▶ consumer    the owner sends directions, and wakes the front (`watch`)
 //! produce   producer ─▶ front (`lanes`) ─▶ staging object ─▶ owner (`inbox`)  the front sends the object's name
 //! ```
 //!
-//! The owner still decides everything. A front never infers anything about a log from its own metadata, and recovery never needs a
-//! staging object. `api/fronts`, `api/fetch/collect/front`, `api/produce/staged` and `api/relay` handle Kafka's requests.
+//! The owner still decides everything. A front never infers anything about a log from its own metadata, and
+//! recovery never needs a staging object. `api/fronts`, `api/fetch/collect/front`, `api/produce/staged` and
+//! `api/relay` handle Kafka's requests.
 
 mod inbox;
 mod lanes;

@@ -1,12 +1,12 @@
-//! Which zone a client is in, and which broker is a zone's front for an owner. Brokers may disagree for a moment, because any
-//! broker acts as a front for a client of its own zone.
+//! Which zone a client is in, and which broker is a zone's front for an owner. Brokers may disagree for a
+//! moment, because any broker acts as a front for a client of its own zone.
 
 use std::collections::BTreeMap;
 
 use crate::metadata::{Image, PartitionId};
 
-/// Produce and Metadata requests have no field for a rack, so a client ID can end with this marker and the zone. The marker has
-/// only characters that every client library allows there.
+/// Produce and Metadata requests have no field for a rack, so a client ID can end with this marker and the
+/// zone. The marker has only characters that every client library allows there.
 const ZONE_MARKER: &str = "towpath_zone_";
 
 /// The zone that a client ID names. Frameworks such as Kafka Streams append `-SUFFIX` to a configured ID.
@@ -35,7 +35,8 @@ pub(crate) fn remote_owner(image: &Image, partition: PartitionId, zone: &str) ->
 /// The fronts of each owner, by zone.
 pub(crate) type Fronts<'a> = BTreeMap<i32, BTreeMap<&'a str, i32>>;
 
-/// The owners of a zone get different fronts, as far as there are enough. `is_usable` takes a candidate and an owner.
+/// The owners of a zone get different fronts, as far as there are enough. `is_usable` takes a candidate and
+/// an owner.
 pub(crate) fn fronts(image: &Image, is_usable: impl Fn(i32, i32) -> bool) -> Fronts<'_> {
     let mut zones = BTreeMap::<&str, Vec<i32>>::new();
     for (node_id, _) in image.members().filter(|(_, member)| member.state.is_serving()) {

@@ -5,8 +5,8 @@
 //! request   length of the head 4 | length of the records 4 | head (JSON) | records
 //! ```
 //!
-//! The checksum travels with the object's name. The front deletes the object once the owner has read it, and the orphan sweep
-//! deletes what a crash leaves behind.
+//! The checksum travels with the object's name. The front deletes the object once the owner has read it, and
+//! the orphan sweep deletes what a crash leaves behind.
 
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};

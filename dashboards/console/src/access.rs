@@ -1,4 +1,5 @@
-//! Who may see a page or submit a form: login, logout, the session cookie, and the defenses against other sites.
+//! Who may see a page or submit a form: login, logout, the session cookie, and the defenses against other
+//! sites.
 
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use crate::{Console, paths};
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Middleware: rejects a form of another site, and adds the security headers. A link from another site is allowed, because no
-/// GET changes anything.
+/// Middleware: rejects a form of another site, and adds the security headers. A link from another site is
+/// allowed, because no GET changes anything.
 pub async fn protect(request: Request, next: Next) -> Response {
     let is_safe = matches!(*request.method(), Method::GET | Method::HEAD);
     let mut response = match is_safe || is_same_origin(request.headers()) {
@@ -41,8 +42,8 @@ pub async fn protect(request: Request, next: Next) -> Response {
     response
 }
 
-/// `Sec-Fetch-Site` decides if it is present, because a proxy may have rewritten `Host`. Browsers omit it on plain HTTP to a
-/// remote host, but they send `Origin` with every POST.
+/// `Sec-Fetch-Site` decides if it is present, because a proxy may have rewritten `Host`. Browsers omit it on
+/// plain HTTP to a remote host, but they send `Origin` with every POST.
 fn is_same_origin(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     match (text("sec-fetch-site"), text("origin")) {

@@ -1,4 +1,5 @@
-//! The commands that the console offers: their form fields, their CLI text, their API request, and the risks that they accept.
+//! The commands that the console offers: their form fields, their CLI text, their API request, and the risks
+//! that they accept.
 
 use towpath_api::{
     CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, MigrateBody, OperationView,
@@ -274,7 +275,8 @@ impl Command {
         format!("/v1/families/{}/{}", segment(&self.family), self.verb.spec().route)
     }
 
-    /// Begins the operation. A real [`Verb::TargetLost`] states that the target is stopped, so the user must have confirmed that.
+    /// Begins the operation. A real [`Verb::TargetLost`] states that the target is stopped, so the user must
+    /// have confirmed that.
     pub async fn send(
         &self,
         gateway: &Gateway,

@@ -1,4 +1,5 @@
-//! The state of one linked family, and the badges that summarize it. A figure that is out of date never gets a good tone.
+//! The state of one linked family, and the badges that summarize it. A figure that is out of date never gets
+//! a good tone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,7 +104,8 @@ impl Family {
         }
     }
 
-    /// The family of a shared group only uses the topics of other families, so it has no mirror and no producers.
+    /// The family of a shared group only uses the topics of other families, so it has no mirror and no
+    /// producers.
     pub fn has_topics(&self) -> bool {
         !self.plan.topics.is_empty()
     }
@@ -117,7 +119,8 @@ impl Family {
         self.producers() == Side::Target && self.status.source_writes.is_none()
     }
 
-    /// The rate and the time of the direct writes, while producers may still write to the source after their cutover.
+    /// The rate and the time of the direct writes, while producers may still write to the source after their
+    /// cutover.
     pub fn source_writes(&self) -> Option<String> {
         self.status.source_writes.as_ref().map(|writes| writes.summary(self.status.observed_ms))
     }

@@ -1,7 +1,8 @@
-//! The web console of the linking service: pages that are rendered on the server, and forms that run the API's commands.
+//! The web console of the linking service: pages that are rendered on the server, and forms that run the
+//! API's commands.
 //!
-//! A page shows only what the service has already observed, so an open tab sends no request to a cluster. A form goes through
-//! [`Gateway`], and so through the routes, roles and evidence of the HTTP API.
+//! A page shows only what the service has already observed, so an open tab sends no request to a cluster. A
+//! form goes through [`Gateway`], and so through the routes, roles and evidence of the HTTP API.
 
 #![forbid(unsafe_code)]
 

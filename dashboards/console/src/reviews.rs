@@ -1,4 +1,5 @@
-//! The commands that users have begun in the console. A real command can start only from the review of its dry run.
+//! The commands that users have begun in the console. A real command can start only from the review of its
+//! dry run.
 
 use std::collections::VecDeque;
 
@@ -11,7 +12,8 @@ use crate::command::Command;
 use crate::visit::Visit;
 
 const KEPT_MAX: usize = 200;
-/// The real command evaluates its gates again. This limit is for the person, who decides by what the dry run has shown.
+/// The real command evaluates its gates again. This limit is for the person, who decides by what the dry run
+/// has shown.
 const VALID_MS: i64 = 10 * 60_000;
 
 #[derive(Clone)]
@@ -26,8 +28,8 @@ pub struct Review {
 }
 
 impl Review {
-    /// Why the visitor cannot continue from this operation. It can also be a real command that failed, because some checks run
-    /// only then.
+    /// Why the visitor cannot continue from this operation. It can also be a real command that failed,
+    /// because some checks run only then.
     pub fn obstacle(&self, visit: &Visit, dry_run: &OperationView) -> Option<String> {
         let reason = match dry_run.ended_ms {
             None => "The dry run has not ended.",
@@ -55,8 +57,8 @@ impl Review {
     }
 }
 
-/// A digest of what decides which clients a command moves: the plan, and where the affected groups and the producers are. The real
-/// command must not move what its dry run has not shown.
+/// A digest of what decides which clients a command moves: the plan, and where the affected groups and the
+/// producers are. The real command must not move what its dry run has not shown.
 pub fn situation(visit: &Visit, command: &Command) -> Option<blake3::Hash> {
     visit.service().journal().with(|recorded| {
         let record = recorded.families.get(&command.family)?;

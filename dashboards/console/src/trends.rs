@@ -1,4 +1,5 @@
-//! The last hour of each family's lag, freshness and throughput, for the charts. Prometheus keeps longer periods.
+//! The last hour of each family's lag, freshness and throughput, for the charts. Prometheus keeps longer
+//! periods.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -161,8 +161,8 @@ impl Visit {
         self.query.has(key) || self.query.has(&format!("{key}_page"))
     }
 
-    /// One page of the `items` whose `text` contains every word of the search. `key` is the search's name in the query, and
-    /// the plural noun of the items.
+    /// One page of the `items` whose `text` contains every word of the search. `key` is the search's name in
+    /// the query, and the plural noun of the items.
     pub fn list<T>(
         &self,
         key: &'static str,

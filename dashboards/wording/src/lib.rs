@@ -1,4 +1,5 @@
-//! The wording of evidence, scorecards and advice. The CLI and the console both use it, so that they say the same. It does no I/O.
+//! The wording of evidence, scorecards and advice. The CLI and the console both use it, so that they say the
+//! same. It does no I/O.
 
 #![forbid(unsafe_code)]
 

@@ -229,7 +229,8 @@ fn chain(body: &Body) -> String {
         Body::Noted { sentence } => sentence.clone(),
         Body::Measured(measurement) => measurement.to_string(),
         Body::Table(event) => crate::table::sentence(event),
-        // The other functions have every other kind; should one be forgotten, its name is better than nothing.
+        // The other functions have every other kind; should one be forgotten, its name is better than
+        // nothing.
         other => serde_json::to_value(other)
             .ok()
             .and_then(|value| value.as_object()?.keys().next().cloned())

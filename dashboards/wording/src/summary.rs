@@ -16,7 +16,8 @@ pub struct Summary<'a> {
     pub model: &'a ReportModel,
     /// The latest result of the diff.
     pub diff: Option<(Verdict, DifferenceCounts)>,
-    /// Whether the comparison reaches the export or the completion, so that all uncompared offsets are listed.
+    /// Whether the comparison reaches the export or the completion, so that all uncompared offsets are
+    /// listed.
     pub is_current: bool,
     /// The plan of a shared group.
     pub has_no_topics: bool,

@@ -7,9 +7,11 @@ use utoipa::ToSchema;
 /// The progress of a family whose mirror or diff has a backlog, measured over the last minute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CatchUp {
-    /// The estimated stored size of the records that are not compared yet, including those that are not mirrored yet.
+    /// The estimated stored size of the records that are not compared yet, including those that are not
+    /// mirrored yet.
     pub backlog_bytes: u64,
-    /// The time until the backlog is compared at the current rate, in milliseconds; absent if the backlog is not shrinking.
+    /// The time until the backlog is compared at the current rate, in milliseconds; absent if the backlog is
+    /// not shrinking.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eta_ms: Option<u64>,
     /// What limits the rate; absent until that has been measured.

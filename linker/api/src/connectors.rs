@@ -85,7 +85,8 @@ pub struct ConnectorReport {
     pub side: Side,
     /// The number of partitions whose offsets were copied, or would be.
     pub partitions: u64,
-    /// The offsets of a sink connector. Those of a source connector are never reported, because they can contain secrets.
+    /// The offsets of a sink connector. Those of a source connector are never reported, because they can
+    /// contain secrets.
     pub offsets: Vec<SinkOffset>,
     /// The time from the request to stop until the tasks ran on the destination, in milliseconds.
     #[schema(required)]

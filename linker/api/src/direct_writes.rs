@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 /// The direct writes to the cluster that the producers are leaving, since their cutover or rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemainingWrites {
-    /// The records per second that the link has copied in the last 10 seconds, rounded up; null if it does not copy them.
+    /// The records per second that the link has copied in the last 10 seconds, rounded up; null if it does
+    /// not copy them.
     #[schema(required)]
     pub records_per_s: Option<u64>,
     /// The offsets of direct writes that the link has seen and not copied yet.
@@ -15,13 +16,15 @@ pub struct RemainingWrites {
     /// When the last direct write was observed, in milliseconds since the epoch; null if there was none.
     #[schema(required)]
     pub last_write_ms: Option<i64>,
-    /// The least time that the quiet period still lasts, in milliseconds; null if the source cannot be observed.
+    /// The least time that the quiet period still lasts, in milliseconds; null if the source cannot be
+    /// observed.
     #[schema(required)]
     pub quiet_remaining_ms: Option<u64>,
 }
 
 impl RemainingWrites {
-    /// For example `50 records/s, the last direct write was 1.0 s ago; the quiet period lasts at least 59.0 s more`.
+    /// For example `50 records/s, the last direct write was 1.0 s ago; the quiet period lasts at least 59.0 s
+    /// more`.
     pub fn summary(&self, now_ms: i64) -> String {
         let rate = self
             .records_per_s

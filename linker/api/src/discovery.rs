@@ -20,7 +20,8 @@ pub struct Discovery {
     pub proposal: Proposal,
 }
 
-/// How much of a source cluster has been migrated. It counts what the latest scan or a plan names; the stages are current.
+/// How much of a source cluster has been migrated. It counts what the latest scan or a plan names; the stages
+/// are current.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EstateProgress {
     /// The cluster's name in the service configuration.

@@ -2,7 +2,8 @@
 
 /// The command succeeded.
 pub const DONE: u8 = 0;
-/// The command failed and changed nothing. If it moves several groups, the groups that it has already moved stay moved.
+/// The command failed and changed nothing. If it moves several groups, the groups that it has already moved
+/// stay moved.
 pub const FAILED: u8 = 1;
 /// A gate failed and blocked the command.
 pub const GATE_FAILED: u8 = 3;

@@ -15,7 +15,8 @@ pub struct HandbookQuery {
     pub group: String,
 }
 
-/// The facts from which `towpath handbook` writes its page: the plan, and the group as its coordinator describes it.
+/// The facts from which `towpath handbook` writes its page: the plan, and the group as its coordinator
+/// describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Handbook {
     /// Family name.

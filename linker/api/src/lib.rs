@@ -1,7 +1,8 @@
 //! The types of the linking service's HTTP API, shared by the service and its clients. No I/O.
 //!
-//! The JSON form of these types is a released interface. Fields may be added; none is removed or renamed, and a field that is
-//! sent as `null` is never omitted instead. Doc comments become the descriptions in the OpenAPI document.
+//! The JSON form of these types is a released interface. Fields may be added; none is removed or renamed, and
+//! a field that is sent as `null` is never omitted instead. Doc comments become the descriptions in the
+//! OpenAPI document.
 
 #![forbid(unsafe_code)]
 

@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 
 use crate::{PlanText, RequestOptions};
 
-/// Starts the migration of a linked family, or changes the migration that is in progress. An absent field keeps its value.
+/// Starts the migration of a linked family, or changes the migration that is in progress. An absent field
+/// keeps its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct MigrateBody {

@@ -11,8 +11,8 @@ use crate::ClientInstance;
 pub struct NameSwitch {
     /// The addresses that the applications bootstrap from, separated by commas.
     pub name: String,
-    /// The cluster that the name leads to from the service's host: the target as soon as one address does. Null if it leads to
-    /// neither cluster, or has not been checked yet.
+    /// The cluster that the name leads to from the service's host: the target as soon as one address does.
+    /// Null if it leads to neither cluster, or has not been checked yet.
     #[schema(required)]
     pub leads_to: Option<Side>,
     /// Why the name must not lead to the target now, each with its fix.

@@ -23,11 +23,14 @@ pub struct OffsetsStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OffsetsState {
-    /// Some partitions of the target have not reached the source's log start offset, and are not mirrored yet.
+    /// Some partitions of the target have not reached the source's log start offset, and are not mirrored
+    /// yet.
     Filling,
-    /// No mirrored record has another offset, but one cluster lacks offsets that the other has: the mirror lags or has halted.
+    /// No mirrored record has another offset, but one cluster lacks offsets that the other has: the mirror
+    /// lags or has halted.
     Behind,
-    /// Every mirrored record has the same offset on both clusters. The internal topics of Kafka Streams do not count.
+    /// Every mirrored record has the same offset on both clusters. The internal topics of Kafka Streams do
+    /// not count.
     Identical,
     /// See `different_topics`.
     Different,

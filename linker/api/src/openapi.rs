@@ -1,4 +1,5 @@
-//! Builds the OpenAPI document from the service's list of endpoints and the schemas that this crate's types derive.
+//! Builds the OpenAPI document from the service's list of endpoints and the schemas that this crate's types
+//! derive.
 
 use utoipa::openapi::path::{OperationBuilder, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
@@ -168,8 +169,8 @@ pub fn document(endpoints: Vec<Endpoint>) -> OpenApi {
     OpenApiBuilder::new().info(info).paths(paths).components(Some(components)).build()
 }
 
-/// Replaces each enum variant that has fields with a reference, and returns the referenced schemas. Client generators invent
-/// names for inline schemas, and openapi-python-client fails when those names collide.
+/// Replaces each enum variant that has fields with a reference, and returns the referenced schemas. Client
+/// generators invent names for inline schemas, and openapi-python-client fails when those names collide.
 fn name_variants(name: &str, schema: &mut RefOr<Schema>) -> NamedSchemas {
     let RefOr::T(Schema::OneOf(variants)) = schema else { return Vec::new() };
     let named = variants.items.iter_mut().filter_map(|variant| {
@@ -186,8 +187,8 @@ fn name_variants(name: &str, schema: &mut RefOr<Schema>) -> NamedSchemas {
     named.collect()
 }
 
-/// Replaces the derived `oneOf` with `anyOf`. Schemas allow additional fields, so one variant of an untagged enum also matches
-/// every variant that has a subset of its fields, and `oneOf` would reject it.
+/// Replaces the derived `oneOf` with `anyOf`. Schemas allow additional fields, so one variant of an untagged
+/// enum also matches every variant that has a subset of its fields, and `oneOf` would reject it.
 fn allow_overlap(schema: &mut RefOr<Schema>) {
     if let RefOr::T(Schema::OneOf(derived)) = schema {
         let (items, description) = (std::mem::take(&mut derived.items), derived.description.take());

@@ -30,7 +30,8 @@ pub struct Request {
     /// Only the partitions below this number move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i32>,
-    /// The move is armed: it waits until its groups are ready, for at most this many milliseconds after the operation started.
+    /// The move is armed: it waits until its groups are ready, for at most this many milliseconds after the
+    /// operation started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_ready_ms: Option<u64>,
     /// Set by the service for the dry run of groups that move together with the family's producers.

@@ -1,8 +1,8 @@
 //! The result of each command.
 //!
-//! The released JSON has no tag. Each variant is recognized by a field that identifies it, and is then parsed as that variant
-//! only. With `#[serde(untagged)]`, a malformed result could be accepted as a variant with fewer fields, and the error would not
-//! name the cause.
+//! The released JSON has no tag. Each variant is recognized by a field that identifies it, and is then parsed
+//! as that variant only. With `#[serde(untagged)]`, a malformed result could be accepted as a variant with
+//! fewer fields, and the error would not name the cause.
 
 mod complete;
 mod link;
@@ -25,8 +25,9 @@ pub use moves::*;
 pub use producers::*;
 pub use target_lost::*;
 
-/// The result of a command. The first of these fields that is present identifies the variant: `target_lost`, `producers`,
-/// `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`, `connectors`, `measurements`, `stages`, `table`, `would`.
+/// The result of a command. The first of these fields that is present identifies the variant: `target_lost`,
+/// `producers`, `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`,
+/// `connectors`, `measurements`, `stages`, `table`, `would`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Outcome {
@@ -58,7 +59,8 @@ pub enum Outcome {
     Migration(MigrationOutcome),
     /// The commands of `table`.
     Table(Box<TableOutcome>),
-    /// A dry run of `pause`, `resume`, `cancel`, `drill`, `erasure check`, `attest`, `table`, or `complete` of a whole family.
+    /// A dry run of `pause`, `resume`, `cancel`, `drill`, `erasure check`, `attest`, `table`, or `complete`
+    /// of a whole family.
     DryRun(DryRunOutcome),
 }
 

@@ -18,7 +18,8 @@ pub struct ErrorDocument {
 /// What failed, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// Where the fault lies: `caller`, `source`, `target`, `store` or `bug`; `operation` for an operation that failed.
+    /// Where the fault lies: `caller`, `source`, `target`, `store` or `bug`; `operation` for an operation
+    /// that failed.
     pub kind: String,
     /// The cause.
     pub message: String,

@@ -1,4 +1,5 @@
-//! Requests and results of the scorecard's measurements: freshness, drills, the erasure check, cost and attestations.
+//! Requests and results of the scorecard's measurements: freshness, drills, the erasure check, cost and
+//! attestations.
 
 use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
@@ -17,7 +18,8 @@ pub struct FamilyFreshness {
     pub window_ms: u64,
     /// Whether no record was written within the window. An idle family is not stale.
     pub is_idle: bool,
-    /// One entry per group and side with samples. A group without samples is listed on the side where it consumes.
+    /// One entry per group and side with samples. A group without samples is listed on the side where it
+    /// consumes.
     pub groups: Vec<GroupFreshness>,
     /// What keeps the service from measuring.
     pub problems: Vec<FreshnessProblem>,
@@ -71,14 +73,15 @@ pub struct DrillBody {
     pub range_ms: Option<u64>,
     /// `burst`: the multiple of the family's rate; by default, 5.
     pub factor: Option<u32>,
-    /// In milliseconds: the limit per side for `replay` (5 minutes by default), the length of a `burst` (30 seconds), or
-    /// how long `recovery` waits for a manual failure (10 minutes).
+    /// In milliseconds: the limit per side for `replay` (5 minutes by default), the length of a `burst` (30
+    /// seconds), or how long `recovery` waits for a manual failure (10 minutes).
     pub duration_ms: Option<u64>,
     /// `rollback`: the group to move. Required.
     pub group: Option<String>,
     /// `recovery`: the component that fails. Required without `run`.
     pub failure: Option<FailureKind>,
-    /// `recovery`: the name of a command under `failures` in the service configuration. Without it, the operator causes the failure.
+    /// `recovery`: the name of a command under `failures` in the service configuration. Without it, the
+    /// operator causes the failure.
     pub run: Option<String>,
 }
 

@@ -55,12 +55,15 @@ pub(crate) fn instances(clients: &[ClientInstance]) -> Option<String> {
     listed(&names.collect::<Vec<_>>())
 }
 
-/// The writes to a family's topics in the last minute. Kafka reports neither the hosts nor the client IDs of producers.
+/// The writes to a family's topics in the last minute. Kafka reports neither the hosts nor the client IDs of
+/// producers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProducerRedeploy {
-    /// The producers that wrote through the target cluster. Producers with the same client ID and host count as one.
+    /// The producers that wrote through the target cluster. Producers with the same client ID and host count
+    /// as one.
     pub through_target: Vec<ClientInstance>,
-    /// The idempotent producers that wrote to the source cluster directly, by transactional ID or producer ID.
+    /// The idempotent producers that wrote to the source cluster directly, by transactional ID or producer
+    /// ID.
     pub on_source: Vec<String>,
     /// The topics that any producer wrote on the source cluster directly.
     pub direct_topics: Vec<String>,

@@ -24,8 +24,8 @@ pub struct RequestOptions {
     pub dry_run: bool,
     /// Move a group even if fewer consumers are held on the destination cluster than are active now.
     pub accept_outage: bool,
-    /// Cut over a group whose offsets were recently committed by a consumer that is not a member (`assign()`). The caller confirms
-    /// that this consumer has stopped.
+    /// Cut over a group whose offsets were recently committed by a consumer that is not a member
+    /// (`assign()`). The caller confirms that this consumer has stopped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_memberless: bool,
 }
@@ -41,7 +41,8 @@ pub struct LinkBody {
     /// Common options.
     #[serde(default)]
     pub request: RequestOptions,
-    /// Plans that will be linked together with this plan. Their groups count as planned, and a dry run treats the plans as linked.
+    /// Plans that will be linked together with this plan. Their groups count as planned, and a dry run treats
+    /// the plans as linked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub beside: Vec<PlanText>,
 }
@@ -56,21 +57,24 @@ pub struct PlanText {
     pub yaml: String,
 }
 
-/// The arguments of a command on a family. A command ignores the fields that it does not use, except that it rejects a
-/// `group` or `partitions` that it cannot be limited to.
-// Fields added after version 0.1.0 are omitted unless they are set, because that version rejects unknown fields.
+/// The arguments of a command on a family. A command ignores the fields that it does not use, except that it
+/// rejects a `group` or `partitions` that it cannot be limited to.
+// Fields added after version 0.1.0 are omitted unless they are set, because that version rejects unknown
+// fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CommandBody {
     /// Common options.
     pub request: RequestOptions,
-    /// Limits the command to one group. Required by `fences/release`, and by `complete` without `whole_family`.
+    /// Limits the command to one group. Required by `fences/release`, and by `complete` without
+    /// `whole_family`.
     pub group: Option<String>,
     /// `cutover`: move only the partitions below this number. Requires `group`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
-    /// `cutover` and `rollback`: arm the move for this many milliseconds, at most 90 days. Each group moves when enough of its members
-    /// wait on the destination cluster and its gates pass. `complete`: wait this long until nothing blocks the command.
+    /// `cutover` and `rollback`: arm the move for this many milliseconds, at most 90 days. Each group moves
+    /// when enough of its members wait on the destination cluster and its gates pass. `complete`: wait this
+    /// long until nothing blocks the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when_ready_ms: Option<u64>,
     /// `rollback`: the target cluster and its store are lost; consumers resume on the source cluster.
@@ -92,33 +96,39 @@ pub struct CommandBody {
     /// `cutover` and `rollback`: move although the gate `schemas` does not pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_schemas: bool,
-    /// `cutover` with `producers`, and `complete` with `whole_family`: continue although the gate `readiness` does not pass.
+    /// `cutover` with `producers`, and `complete` with `whole_family`: continue although the gate `readiness`
+    /// does not pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_readiness: bool,
-    /// `cutover` with `producers`: accept that clients may still write directly to the source cluster. `complete` with
-    /// `whole_family`: accept that such records are not copied.
+    /// `cutover` with `producers`: accept that clients may still write directly to the source cluster.
+    /// `complete` with `whole_family`: accept that such records are not copied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_direct: bool,
     /// `cutover` with `producers`: add ACLs that deny direct writes to the source cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deny_direct: bool,
-    /// `complete`: end the migration of the whole family. This cannot be undone, so omitting `group` does not imply it.
+    /// `complete`: end the migration of the whole family. This cannot be undone, so omitting `group` does not
+    /// imply it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole_family: bool,
     /// `diff`: discard earlier results and compare from scratch.
     pub anew: bool,
     /// `complete`: accept that no ACL prevents the group from consuming on the source cluster.
     pub accept_no_stop: bool,
-    /// `complete` with `whole_family`: active groups outside the plan that may stay on the source cluster without new records.
+    /// `complete` with `whole_family`: active groups outside the plan that may stay on the source cluster
+    /// without new records.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub accept_unplanned: Vec<String>,
-    /// `complete` with `whole_family`: accept that some groups of the source cluster could not be listed or described.
+    /// `complete` with `whole_family`: accept that some groups of the source cluster could not be listed or
+    /// described.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_unlisted: bool,
-    /// `complete` with `whole_family`: accept that the diff found differences, or could not compare to the end.
+    /// `complete` with `whole_family`: accept that the diff found differences, or could not compare to the
+    /// end.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_diff: bool,
-    /// `resume`: halted partitions (`TOPIC-PARTITION`) that resume although records were deleted before they were mirrored.
+    /// `resume`: halted partitions (`TOPIC-PARTITION`) that resume although records were deleted before they
+    /// were mirrored.
     pub accept_loss: Vec<String>,
 }
 
@@ -178,7 +188,8 @@ pub struct TranslateQuery {
     pub topic: String,
     /// Partition index.
     pub partition: i32,
-    /// The offset of the next record to consume, on the source cluster (with `reverse`: on the target cluster).
+    /// The offset of the next record to consume, on the source cluster (with `reverse`: on the target
+    /// cluster).
     pub offset: i64,
     /// Translate from the target cluster to the source cluster.
     #[serde(default)]

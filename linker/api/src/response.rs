@@ -66,8 +66,9 @@ pub struct StraysSeen {
     pub family: String,
     /// One entry per partition that has direct writes.
     pub strays: Vec<Strays>,
-    /// The least time that the source must still be without direct writes until all producers count as redeployed, in milliseconds.
-    /// It is absent before the producer cutover, and if the source cannot be sampled.
+    /// The least time that the source must still be without direct writes until all producers count as
+    /// redeployed, in milliseconds. It is absent before the producer cutover, and if the source cannot be
+    /// sampled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_remaining_ms: Option<u64>,
 }

@@ -68,21 +68,23 @@ pub struct FamilyStatus {
     pub topics: Vec<TopicStatus>,
     /// Groups, in the order in which the plan moves them.
     pub groups: Vec<GroupStatus>,
-    /// Groups that consume the family's topics on the source cluster and that no plan moves; absent once the family has ended.
+    /// Groups that consume the family's topics on the source cluster and that no plan moves; absent once the
+    /// family has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unplanned: Option<UnplannedGroups>,
-    /// Where the applications' bootstrap name leads; present if the source has a `client_bootstrap`, or its `bootstrap` leads to
-    /// the target.
+    /// Where the applications' bootstrap name leads; present if the source has a `client_bootstrap`, or its
+    /// `bootstrap` leads to the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name_switch: Option<NameSwitch>,
     /// Where the producers write; absent if they have never moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producers: Option<ProducersSeen>,
-    /// Which producers connect through the bundled broker; absent after the producer cutover, and if none has for 10 minutes and
-    /// the source has no `client_bootstrap`.
+    /// Which producers connect through the bundled broker; absent after the producer cutover, and if none has
+    /// for 10 minutes and the source has no `client_bootstrap`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producer_redeploy: Option<ProducerRedeploy>,
-    /// Present after the producer cutover until no producer has written to the source cluster for the quiet period.
+    /// Present after the producer cutover until no producer has written to the source cluster for the quiet
+    /// period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_writes: Option<RemainingWrites>,
     /// The same for a Kafka target, after a producer rollback.
@@ -91,13 +93,15 @@ pub struct FamilyStatus {
     /// The topics in which direct writes have reordered keys; absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<TopicKeyOrder>,
-    /// Whether records have the same offsets on both clusters; absent for the bundled broker, and once the family has ended.
+    /// Whether records have the same offsets on both clusters; absent for the bundled broker, and once the
+    /// family has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsets: Option<OffsetsStatus>,
     /// The clients that a cluster has throttled in the last minute; absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub throttled: Vec<ThrottledClient>,
-    /// The time until the backlog is mirrored and compared; absent if there is no backlog, or the link is paused.
+    /// The time until the backlog is mirrored and compared; absent if there is no backlog, or the link is
+    /// paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUp>,
     /// A summary of the diff.
@@ -224,7 +228,8 @@ pub struct Halt {
 pub struct GroupStatus {
     /// The group's record in the journal.
     pub record: GroupMove,
-    /// Members on the source cluster, including held and forwarded members; the holder and the fence member are not counted.
+    /// Members on the source cluster, including held and forwarded members; the holder and the fence member
+    /// are not counted.
     pub source_members: u32,
     /// Active members on the target cluster.
     pub target_members: u32,
@@ -243,15 +248,17 @@ pub struct GroupStatus {
     pub way_back_limited_by: Option<String>,
     /// Conditions that need an operator, such as an expired fence or consumers that were left behind.
     pub alarms: Vec<String>,
-    /// How to roll back with Kafka's own tools; present if the group is on a target cluster that is unreachable.
+    /// How to roll back with Kafka's own tools; present if the group is on a target cluster that is
+    /// unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_sheet: Option<String>,
-    /// How long the group stays held on its inactive side if the linking service stops, in milliseconds: the session timeout that
-    /// the cluster granted. Absent if no hold depends on the service, or if the timeout is unknown.
+    /// How long the group stays held on its inactive side if the linking service stops, in milliseconds: the
+    /// session timeout that the cluster granted. Absent if no hold depends on the service, or if the timeout
+    /// is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold_timeout_ms: Option<u64>,
-    /// When the first of the plan's `transactional_ids` expires on the cluster where the group is held, in milliseconds since the
-    /// epoch; absent if that is unknown.
+    /// When the first of the plan's `transactional_ids` expires on the cluster where the group is held, in
+    /// milliseconds since the epoch; absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transactional_ids_expire_ms: Option<i64>,
     /// The move that waits until the group is ready (`--when-ready`), if any.
@@ -401,7 +408,8 @@ pub struct AccessSeen {
     pub without_password: Vec<String>,
     /// ACLs that exist only on the target cluster.
     pub extra: Vec<ExtraAcl>,
-    /// Quotas of the family's users that have another value on the target cluster. The link does not overwrite them.
+    /// Quotas of the family's users that have another value on the target cluster. The link does not
+    /// overwrite them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub different_quotas: Vec<String>,
     /// Why quotas are not copied, with the fix.
@@ -440,7 +448,8 @@ pub struct ExtraAcl {
 pub struct Outage {
     /// The cluster's name in the service configuration.
     pub cluster: String,
-    /// The time of its last response, or of the first request if it never responded, in milliseconds since the epoch.
+    /// The time of its last response, or of the first request if it never responded, in milliseconds since
+    /// the epoch.
     pub since_ms: i64,
     /// The error of the latest connection attempt.
     pub reason: String,

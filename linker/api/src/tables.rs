@@ -68,7 +68,8 @@ pub struct TableStatus {
     pub masked: bool,
     /// The fields of `columns` and of schemas that the mask has dropped since the service opened the table.
     pub dropped: Vec<String>,
-    /// How many other fields and headers it has dropped. Their names come from the records, and can be personal data.
+    /// How many other fields and headers it has dropped. Their names come from the records, and can be
+    /// personal data.
     #[serde(default)]
     pub dropped_unnamed: u64,
     /// The fields by which an erasure finds a person's rows.
@@ -126,7 +127,8 @@ pub struct TableStatus {
 pub struct TableMisfits {
     /// The column's full name in the table's schema.
     pub column: String,
-    /// `in_rest` or `dropped` if the column is null; `implausible_unit` or `rounded` if it has a doubtful value.
+    /// `in_rest` or `dropped` if the column is null; `implausible_unit` or `rounded` if it has a doubtful
+    /// value.
     pub cause: String,
     /// Number of such values that were written, including the acknowledged ones.
     pub values: u64,

@@ -11,7 +11,8 @@ pub struct ThrottledClient {
     pub cluster: String,
     /// The client ID that the cluster sees.
     pub client_id: String,
-    /// Whether this is a producer that the bundled broker forwards. Otherwise it is a client of the service, which all families share.
+    /// Whether this is a producer that the bundled broker forwards. Otherwise it is a client of the service,
+    /// which all families share.
     pub is_forwarded: bool,
     /// The throttled request, such as `Fetch`.
     pub request: String,

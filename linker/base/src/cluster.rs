@@ -57,8 +57,8 @@ impl Cluster {
         Ok(Cluster { name: name.to_owned(), id: client.cluster_id(), client, config })
     }
 
-    /// A warning when this source delays the first join of an empty group: the fence's join is one, and so is the
-    /// first member's after a rollback. `None` also when the cluster does not show its brokers' settings.
+    /// A warning when this source delays the first join of an empty group: the fence's join is one, and so is
+    /// the first member's after a rollback. `None` also when the cluster does not show its brokers' settings.
     pub async fn rebalance_delay(&self) -> Option<String> {
         let longest = format_duration(self.group_settings().await.rebalance_delay_ms.filter(|ms| *ms > 0)?);
         Some(format!(

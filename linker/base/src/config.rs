@@ -1,6 +1,7 @@
 //! The service configuration: clusters, store, cache folder, HTTP address, tokens.
 //!
-//! Unknown keys are rejected with line and column; secrets are accepted only as `env:NAME` or `file:PATH` references.
+//! Unknown keys are rejected with line and column; secrets are accepted only as `env:NAME` or `file:PATH`
+//! references.
 
 mod catalog;
 mod discovery;
@@ -29,22 +30,22 @@ pub use passwords::Passwords;
 use readiness::{FailureConfig, ProbeConfig};
 pub use rest::RestConfig;
 
-/// The file that `towpath serve --config FILE` reads. The first paragraph of each key's comment, here and in the nested
-/// types, is published in `docs/reference/service-config.md`.
+/// The file that `towpath serve --config FILE` reads. The first paragraph of each key's comment, here and in
+/// the nested types, is published in `docs/reference/service-config.md`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceConfig {
     /// The clusters that plans can use as `source` and `target`, by name.
     pub clusters: BTreeMap<String, ClusterConfig>,
-    /// The object store for the journal, the offset maps and the evidence: `file:///DIR`, `s3://BUCKET/PREFIX`,
-    /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. With the
-    /// bundled broker, this is normally the broker's store.
+    /// The object store for the journal, the offset maps and the evidence: `file:///DIR`,
+    /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. With the bundled broker, this
+    /// is normally the broker's store.
     pub store: String,
-    /// The local directory of the service. It contains the diff's cache, the generated signing key, recovery sheets, and
-    /// decisions that were made while the store was unavailable.
+    /// The local directory of the service. It contains the diff's cache, the generated signing key, recovery
+    /// sheets, and decisions that were made while the store was unavailable.
     pub data: PathBuf,
-    /// The address of the HTTP API, including `/healthz`, `/readyz` and `/metrics`. An address other than loopback requires
-    /// `tokens`.
+    /// The address of the HTTP API, including `/healthz`, `/readyz` and `/metrics`. An address other than
+    /// loopback requires `tokens`.
     #[serde(default = "default_http")]
     pub http: SocketAddr,
     /// Enables HTTPS for the API. Renewed files take effect without a restart.
@@ -53,12 +54,12 @@ pub struct ServiceConfig {
     /// The name of this service. Its `client.id` is `NAME-link`, and `NAME-link-diff` for the diff.
     #[serde(default = "default_name")]
     pub name: String,
-    /// A secret reference to the Ed25519 private key (PKCS#8 PEM) that signs the evidence. If unset, the service generates
-    /// a key under `data`.
+    /// A secret reference to the Ed25519 private key (PKCS#8 PEM) that signs the evidence. If unset, the
+    /// service generates a key under `data`.
     #[serde(default)]
     pub signing_key: Option<String>,
-    /// The bearer tokens of the API. Without tokens, the API accepts only local requests, and the evidence records callers
-    /// as unauthenticated.
+    /// The bearer tokens of the API. Without tokens, the API accepts only local requests, and the evidence
+    /// records callers as unauthenticated.
     #[serde(default)]
     pub tokens: Vec<TokenConfig>,
     /// The web console, which is served at `/console` on the address of the HTTP API.
@@ -67,7 +68,8 @@ pub struct ServiceConfig {
     /// Resource limits and intervals. Each is exported as `towpath_linker_limit_KEY`.
     #[serde(default)]
     pub limits: Limits,
-    /// The repeated scan of the source clusters, from which `towpath status` shows how much of the estate has moved.
+    /// The repeated scan of the source clusters, from which `towpath status` shows how much of the estate has
+    /// moved.
     #[serde(default)]
     pub discovery: DiscoveryConfig,
     /// The Iceberg catalogs, by the name that a table's file uses.
@@ -76,7 +78,8 @@ pub struct ServiceConfig {
     /// The probes of feature stores and rankers, by the name that a plan's groups use.
     #[serde(default)]
     pub probes: BTreeMap<String, ProbeConfig>,
-    /// The failures that a recovery drill may cause, by name. Every `operator` can run these programs as the service's user.
+    /// The failures that a recovery drill may cause, by name. Every `operator` can run these programs as the
+    /// service's user.
     #[serde(default)]
     pub failures: BTreeMap<String, FailureConfig>,
     /// The region in which this service runs, for a plan's `regions` and the scorecard.
@@ -91,38 +94,45 @@ pub struct ServiceConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// The cluster's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties` has them.
+    /// The cluster's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties`
+    /// has them.
     #[serde(default)]
     pub bootstrap: String,
-    /// The bootstrap servers that this source's applications use: `HOST:PORT`, separated by commas. Set it if you migrate by
-    /// switching that name to the target. `doctor` then checks the switch, and `status` follows it.
+    /// The bootstrap servers that this source's applications use: `HOST:PORT`, separated by commas. Set it if
+    /// you migrate by switching that name to the target. `doctor` then checks the switch, and `status`
+    /// follows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_bootstrap: Option<String>,
-    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at the start.
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at
+    /// the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
-    /// The service's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not determine that name.
+    /// The service's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not
+    /// determine that name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
     /// How the service connects and authenticates to the cluster.
     #[serde(default)]
     pub security: Security,
-    /// The passwords of SCRAM users that a plan with `security: copy` creates on this cluster. The value is a map from user
-    /// names to secret references, or one reference to a YAML or JSON map from user names to passwords.
+    /// The passwords of SCRAM users that a plan with `security: copy` creates on this cluster. The value is a
+    /// map from user names to secret references, or one reference to a YAML or JSON map from user names to
+    /// passwords.
     #[serde(default, skip_serializing)]
     pub users: Passwords,
-    /// The schema registry that this cluster's clients use. If both clusters of a plan have one, the gate `schemas` applies.
+    /// The schema registry that this cluster's clients use. If both clusters of a plan have one, the gate
+    /// `schemas` applies.
     #[serde(default)]
     pub schema_registry: Option<RestConfig>,
-    /// The Kafka Connect clusters that run on this cluster, by a name of your choice. If there are several, a connector moves
-    /// to the Connect cluster with the same name.
+    /// The Kafka Connect clusters that run on this cluster, by a name of your choice. If there are several, a
+    /// connector moves to the Connect cluster with the same name.
     #[serde(default)]
     pub connect: BTreeMap<String, RestConfig>,
     /// The region of the brokers, for a plan's `regions` and the scorecard. Kafka does not report it.
     #[serde(default)]
     pub region: Option<String>,
-    /// The `broker.rack` of the brokers in this service's zone (Kafka's `client.rack`). The service then reads records from a
-    /// replica in that rack, if the brokers have a `replica.selector.class` that offers one. Offsets always come from the leader.
+    /// The `broker.rack` of the brokers in this service's zone (Kafka's `client.rack`). The service then
+    /// reads records from a replica in that rack, if the brokers have a `replica.selector.class` that offers
+    /// one. Offsets always come from the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_rack: Option<String>,
     /// The settings in `properties` that have no effect.
@@ -182,8 +192,8 @@ impl Default for ConsoleConfig {
 pub struct TokenConfig {
     /// The token's owner, whom the evidence records as the actor.
     pub name: String,
-    /// `viewer` reads the status and metrics. `auditor` also reads the evidence. `operator` also runs every command except
-    /// `complete` and `attest`. `approver` runs every command.
+    /// `viewer` reads the status and metrics. `auditor` also reads the evidence. `operator` also runs every
+    /// command except `complete` and `attest`. `approver` runs every command.
     pub role: Role,
     /// A secret reference to the token.
     pub token: String,
@@ -242,35 +252,39 @@ impl Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// The maximum number of bytes per link that have been fetched but not yet acknowledged by the other cluster. Metric:
-    /// `in_flight_bytes`.
+    /// The maximum number of bytes per link that have been fetched but not yet acknowledged by the other
+    /// cluster. Metric: `in_flight_bytes`.
     pub mirror_in_flight_bytes_max: usize,
-    /// The maximum size of one fetch from one broker (the consumer's `fetch.max.bytes`). Only a fetch from a distant broker
-    /// exceeds 8 MiB.
+    /// The maximum size of one fetch from one broker (the consumer's `fetch.max.bytes`). Only a fetch from a
+    /// distant broker exceeds 8 MiB.
     pub fetch_bytes_max: usize,
-    /// The maximum size of one fetch per partition (the consumer's `max.partition.fetch.bytes`). Only a fetch from a distant
-    /// broker exceeds 2 MiB.
+    /// The maximum size of one fetch per partition (the consumer's `max.partition.fetch.bytes`). Only a fetch
+    /// from a distant broker exceeds 2 MiB.
     pub fetch_partition_bytes_max: usize,
-    /// How long a broker may delay a fetch response while it has no new records (the consumer's `fetch.max.wait.ms`).
+    /// How long a broker may delay a fetch response while it has no new records (the consumer's
+    /// `fetch.max.wait.ms`).
     pub fetch_wait_ms: u64,
     /// How often the service checks the source for changes to topics, topic IDs and configs.
     pub topic_check_ms: u64,
-    /// The maximum number of concurrent API requests, and separately of event streams. Further requests receive status 503.
-    /// Metric: `http_refused_total`.
+    /// The maximum number of concurrent API requests, and separately of event streams. Further requests
+    /// receive status 503. Metric: `http_refused_total`.
     pub http_requests_max: usize,
-    /// The maximum number of API connections, capped at a quarter of the process's open file limit. Further connections are
-    /// closed. Metric: `http_connections`.
+    /// The maximum number of API connections, capped at a quarter of the process's open file limit. Further
+    /// connections are closed. Metric: `http_connections`.
     pub http_connections_max: usize,
-    /// The time in which a client must send the complete headers of its next request. Otherwise, the connection is closed.
+    /// The time in which a client must send the complete headers of its next request. Otherwise, the
+    /// connection is closed.
     pub http_head_ms: u64,
-    /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show, and the length
-    /// of the console's history. The latest operation and the latest migration of each family can also be shown.
+    /// The number of finished operations that `towpath operations --all` and `towpath watch` can still show,
+    /// and the length of the console's history. The latest operation and the latest migration of each family
+    /// can also be shown.
     pub operations_kept_max: usize,
-    /// The number of tables that are written or maintained at the same time. Each worker needs about 64 MiB of memory.
+    /// The number of tables that are written or maintained at the same time. Each worker needs about 64 MiB
+    /// of memory.
     pub table_workers: u16,
-    /// The bytes per second that the backlogs of all mirrors, diffs and tables together read from one source broker; 0 means
-    /// unlimited. Live writes do not count. Without this key, the budget is 100 MB, and a plan or table with higher limits of its
-    /// own reads at those.
+    /// The bytes per second that the backlogs of all mirrors, diffs and tables together read from one source
+    /// broker; 0 means unlimited. Live writes do not count. Without this key, the budget is 100 MB, and a
+    /// plan or table with higher limits of its own reads at those.
     pub backlog_bytes_per_s_max: Option<u64>,
 }
 

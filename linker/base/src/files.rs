@@ -1,6 +1,6 @@
-//! The budget of open files, sockets included. Families and the diff's readers get a share only while enough is left
-//! for the journal, evidence and the API: a service that runs out of files in the middle of a move can neither end
-//! nor undo it.
+//! The budget of open files, sockets included. Families and the diff's readers get a share only while enough
+//! is left for the journal, evidence and the API: a service that runs out of files in the middle of a move
+//! can neither end nor undo it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,8 +57,8 @@ impl FileBudget {
         ReservedFiles { count, given: self.given.clone() }
     }
 
-    /// Reserves the files of a family between these clusters: two connections to each broker, for requests and for
-    /// records, and one to each bootstrap address.
+    /// Reserves the files of a family between these clusters: two connections to each broker, for requests
+    /// and for records, and one to each bootstrap address.
     ///
     /// # Errors
     /// Too few are left.

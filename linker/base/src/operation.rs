@@ -1,5 +1,5 @@
-//! Operations: the commands that the service runs, with their steps and their outcome. An operation continues when its terminal
-//! closes; `towpath watch ID` attaches to it again.
+//! Operations: the commands that the service runs, with their steps and their outcome. An operation continues
+//! when its terminal closes; `towpath watch ID` attaches to it again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -124,7 +124,8 @@ pub struct PauseSoFar {
 }
 
 impl Operation {
-    /// A stand-in that discards its steps, for checks that are repeated while this operation waits. It is aborted with this one.
+    /// A stand-in that discards its steps, for checks that are repeated while this operation waits. It is
+    /// aborted with this one.
     pub fn silent(&self) -> Arc<Operation> {
         Arc::new(Operation {
             env: self.env.clone(),
@@ -259,8 +260,8 @@ pub fn dry(operation: &Operation, text: &str) -> CommandResult {
     CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() }))
 }
 
-/// All operations of a service process. What must survive is in the journal and the evidence; `service/history` keeps
-/// a copy for the console.
+/// All operations of a service process. What must survive is in the journal and the evidence;
+/// `service/history` keeps a copy for the console.
 pub struct Operations {
     env: Env,
     kept_max: usize,
@@ -271,7 +272,8 @@ pub struct Operations {
 }
 
 impl Operations {
-    /// Keeps `kept_max` operations that have ended, and the latest command and the latest migration of each family.
+    /// Keeps `kept_max` operations that have ended, and the latest command and the latest migration of each
+    /// family.
     pub fn new(env: Env, kept_max: usize) -> Operations {
         Operations {
             env,

@@ -1,5 +1,5 @@
-//! Unreachable clusters, the groups that they affect, and the fix. Status, `/readyz`, metrics and the log report outages from
-//! here; they are built from [`Reachability`] and the journal.
+//! Unreachable clusters, the groups that they affect, and the fix. Status, `/readyz`, metrics and the log
+//! report outages from here; they are built from [`Reachability`] and the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,8 @@ fn stops_groups_on_target(families: &[Affected]) -> bool {
     families.iter().any(|family| family.side == Side::Target && !family.stopped.is_empty())
 }
 
-/// The part of an outage that affects `family`, with the fix for that family: its source may be the target of another family.
+/// The part of an outage that affects `family`, with the fix for that family: its source may be the target of
+/// another family.
 pub fn of_family(outage: Outage, family: &str) -> Option<Outage> {
     let mut outage = outage.concerning(family)?;
     if !stops_groups_on_target(&outage.families) {

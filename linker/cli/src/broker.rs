@@ -59,7 +59,8 @@ pub struct Arguments {
     /// az://CONTAINER/PREFIX [default: DATA/store]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// Location of the write-ahead log (WAL), which makes records durable before they are acknowledged [default: disk]
+    /// Location of the write-ahead log (WAL), which makes records durable before they are acknowledged
+    /// [default: disk]
     #[arg(long)]
     wal: Option<Wal>,
     /// Faster store for the WAL, such as an S3 Express bucket; implies --wal object [default: the main store]

@@ -1,5 +1,5 @@
-//! Follows an operation that runs in the service: steps as they happen, a progress bar, the result. The operation does not need
-//! this process: when interrupted, the process prints how to attach again.
+//! Follows an operation that runs in the service: steps as they happen, a progress bar, the result. The
+//! operation does not need this process: when interrupted, the process prints how to attach again.
 
 mod polling;
 
@@ -65,7 +65,8 @@ impl Left {
         self.error.clone().map(|error| service::told(error, self.exit_code()))
     }
 
-    /// Returns the text for people, after saving the recovery sheets that it names. A JSON document contains them instead.
+    /// Returns the text for people, after saving the recovery sheets that it names. A JSON document contains
+    /// them instead.
     pub fn save_and_describe(&self, output: &Output) -> String {
         if self.detached {
             return format!("{0} continues in the service\n\ntowpath watch {0}", self.view.id);

@@ -1,5 +1,5 @@
-//! The text that `--help` prints below the options: when to use a command, examples, and the next step. A test parses every
-//! example as a command line.
+//! The text that `--help` prints below the options: when to use a command, examples, and the next step. A
+//! test parses every example as a command line.
 
 /// The whole of `towpath --help`. A test checks that it names every command.
 pub const TOWPATH: &str = "\

@@ -1,5 +1,5 @@
-//! Limits repeated log lines. When a cluster is down, every part of the service logs it repeatedly, so an identical line is
-//! written once a minute, with the number of suppressed repetitions.
+//! Limits repeated log lines. When a cluster is down, every part of the service logs it repeatedly, so an
+//! identical line is written once a minute, with the number of suppressed repetitions.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The `towpath` command: the only crate that depends on both broker and linker.
 //!
-//! Each command's file parses its arguments, talks to the service through [`service::Api`], and hands text and document to
-//! [`output::Output`]; what the text looks like is decided in `show`.
+//! Each command's file parses its arguments, talks to the service through [`service::Api`], and hands text
+//! and document to [`output::Output`]; what the text looks like is decided in `show`.
 
 #![forbid(unsafe_code)]
 
@@ -40,8 +40,8 @@ use failure::{ExitResult, Failure, USAGE};
 use output::Output;
 use towpath_env::files::raise_limit;
 
-/// Data comes and goes in large pieces. The system's allocator gives them back to the kernel each time, and clearing
-/// the pages that it gets anew costs more than what is done with them.
+/// Data comes and goes in large pieces. The system's allocator gives them back to the kernel each time, and
+/// clearing the pages that it gets anew costs more than what is done with them.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -51,7 +51,8 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("TOWPATH_C
     None => env!("CARGO_PKG_VERSION").to_owned(),
 });
 
-/// Migrates Kafka topics, consumer groups and producers to another cluster, with rollback and signed evidence.
+/// Migrates Kafka topics, consumer groups and producers to another cluster, with rollback and signed
+/// evidence.
 #[derive(Parser)]
 #[command(name = "towpath", version = VERSION.as_str(), arg_required_else_help = true, override_help = help::TOWPATH)]
 struct Arguments {

@@ -1,4 +1,5 @@
-//! The only place that writes to the terminal: human-readable text or one JSON document to stdout, progress and errors to stderr.
+//! The only place that writes to the terminal: human-readable text or one JSON document to stdout, progress
+//! and errors to stderr.
 
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! `towpath plan check`, `show` and `permissions`: a plan's settings, its problems, how long catching up will take, and the
-//! permissions that it needs. Needs no service.
+//! `towpath plan check`, `show` and `permissions`: a plan's settings, its problems, how long catching up will
+//! take, and the permissions that it needs. Needs no service.
 
 pub mod permissions;
 

@@ -10,8 +10,8 @@ use crate::service::not_understood;
 /// An operation whose result is kept as it was sent.
 pub type ReceivedOperation = OperationView<ReceivedOutcome>;
 
-/// A result that serializes to the JSON that the service sent, so that `--json` also prints fields that this version does not
-/// know. A result that cannot be parsed does not hide the operation's exit code and problem.
+/// A result that serializes to the JSON that the service sent, so that `--json` also prints fields that this
+/// version does not know. A result that cannot be parsed does not hide the operation's exit code and problem.
 #[derive(Clone, Debug)]
 pub struct ReceivedOutcome {
     sent: Value,

@@ -19,11 +19,11 @@ use crate::waiting;
 
 /// How long the service may take to answer; what takes longer runs as an operation.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// How long a connection may take to open. This includes the TLS handshake, which a busy service delays like any response. It is less
-/// than [`ANSWER_MAX`], so that a request that was never sent is reported as such.
+/// How long a connection may take to open. This includes the TLS handshake, which a busy service delays like
+/// any response. It is less than [`ANSWER_MAX`], so that a request that was never sent is reported as such.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
-/// How long an idle connection is used again. The service closes it after `http_head_ms`, 10 s by default, and a request that
-/// is just being sent then is lost.
+/// How long an idle connection is used again. The service closes it after `http_head_ms`, 10 s by default,
+/// and a request that is just being sent then is lost.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// How long the service may take to say which clusters answer: it asks each for a moment only.
 const CLUSTERS_MAX: Duration = Duration::from_millis(1_400);
@@ -176,9 +176,10 @@ impl Api {
         decoded(self.answer(request).await?).await
     }
 
-    /// Which clusters answer now: both sides of a family, the clusters that are named, or all (see `ClustersQuery`).
-    /// The service itself is listed last, with a problem if it is unreachable or its response cannot be parsed. A service that
-    /// rejects the request, or does not have this route, lists no clusters.
+    /// Which clusters answer now: both sides of a family, the clusters that are named, or all (see
+    /// `ClustersQuery`). The service itself is listed last, with a problem if it is unreachable or its
+    /// response cannot be parsed. A service that rejects the request, or does not have this route, lists no
+    /// clusters.
     pub async fn clusters(&self, about: &[(&str, String)]) -> Vec<ClusterAnswer> {
         let request = self.request(Method::GET, &["v1", "clusters"]).query(about).timeout(CLUSTERS_MAX);
         let sent = request.send().await;
@@ -237,8 +238,8 @@ impl Api {
         decoded(answer).await.map_err(|failure| Failure { exit_code: exit::UNKNOWN, ..failure })
     }
 
-    /// Sends the requests concurrently, so that the service lists each cluster once for all of them. A request is repeated while the
-    /// service rejects it as one too many.
+    /// Sends the requests concurrently, so that the service lists each cluster once for all of them. A
+    /// request is repeated while the service rejects it as one too many.
     pub async fn post_all<T: DeserializeOwned>(
         &self,
         requests: &[(Vec<&str>, impl Serialize)],

@@ -1,7 +1,8 @@
-//! The folder `setup` beside the proposed plans: the configuration of the linking service on this machine and, unless the target
-//! exists, that of the bundled broker.
+//! The folder `setup` beside the proposed plans: the configuration of the linking service on this machine
+//! and, unless the target exists, that of the bundled broker.
 //!
-//! Both refer to the user's properties files, so credentials are never copied. On the bundled broker, the service gets a new login.
+//! Both refer to the user's properties files, so credentials are never copied. On the bundled broker, the
+//! service gets a new login.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -153,7 +154,8 @@ impl Setup<'_> {
         }
     }
 
-    /// Writes the whole folder or nothing. An existing folder may have been edited, and a broker may use its keys, so it is kept.
+    /// Writes the whole folder or nothing. An existing folder may have been edited, and a broker may use its
+    /// keys, so it is kept.
     pub fn write(&self, plans: &Path) -> Result<SetupWritten> {
         let folder = plans.join(FOLDER);
         let service = folder.join(SERVICE_FILE);
@@ -285,7 +287,8 @@ impl Setup<'_> {
         Ok(format!("  {UNNAMED_TARGET}:\n    bootstrap: {address}\n{service}"))
     }
 
-    /// Gives the target the source's protocol. The broker forwards under Towpath's login, so it must not be more open than the source.
+    /// Gives the target the source's protocol. The broker forwards under Towpath's login, so it must not be
+    /// more open than the source.
     fn secure(&self, draft: &mut Draft) -> Result<SecurityLines> {
         let (security, mut lines) = (&self.login.security, SecurityLines::default());
         if security.protocol == Protocol::Plaintext {
@@ -338,7 +341,8 @@ impl Setup<'_> {
         Ok(lines)
     }
 
-    /// Returns the listener's `tls`. The key of the new CA is discarded, so trusting the CA trusts only this broker.
+    /// Returns the listener's `tls`. The key of the new CA is discarded, so trusting the CA trusts only this
+    /// broker.
     fn certificates(&self, draft: &mut Draft, properties: &mut String) -> Result<String> {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -400,7 +404,8 @@ impl Setup<'_> {
         )
     }
 
-    /// The `connect` keys of both clusters, as comments: a worker's address comes from a record, so the user confirms it.
+    /// The `connect` keys of both clusters, as comments: a worker's address comes from a record, so the user
+    /// confirms it.
     fn connect_clusters(&self, draft: &mut Draft) -> (String, String) {
         if self.inventory.connectors().next().is_none() {
             return Default::default();

@@ -1,7 +1,7 @@
 //! Saves the recovery sheets of a move as files.
 //!
-//! A sheet is needed when the linking service or the target is lost, so it must exist outside both. After a rollback, the
-//! service cannot print the sheet again.
+//! A sheet is needed when the linking service or the target is lost, so it must exist outside both. After a
+//! rollback, the service cannot print the sheet again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Saved {
     /// Where to find the sheets; part of the result.
     pub location: String,
-    /// The sheets that could not be saved. They are printed before the result, so that the result stays on the screen.
+    /// The sheets that could not be saved. They are printed before the result, so that the result stays on
+    /// the screen.
     pub unsaved: String,
 }
 

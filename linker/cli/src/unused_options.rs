@@ -1,7 +1,7 @@
 //! Warns about options that have no effect in the form in which a command was called.
 //!
-//! These are warnings, because scripts pass the same options to several commands. If ignoring an option would move more than
-//! the user expects, the option's declaration has a conflict instead.
+//! These are warnings, because scripts pass the same options to several commands. If ignoring an option would
+//! move more than the user expects, the option's declaration has a conflict instead.
 
 use std::path::PathBuf;
 
@@ -136,7 +136,8 @@ mod tests {
         }
     }
 
-    /// Clap drops a `requires` if the required option conflicts with a given one. The command then runs, and ignores the option.
+    /// Clap drops a `requires` if the required option conflicts with a given one. The command then runs, and
+    /// ignores the option.
     #[test]
     fn no_option_lifts_the_requirement_of_another() {
         let mut lifted = Vec::new();

@@ -1,5 +1,5 @@
-//! Reports what a command is waiting for: a cluster that does not respond, or the linking service itself. The command keeps
-//! retrying meanwhile.
+//! Reports what a command is waiting for: a cluster that does not respond, or the linking service itself. The
+//! command keeps retrying meanwhile.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,16 +11,16 @@ use towpath_plans::model::format_rounded;
 
 use crate::service::Api;
 
-/// What is done sooner needs no word. With the time that the service takes to ask a cluster, a person reads within 2 s
-/// of one that does not answer.
+/// What is done sooner needs no word. With the time that the service takes to ask a cluster, a person reads
+/// within 2 s of one that does not answer.
 const FIRST_LOOK: Duration = Duration::from_millis(500);
 /// Between two checks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How often it is said again that a cluster does not answer.
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
-/// Does `work`. Meanwhile calls `say` for each of the clusters that it is `about` (see [`Api::clusters`]) that does not
-/// respond, and again when it does.
+/// Does `work`. Meanwhile calls `say` for each of the clusters that it is `about` (see [`Api::clusters`])
+/// that does not respond, and again when it does.
 pub async fn saying<T>(
     api: &Api,
     about: &[(&str, String)],

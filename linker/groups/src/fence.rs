@@ -1,10 +1,11 @@
-//! The fence member: a static member of the source group that keeps every other client from consuming and committing,
-//! while the group moves and as long as it is on the target.
+//! The fence member: a static member of the source group that keeps every other client from consuming and
+//! committing, while the group moves and as long as it is on the target.
 //!
-//! Its protocol type is its own, so Apache Kafka rejects every other JoinGroup (`INCONSISTENT_GROUP_PROTOCOL`) and every commit
-//! from elsewhere (`UNKNOWN_MEMBER_ID`). The fence is in place only after SyncGroup and a heartbeat: only then has the
-//! coordinator persisted it. A join that the coordinator still delays (`group.initial.rebalance.delay.ms`, the first one of an
-//! empty group) keeps other clients out too, but is lost when the coordinator moves: nothing may rely on it.
+//! Its protocol type is its own, so Apache Kafka rejects every other JoinGroup
+//! (`INCONSISTENT_GROUP_PROTOCOL`) and every commit from elsewhere (`UNKNOWN_MEMBER_ID`). The fence is in
+//! place only after SyncGroup and a heartbeat: only then has the coordinator persisted it. A join that the
+//! coordinator still delays (`group.initial.rebalance.delay.ms`, the first one of an empty group) keeps other
+//! clients out too, but is lost when the coordinator moves: nothing may rely on it.
 
 mod renewal;
 
@@ -67,7 +68,7 @@ pub enum Joined {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Membership {
     /// The member is still in the group.
-    Stands,
+    Present,
     /// The membership has ended. Contains the name of the coordinator's error code, or another reason.
     Gone(String),
 }
@@ -153,7 +154,7 @@ impl Fence {
             };
         }
         match self.heartbeat(&hold).await? {
-            Membership::Stands => {
+            Membership::Present => {
                 // Heartbeats and commits use the shared connection.
                 *self.connection.lock() = None;
                 Ok(Joined::Holds(FenceHold { since_ms: self.env.now_ms(), ..hold }))
@@ -162,8 +163,8 @@ impl Fence {
         }
     }
 
-    /// A connection of the fence's own until it has joined: the coordinator may delay a JoinGroup, and with it every
-    /// later request on the same connection.
+    /// A connection of the fence's own until it has joined: the coordinator may delay a JoinGroup, and with
+    /// it every later request on the same connection.
     async fn connection(&self) -> Result<Arc<Connection>, ClientError> {
         if let Some(connection) = self.connection.lock().clone().filter(|open| open.is_usable()) {
             return Ok(connection);

@@ -1,8 +1,9 @@
 //! The route of a group on a Kafka target, whose coordinator has no concept of routes.
 //!
-//! Unless the route is `target`, Towpath's holder leads the group there, as it does on the source after a cutover. This module
-//! stores nothing: the journal records where the group may consume, and the coordinator reports whether the holder is a member.
-//! A KIP-848 group has seats instead (`seating`), which can also withhold some partitions on the route `target`.
+//! Unless the route is `target`, Towpath's holder leads the group there, as it does on the source after a
+//! cutover. This module stores nothing: the journal records where the group may consume, and the coordinator
+//! reports whether the holder is a member. A KIP-848 group has seats instead (`seating`), which can also
+//! withhold some partitions on the route `target`.
 
 mod seating;
 
@@ -21,7 +22,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
 use crate::fence::{JOIN_AGAIN, Joined, Membership};
-use crate::holder::{Holder, Parking, ReadOn, Removed, opaque_assignor};
+use crate::holder::{Holder, Parking, Removed, ResumeTimes, opaque_assignor};
 use crate::kafka_group::KafkaGroup;
 use crate::members;
 use crate::pause_limit::PauseLimit;
@@ -214,7 +215,7 @@ impl HeldRoute {
     }
 
     /// Makes the held members wait in JoinGroup, so that they resume directly after a switch, and not only at
-    /// their next heartbeat. [`Parking::NoBell`] is the exception.
+    /// their next heartbeat. [`Parking::NoTrigger`] is the exception.
     pub(crate) async fn park(&self) -> Result<Parking, LinkerError> {
         let hold = &mut *self.hold.lock().await;
         let hold = self.held(hold).await?;
@@ -242,7 +243,7 @@ impl HeldRoute {
         Ok(())
     }
 
-    pub(crate) fn read_on(&self) -> watch::Receiver<ReadOn> {
+    pub(crate) fn read_on(&self) -> watch::Receiver<ResumeTimes> {
         self.group.holder.read_on()
     }
 
@@ -296,7 +297,7 @@ impl HeldRoute {
                     if is_at_rest && known.kind() == HoldKind::Holder {
                         self.group.holder.hold_again(&known).await?;
                     }
-                    if self.group.heartbeat(&known).await? != Membership::Stands {
+                    if self.group.heartbeat(&known).await? != Membership::Present {
                         *hold = None;
                     }
                 }
@@ -317,7 +318,7 @@ impl HeldRoute {
     /// one.
     async fn held(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
         if let Some(known) = hold.clone()
-            && self.group.stands(&known).await? == Membership::Stands
+            && self.group.stands(&known).await? == Membership::Present
         {
             return Ok(known);
         }
@@ -332,7 +333,7 @@ impl HeldRoute {
                 left.assignors.insert(0, seen.protocol.clone());
             }
             // If that member is still the leader, no consumer has to be removed.
-            if self.group.heartbeat(&left).await.is_ok_and(|membership| membership == Membership::Stands) {
+            if self.group.heartbeat(&left).await.is_ok_and(|membership| membership == Membership::Present) {
                 return Ok(hold.insert(left).clone());
             }
         }
@@ -393,7 +394,7 @@ impl HeldRoute {
             });
         let offsets: Committed = each.collect();
         match self.group.commit(&self.held(hold).await?, &offsets).await? {
-            Membership::Stands => Ok(()),
+            Membership::Present => Ok(()),
             Membership::Gone(why) => {
                 *hold = None;
                 let problem = format!("the holder of group {} is no longer a member: {why}", self.name);

@@ -1,14 +1,15 @@
-//! The holder: an ordinary static member of the source group that keeps all other members without partitions. They remain members
-//! and see no error. If a group is split between both clusters, the holder assigns them the partitions that are consumed here
-//! (`share`).
+//! The holder: an ordinary static member of the source group that keeps all other members without partitions.
+//! They remain members and see no error. If a group is split between both clusters, the holder assigns them
+//! the partitions that are consumed here (`share`).
 //!
-//! The holder leads the group and gives each member an empty assignment; `stop` describes how it becomes the leader. So that the
-//! members can resume immediately, it *parks* them: they wait in their JoinGroup, because a rebalance waits while one member is
-//! missing. No API reports which members have joined, so the holder joins too, and receives its response once all have. Then a
-//! second member, the *rebalance trigger*, joins and starts the next rebalance, in which the holder is the missing member.
+//! The holder leads the group and gives each member an empty assignment; `stop` describes how it becomes the
+//! leader. So that the members can resume immediately, it *parks* them: they wait in their JoinGroup, because
+//! a rebalance waits while one member is missing. No API reports which members have joined, so the holder
+//! joins too, and receives its response once all have. Then a second member, the *rebalance trigger*, joins
+//! and starts the next rebalance, in which the holder is the missing member.
 //!
-//! Tested on Apache Kafka 2.8.2, 3.9.1 and 4.1.1 with members of the Java client, librdkafka and kafka-python; see
-//! `docs/internals/group-protocol.md`.
+//! Tested on Apache Kafka 2.8.2, 3.9.1 and 4.1.1 with members of the Java client, librdkafka and
+//! kafka-python; see `docs/internals/group-protocol.md`.
 
 mod adoption;
 mod cooperative;
@@ -59,7 +60,7 @@ use crate::static_member::{self, Join, SYNC_VERSION, text};
 pub use self::feasibility::opaque_obstacle;
 pub use self::keeping::Parking;
 pub use self::opaque::{held_assignor, is_opaque, opaque_assignor};
-pub use self::stop::{ReadOn, Removed, Stop};
+pub use self::stop::{Removed, ResumeTimes, Stop};
 
 /// The group state in which every member has its assignment.
 const STABLE: &str = "Stable";
@@ -113,13 +114,14 @@ pub struct Holder {
     standby: Mutex<Vec<Task>>,
     /// The version of the subscription that the holder offers to Kafka Streams.
     streams_version: AtomicI32,
-    /// A member's user data in the format of a custom assignor. Towpath's members send a copy, so that the members' leader can decode it.
+    /// A member's user data in the format of a custom assignor. Towpath's members send a copy, so that the
+    /// members' leader can decode it.
     custom_user_data: Mutex<Option<Bytes>>,
     kept: Mutex<HolderState>,
     /// Locked while the holder joins.
     joining: tokio::sync::Mutex<()>,
     /// See [`Holder::read_on`].
-    read_on: watch::Sender<ReadOn>,
+    read_on: watch::Sender<ResumeTimes>,
 }
 
 #[derive(Default)]
@@ -132,9 +134,11 @@ struct HolderState {
     is_parked: bool,
     /// Whether the latest parking reached its time limit.
     has_parking_expired: bool,
-    /// The generation whose members wait for the holder to rejoin, and since when that is known, on the monotonic clock.
+    /// The generation whose members wait for the holder to rejoin, and since when that is known, on the
+    /// monotonic clock.
     waiting: Option<(i32, Duration)>,
-    /// The members that were in the group when the stop began, or that the holder has assigned partitions since.
+    /// The members that were in the group when the stop began, or that the holder has assigned partitions
+    /// since.
     owners: BTreeSet<String>,
     /// The connection on which the rebalance trigger's JoinGroup request waits.
     trigger: Option<Arc<Connection>>,
@@ -173,7 +177,8 @@ impl Holder {
         [&self.instance_id, &self.trigger_id]
     }
 
-    /// Whether the members of a group can be held: consumers of the classic protocol, and Kafka Streams from 2.6 on.
+    /// Whether the members of a group can be held: consumers of the classic protocol, and Kafka Streams from
+    /// 2.6 on.
     pub fn can_hold(seen: &Members) -> bool {
         let is_supported_streams = seen.protocol == STREAMS
             && (seen.is_rebalancing() || seen.live.iter().all(|member| member.streams.is_some()));
@@ -190,15 +195,15 @@ impl Holder {
     }
 
     /// Rejoins, and completes the rebalance as the leader. The members get no partitions, except for their
-    /// share of a group that is split between both clusters. Members that do not join within `patience` are
-    /// removed. For `None`, see [`Holder::assign`].
+    /// share of a group that is split between both clusters. Members that do not join within `stop_timeout`
+    /// are removed. For `None`, see [`Holder::assign`].
     async fn withhold(
         &self,
         member_id: &str,
         assignors: &[String],
-        patience: Option<Duration>,
+        stop_timeout: Option<Duration>,
     ) -> Result<Option<FenceHold>, LinkerError> {
-        let (joined, connection) = self.rejoin(member_id, assignors, patience, &mut Vec::new()).await?;
+        let (joined, connection) = self.rejoin(member_id, assignors, stop_timeout, &mut Vec::new()).await?;
         self.assign(&joined, &connection, assignors).await
     }
 
@@ -207,7 +212,7 @@ impl Holder {
         &self,
         member_id: &str,
         assignors: &[String],
-        patience: Option<Duration>,
+        stop_timeout: Option<Duration>,
         late: &mut Vec<GroupMember>,
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
         self.remove_trigger().await?;
@@ -215,7 +220,7 @@ impl Holder {
         loop {
             let join =
                 self.begin(&connection, self.join(member_id, assignors, self.leader_subscription())).await?;
-            let joined = self.answered(join, patience, late).await?;
+            let joined = self.answered(join, stop_timeout, late).await?;
             if !self.session.retries_after(&joined) {
                 return Ok((joined, connection));
             }
@@ -282,7 +287,8 @@ impl Holder {
         let failed = |error| self.failed("join", error);
         if !self.is_static().await? && join.group_instance_id.as_deref() == Some(self.instance_id.as_str()) {
             join.member_id = text(&self.identity.member_id_for_join(&join.member_id).await.map_err(failed)?);
-            // An old coordinator keeps the timeout of a member's first join, which must therefore suit a later, full cutover.
+            // An old coordinator keeps the timeout of a member's first join, which must therefore suit a
+            // later, full cutover.
             join.rebalance_timeout_ms = REBALANCE_MS;
         }
         self.identity.begin_join(connection, join).await.map_err(failed)
@@ -300,28 +306,28 @@ impl Holder {
         self.identity.member_ids_of(client_id).await.map_err(|error| self.failed("describe its group", error))
     }
 
-    /// Before Kafka 2.2, a member that is removed while its JoinGroup request waits may never get a response. The Java client then
-    /// hangs for five minutes.
+    /// Before Kafka 2.2, a member that is removed while its JoinGroup request waits may never get a response.
+    /// The Java client then hangs for five minutes.
     fn can_remove_joining(&self) -> bool {
         self.client.supports(JoinGroupRequest::KEY, DYNAMIC_JOIN_VERSION + 1)
     }
 
-    /// Waits for the JoinGroup response, which arrives when all members have joined. After `patience`, the
-    /// other members are removed and added to `late`, if the coordinator can remove them safely.
+    /// Waits for the JoinGroup response, which arrives when all members have joined. After `stop_timeout`,
+    /// the other members are removed and added to `late`, if the coordinator can remove them safely.
     async fn answered(
         &self,
         joined: Pending<JoinGroupRequest>,
-        patience: Option<Duration>,
+        stop_timeout: Option<Duration>,
         late: &mut Vec<GroupMember>,
     ) -> Result<JoinGroupResponse, LinkerError> {
-        let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + patience.unwrap_or_default()));
-        let evict_after = if self.can_remove_joining() { patience } else { None };
+        let mut answered = std::pin::pin!(joined.wait_within(JOIN_MAX + stop_timeout.unwrap_or_default()));
+        let evict_after = if self.can_remove_joining() { stop_timeout } else { None };
         let answer = match evict_after {
             None => answered.await,
-            Some(patience) => tokio::select! {
+            Some(stop_timeout) => tokio::select! {
                 biased;
                 answer = &mut answered => answer,
-                () = self.env.sleep(patience) => {
+                () = self.env.sleep(stop_timeout) => {
                     late.extend(self.evict().await?);
                     answered.await
                 }
@@ -368,11 +374,13 @@ impl Holder {
         Ok(false)
     }
 
-    /// Whether the next generation is due before `until`, after one in which members have to revoke partitions.
+    /// Whether the next generation is due before `until`, after one in which members have to revoke
+    /// partitions.
     ///
-    /// After its removal, kafka-python still claims the partitions that it has lost. It has nothing to revoke, so it does not rejoin by
-    /// itself. Such a claim is not ignored, because another client might still consume. The holder starts the next generation instead, in
-    /// which each member states again what it owns.
+    /// After its removal, kafka-python still claims the partitions that it has lost. It has nothing to
+    /// revoke, so it does not rejoin by itself. Such a claim is not ignored, because another client might
+    /// still consume. The holder starts the next generation instead, in which each member states again what
+    /// it owns.
     async fn await_revocation(&self, hold: &FenceHold, until: Duration) -> Result<bool, LinkerError> {
         let may_be_stale = self.revoking().is_disjoint(&self.kept.lock().owners);
         let asks_at = self.env.elapsed() + SYNCED_WITHIN;

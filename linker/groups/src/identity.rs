@@ -1,8 +1,8 @@
 //! How the holder and the fence member are known to a coordinator: as static members, or by their client ID.
 //!
-//! Static membership is usable from Kafka 2.4 on, and only with an `inter.broker.protocol.version` of at least 2.3. On other clusters,
-//! Towpath's members are dynamic, and send their instance ID as the client ID. DescribeGroups shows it, so a restarted service finds
-//! its member again.
+//! Static membership is usable from Kafka 2.4 on, and only with an `inter.broker.protocol.version` of at
+//! least 2.3. On other clusters, Towpath's members are dynamic, and send their instance ID as the client ID.
+//! DescribeGroups shows it, so a restarted service finds its member again.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use towpath_wire::consumer::PROTOCOL_TYPE;
 use crate::session::SESSIONS_MS;
 use crate::static_member::{JOIN_VERSION, Join, text};
 
-/// The last version of JoinGroup in which a dynamic member joins without first requesting a member ID (KIP-394).
+/// The last version of JoinGroup in which a dynamic member joins without first requesting a member ID
+/// (KIP-394).
 pub(crate) const DYNAMIC_JOIN_VERSION: i16 = 3;
 /// The first version of LeaveGroup that removes several members, or a member by its instance ID.
 pub(crate) const LEAVE_MANY_VERSION: i16 = 3;
@@ -98,8 +99,9 @@ impl Identity {
         connection.begin(&join, connection.version_up_to::<JoinGroupRequest>(DYNAMIC_JOIN_VERSION)?).await
     }
 
-    /// The member ID to join with; `known` may be empty. A coordinator replaces an earlier static member by itself. A dynamic member
-    /// continues under the earlier member's ID instead, and removes duplicates from lost responses: each rebalance would wait for them.
+    /// The member ID to join with; `known` may be empty. A coordinator replaces an earlier static member by
+    /// itself. A dynamic member continues under the earlier member's ID instead, and removes duplicates from
+    /// lost responses: each rebalance would wait for them.
     pub async fn member_id_for_join(&self, known: &str) -> Result<String, ClientError> {
         if self.is_static().await? {
             return Ok(known.into());

@@ -1,4 +1,5 @@
-//! Distinguishes a group's redeployed instances on the target from the members of another application that has the same group ID.
+//! Distinguishes a group's redeployed instances on the target from the members of another application that
+//! has the same group ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,8 +8,8 @@ use towpath_plans::Plan;
 use towpath_plans::discovery::printable;
 use towpath_wire::private::{LinkGroupMember, LinkGroupState};
 
-/// Kafka hides subscriptions during a rebalance. A new member counts as an instance after this time even so, because the members of
-/// some assignors are held in a rebalance that does not end.
+/// Kafka hides subscriptions during a rebalance. A new member counts as an instance after this time even so,
+/// because the members of some assignors are held in a rebalance that does not end.
 const HIDDEN_MAX: Duration = Duration::from_secs(10);
 
 /// The topics by which the instances of a group are recognized.

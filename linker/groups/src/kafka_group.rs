@@ -1,5 +1,5 @@
-//! A group on an ordinary Kafka cluster, and Towpath's own member that prevents it from consuming there: a fence member, a
-//! holder, or the anchor of seats. Each membership records which of the three it belongs to.
+//! A group on an ordinary Kafka cluster, and Towpath's own member that prevents it from consuming there: a
+//! fence member, a holder, or the anchor of seats. Each membership records which of the three it belongs to.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ use crate::seats::{Seats, consumed_partitions, is_of_seats};
 use crate::together::GroupsTogether;
 use crate::watch;
 
-/// One group of the source, or of a Kafka cluster as the target. Errors name the source: see [`LinkerError::at_target`].
+/// One group of the source, or of a Kafka cluster as the target. Errors name the source: see
+/// [`LinkerError::at_target`].
 pub struct KafkaGroup {
     client: Client,
     env: Env,
@@ -239,8 +240,8 @@ impl KafkaGroup {
         granted.into_iter().flatten().min()
     }
 
-    /// Whether committed offsets may expire although the group has a member. They do before KIP-211, which no cluster with static
-    /// membership predates.
+    /// Whether committed offsets may expire although the group has a member. They do before KIP-211, which no
+    /// cluster with static membership predates.
     pub fn may_expire_offsets(&self) -> bool {
         self.holder.identity.dynamic_session_ms().is_some()
             || self.fence.identity.dynamic_session_ms().is_some()

@@ -1,5 +1,6 @@
-//! One consumer group on one cluster: its members, its committed offsets, the fence member on the source, the route on the
-//! target. This crate only sends requests and returns responses; the linking service's `moves` decides what to request.
+//! One consumer group on one cluster: its members, its committed offsets, the fence member on the source, the
+//! route on the target. This crate only sends requests and returns responses; the linking service's `moves`
+//! decides what to request.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,9 @@
-//! Detects consumers that commit offsets without joining their group: `assign()`, as in Flink. No API lists them.
+//! Detects consumers that commit offsets without joining their group: `assign()`, as in Flink. No API lists
+//! them.
 //!
-//! One advance of the committed offsets proves nothing: a tool may have reset them, or a member may have joined, committed and left
-//! between two polls. So two advances are required, with no member seen between them.
+//! One advance of the committed offsets proves nothing: a tool may have reset them, or a member may have
+//! joined, committed and left between two polls. So two advances are required, with no member seen between
+//! them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -86,7 +88,8 @@ pub enum Commits {
 }
 
 impl MemberlessCommits {
-    /// Adds a poll. A poll that overlaps the previous one is ignored, because its offsets may be the older ones.
+    /// Adds a poll. A poll that overlaps the previous one is ignored, because its offsets may be the older
+    /// ones.
     pub fn record(&mut self, mut poll: Poll) {
         // Kafka omits the offsets of topics that the service may not describe. Their return is not a commit.
         if poll.offsets_sum == 0 {
@@ -114,8 +117,8 @@ impl MemberlessCommits {
         self.latest = Some(poll);
     }
 
-    /// A group whose members were never seen is undecided until it has been polled for `watch`, and so is any group for twice that
-    /// time after a single advance.
+    /// A group whose members were never seen is undecided until it has been polled for `watch`, and so is any
+    /// group for twice that time after a single advance.
     pub fn evaluate(&self, watch: Duration) -> Commits {
         let Some(latest) = self.latest else { return Commits::Undecided };
         let since = |time: Duration| latest.received.saturating_sub(time);
@@ -145,8 +148,9 @@ impl MemberlessCommits {
         self.latest.map_or(Duration::ZERO, |latest| latest.received.saturating_sub(self.quiet_since))
     }
 
-    /// Whether a single advance is so recent that the consumer's next commit may still come. That must block `complete`, which cannot
-    /// be undone. It does not block a cutover, before which operators commonly reset offsets.
+    /// Whether a single advance is so recent that the consumer's next commit may still come. That must block
+    /// `complete`, which cannot be undone. It does not block a cutover, before which operators commonly reset
+    /// offsets.
     pub fn may_commit_again(&self) -> bool {
         self.advances.len() == 1 && self.quiet_for() < COMMIT_INTERVAL_MAX
     }

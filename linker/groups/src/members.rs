@@ -18,7 +18,8 @@ use crate::seats;
 /// The reason in LeaveGroup requests, which the coordinator logs (KIP-800).
 pub(crate) const EVICTION_REASON: &str = "moved to another cluster by towpath";
 
-/// The client ID of the holder's placeholders. A member ID begins with the client ID, so theirs sort before those of consumers.
+/// The client ID of the holder's placeholders. A member ID begins with the client ID, so theirs sort before
+/// those of consumers.
 pub const PLACEHOLDER: &str = "!towpath-placeholder";
 
 /// A group of a cluster as its coordinator sees it.
@@ -51,7 +52,8 @@ impl Members {
         silent.map(|member| member.client_id.clone()).collect()
     }
 
-    /// Whether the members are threads of Kafka Streams. A rebalancing group shows no assignor, but Streams sets its own client IDs.
+    /// Whether the members are threads of Kafka Streams. A rebalancing group shows no assignor, but Streams
+    /// sets its own client IDs.
     pub fn is_streams(&self) -> bool {
         let is_thread = |member: &GroupMember| member.client_id.contains("-StreamThread-");
         self.protocol == STREAMS || (self.protocol.is_empty() && self.live.iter().any(is_thread))
@@ -152,7 +154,8 @@ pub fn names(members: &[GroupMember]) -> String {
     format!(": {}", members.iter().map(name).collect::<Vec<_>>().join(", "))
 }
 
-/// Begins to evict members from `group`, by member id. Before Kafka 2.4, that takes one request for each member.
+/// Begins to evict members from `group`, by member id. Before Kafka 2.4, that takes one request for each
+/// member.
 ///
 /// # Errors
 /// The request was not sent.
@@ -207,7 +210,8 @@ pub async fn leave(client: &Client, group: &str, ids: &[&str], reason: &str) -> 
     if ids.is_empty() {
         return Ok(());
     }
-    // Single requests are pipelined: the first starts a rebalance, and the other members should be gone before they notice it.
+    // Single requests are pipelined: the first starts a rebalance, and the other members should be gone
+    // before they notice it.
     let at_once = if client.supports(LeaveGroupRequest::KEY, LEAVE_MANY_VERSION) { ids.len() } else { 1 };
     let requests: Vec<_> = ids.chunks(at_once).map(|ids| leave_at_once(client, group, ids, reason)).collect();
     try_join_all(requests).await.map(drop)

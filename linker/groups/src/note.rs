@@ -1,9 +1,10 @@
-//! A marker among a group's offsets on the source: Towpath's member has left so that the group resumes there, because the target
-//! was lost.
+//! A marker among a group's offsets on the source: Towpath's member has left so that the group resumes there,
+//! because the target was lost.
 //!
-//! The journal may lack that decision while its store is unavailable. A service that takes over with the outdated journal finds
-//! the marker, and does not hold the group again. The marker is an offset of a partition that no planned group consumes, in a
-//! topic that the service may read anyway; no other client commits there.
+//! The journal may lack that decision while its store is unavailable. A service that takes over with the
+//! outdated journal finds the marker, and does not hold the group again. The marker is an offset of a
+//! partition that no planned group consumes, in a topic that the service may read anyway; no other client
+//! commits there.
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::LinkerError;

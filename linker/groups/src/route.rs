@@ -1,5 +1,5 @@
-//! A group on the target: its route, and its state on the coordinator. The bundled broker keeps the route itself (the private
-//! LinkGroup API); on any other cluster [`crate::held_route`] does.
+//! A group on the target: its route, and its state on the coordinator. The bundled broker keeps the route
+//! itself (the private LinkGroup API); on any other cluster [`crate::held_route`] does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use towpath_wire::private::{
 };
 
 use crate::held_route::HeldRoute;
-use crate::holder::{Parking, ReadOn, Removed};
+use crate::holder::{Parking, Removed, ResumeTimes};
 use crate::pause_limit::PauseLimit;
 
-/// How long held members may take to join again. With default settings their next heartbeat is due within 5 s.
+/// How long held members may take to join again. With default settings their next heartbeat is due within 5
+/// s.
 const PARKED_WITHIN: Duration = Duration::from_secs(10);
 /// The poll interval while members are being parked.
 const PARK_POLL: Duration = Duration::from_millis(50);
@@ -112,7 +113,8 @@ impl TargetGroup {
         }
     }
 
-    /// How long a Kafka target holds the group without this service. `None` if the last description had no member of Towpath's.
+    /// How long a Kafka target holds the group without this service. `None` if the last description had no
+    /// member of Towpath's.
     pub fn hold_timeout_ms(&self) -> Option<u64> {
         self.held.as_ref()?.hold_timeout_ms()
     }
@@ -148,11 +150,12 @@ impl TargetGroup {
 
     /// Reports when the members last resumed consuming during a withdrawal. On the bundled broker, they never
     /// do.
-    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
+    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
         self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
     }
 
-    /// Whether Kafka Streams instances can be stopped in order and given standby tasks. Earlier bundled brokers do neither.
+    /// Whether Kafka Streams instances can be stopped in order and given standby tasks. Earlier bundled
+    /// brokers do neither.
     pub fn supports_streams(&self) -> bool {
         self.held.is_some() || self.client.supports(private::LINK_GROUP, private::STANDBY_SINCE)
     }
@@ -194,7 +197,8 @@ impl TargetGroup {
         self.ask(GroupOp::Confirm { identical }).await
     }
 
-    /// Buffers the requests of the forwarded members until the switch of this attempt, for at most `pause_max`.
+    /// Buffers the requests of the forwarded members until the switch of this attempt, for at most
+    /// `pause_max`.
     ///
     /// # Errors
     /// The target does not respond.
@@ -210,7 +214,8 @@ impl TargetGroup {
         self.ask(GroupOp::Thaw).await.map(drop)
     }
 
-    /// Sets whether the bundled broker returns the held group's offsets to monitors. A Kafka cluster always does.
+    /// Sets whether the bundled broker returns the held group's offsets to monitors. A Kafka cluster always
+    /// does.
     ///
     /// # Errors
     /// The target does not respond.
@@ -238,7 +243,8 @@ impl TargetGroup {
         held.can_hold().await.map_err(LinkerError::at_target)
     }
 
-    /// What decides whether a Kafka target can hold KIP-848 members. `None` for the bundled broker, and if the members are classic.
+    /// What decides whether a Kafka target can hold KIP-848 members. `None` for the bundled broker, and if
+    /// the members are classic.
     ///
     /// # Errors
     /// The target is unavailable.
@@ -369,7 +375,8 @@ pub fn is_forwarded(state: &LinkGroupState, member_id: &str) -> bool {
     forwarded(state).iter().any(|member| member.member_id == member_id)
 }
 
-/// Without the link, forwarded members would form a second group on the target, whose topics receive no more records.
+/// Without the link, forwarded members would form a second group on the target, whose topics receive no more
+/// records.
 ///
 /// # Errors
 /// The group has forwarded members.

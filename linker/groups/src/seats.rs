@@ -1,10 +1,11 @@
-//! Holds a KIP-848 group on an unmodified Kafka cluster. Such a group has no leader that could assign nothing. But its coordinator
-//! assigns a partition only after the previous owner has revoked it. A *seat* is a member of Towpath's that owns one partition and
-//! never revokes it.
+//! Holds a KIP-848 group on an unmodified Kafka cluster. Such a group has no leader that could assign
+//! nothing. But its coordinator assigns a partition only after the previous owner has revoked it. A *seat* is
+//! a member of Towpath's that owns one partition and never revokes it.
 //!
-//! The coordinator's description of the group is the only state (`roster`). `decide` derives the next request from it, and `requests`
-//! sends that request. So the same loop stops a group, changes its share, and continues after a crash or a lost response.
-//! `docs/internals/group-protocol.md#kip-848-groups` explains why each step is safe.
+//! The coordinator's description of the group is the only state (`roster`). `decide` derives the next request
+//! from it, and `requests` sends that request. So the same loop stops a group, changes its share, and
+//! continues after a crash or a lost response. `docs/internals/group-protocol.md#kip-848-groups` explains why
+//! each step is safe.
 
 mod decide;
 mod needs;
@@ -39,13 +40,16 @@ pub use self::role::{belongs_to, is_of_seats, is_spare};
 
 /// The poll interval while consumers revoke, or while the coordinator computes an assignment.
 const POLL: Duration = Duration::from_millis(25);
-/// How many steps may follow each other without a result. About ten are needed, and one for each doubling of the voters.
+/// How many steps may follow each other without a result. About ten are needed, and one for each doubling of
+/// the voters.
 const STEPS_MAX: usize = 100;
-/// How long a coordinator may take to compute an assignment (`group.consumer.assignment.interval.ms` of Kafka 4.3), and a margin.
+/// How long a coordinator may take to compute an assignment (`group.consumer.assignment.interval.ms` of Kafka
+/// 4.3), and a margin.
 const ASSIGNED_WITHIN: Duration = Duration::from_secs(30);
 /// A consumer has at least this long after its next heartbeat to revoke, however long the seats took to join.
 const REVOKED_WITHIN: Duration = Duration::from_secs(1);
-/// The seats rejoin this often. The coordinator removes a classic member that does not follow a rebalance within its rebalance timeout.
+/// The seats rejoin this often. The coordinator removes a classic member that does not follow a rebalance
+/// within its rebalance timeout.
 const REJOIN_EVERY: Duration = Duration::from_secs(3_600);
 /// A commit fails if the anchor's epoch changes after it was described.
 const COMMITS_MAX: usize = 3;
@@ -102,7 +106,8 @@ impl Seats {
         &self.requests.anchor_id
     }
 
-    /// Whether this group needs seats instead of a holder. Kafka downgrades a group in which only seats are left.
+    /// Whether this group needs seats instead of a holder. Kafka downgrades a group in which only seats are
+    /// left.
     pub fn suit(seen: &Members) -> bool {
         seen.group_type == GroupType::Consumer || Seats::are_in(seen)
     }
@@ -112,21 +117,23 @@ impl Seats {
         seen.fence.as_ref().is_some_and(is_of_seats)
     }
 
-    /// Sets the partitions that the consumers must not have. [`Seats::stop`] takes partitions; [`Seats::stands`] releases them.
+    /// Sets the partitions that the consumers must not have. [`Seats::stop`] takes partitions;
+    /// [`Seats::stands`] releases them.
     pub fn withhold(&self, withheld: Withheld) {
         *self.withheld.lock() = withheld;
     }
 
-    /// Makes the spares subscribe to these topics too, which are given with their numbers of partitions. A held consumer that subscribes
-    /// to one of them later gets no partition.
+    /// Makes the spares subscribe to these topics too, which are given with their numbers of partitions. A
+    /// held consumer that subscribes to one of them later gets no partition.
     pub fn guard(&self, topics: &BTreeMap<String, usize>) {
         let small =
             topics.clone().into_iter().filter(|(_, partitions)| *partitions <= GUARDED_PARTITIONS_MAX);
         *self.guarded.lock() = small.take(GUARDED_TOPICS_MAX).collect();
     }
 
-    /// Returns when seats own all withheld partitions of the consumers' topics and of `expected`, which need not exist yet. Consumers
-    /// that do not revoke in time are added to `removed` at once, because the stop may fail or be abandoned.
+    /// Returns when seats own all withheld partitions of the consumers' topics and of `expected`, which need
+    /// not exist yet. Consumers that do not revoke in time are added to `removed` at once, because the stop
+    /// may fail or be abandoned.
     ///
     /// # Errors
     /// The coordinator is unavailable, rejects a member, or does not assign the partitions to the seats.
@@ -159,7 +166,7 @@ impl Seats {
                 (Step::Collect(_), _) => {
                     let now = self.env.elapsed();
                     let earliest = now + memory.heartbeat_interval + REVOKED_WITHIN;
-                    let deadline = *deadline.get_or_insert(earliest.max(began + how.patience));
+                    let deadline = *deadline.get_or_insert(earliest.max(began + how.stop_timeout));
                     let is_late = !how.in_order || now >= deadline;
                     if !is_late {
                         progress.steps = 0;
@@ -171,8 +178,8 @@ impl Seats {
         }
     }
 
-    /// Removes the static members that have closed, whose partitions the coordinator reserves for a whole session. If `is_late`, also
-    /// removes the consumers that have not `revoked`.
+    /// Removes the static members that have closed, whose partitions the coordinator reserves for a whole
+    /// session. If `is_late`, also removes the consumers that have not `revoked`.
     async fn remove_owners(
         &self,
         roster: &Roster,
@@ -193,7 +200,8 @@ impl Seats {
         self.requests.remove(&ids, members::EVICTION_REASON).await
     }
 
-    /// Whether seats still own every withheld partition. Releases the other partitions, and keeps the sessions alive.
+    /// Whether seats still own every withheld partition. Releases the other partitions, and keeps the
+    /// sessions alive.
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects a member.
@@ -213,7 +221,8 @@ impl Seats {
         self.keep(hold, Progress { expected, ..Progress::default() }, false).await
     }
 
-    /// The same as [`Seats::stands`], and the work that a move does not wait for: spare seats, and the periodic rejoin.
+    /// The same as [`Seats::stands`], and the work that a move does not wait for: spare seats, and the
+    /// periodic rejoin.
     ///
     /// # Errors
     /// As [`Seats::stands`].
@@ -259,7 +268,7 @@ impl Seats {
                     "the group is held, but its seats cannot be maintained; retrying"
                 );
             }
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
     }
 
@@ -281,7 +290,8 @@ impl Seats {
         Ok(())
     }
 
-    /// Takes the next step, and returns it. The next description shows what became of a request whose response was lost.
+    /// Takes the next step, and returns it. The next description shows what became of a request whose
+    /// response was lost.
     async fn advance(
         &self,
         roster: &Roster,
@@ -348,8 +358,8 @@ impl Seats {
         Ok(())
     }
 
-    /// A new coordinator gives every member the session of a KIP-848 member, until its next heartbeat. So the seats cannot use their
-    /// long session to send fewer heartbeats.
+    /// A new coordinator gives every member the session of a KIP-848 member, until its next heartbeat. So the
+    /// seats cannot use their long session to send fewer heartbeats.
     async fn heartbeat_if_due(&self, roster: &Roster, memory: &mut Memory) -> Result<(), LinkerError> {
         let now = self.env.elapsed();
         if now >= memory.heartbeats_due
@@ -384,7 +394,7 @@ impl Seats {
             let roster = self.roster_with(hold).await?.unwrap_or_default();
             let Some(anchor) = roster.ours.get(&Role::Anchor) else { return Ok(expired()) };
             let Err(error) = self.requests.commit(anchor, offsets).await else {
-                return Ok(Membership::Stands);
+                return Ok(Membership::Present);
             };
             let has_changed =
                 matches!(error.code(), Some(E::IllegalGeneration | E::UnknownMemberId | E::FencedInstanceId));
@@ -394,8 +404,8 @@ impl Seats {
         }
     }
 
-    /// All members of this family leave in one request, and the consumers get their partitions with their next heartbeat. Returns
-    /// another anchor than that of `hold`, whose seats stay.
+    /// All members of this family leave in one request, and the consumers get their partitions with their
+    /// next heartbeat. Returns another anchor than that of `hold`, whose seats stay.
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.

@@ -1,4 +1,5 @@
-//! All groups of one cluster, with the topics that each consumes. Every family of that source shares one listing.
+//! All groups of one cluster, with the topics that each consumes. Every family of that source shares one
+//! listing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,7 +71,8 @@ struct SurveyedGroup {
     /// As in [`GroupListing`].
     group_type: String,
     topics: BTreeMap<String, TopicUse>,
-    /// Whether the group has members, and neither a subscription nor a committed offset shows what they consume.
+    /// Whether the group has members, and neither a subscription nor a committed offset shows what they
+    /// consume.
     has_unknown_topics: bool,
     /// Why the group could not be read. `topics` is then the last known result.
     error: Option<ClientError>,
@@ -111,7 +113,8 @@ impl GroupSurvey {
         }
     }
 
-    /// For a caller that decides nothing by the result. On a cluster with many groups, it accepts a survey of the last seconds.
+    /// For a caller that decides nothing by the result. On a cluster with many groups, it accepts a survey of
+    /// the last seconds.
     pub async fn refresh_for_warnings(&self, cluster: &Cluster) {
         let now_ms = cluster.client.env().now_ms();
         let is_recent = {
@@ -143,7 +146,8 @@ impl GroupSurvey {
                 group.group_type.clone_from(&listing.group_type);
                 groups.insert(listing.group.clone(), group);
             }
-            // In this order, the offsets of an empty group include the last commits of the members that have left.
+            // In this order, the offsets of an empty group include the last commits of the members that have
+            // left.
             let requested = env.elapsed();
             let described = describe_groups(client, &names).await?;
             let mut committed = offset_fetch_groups(client, &names).await?;
@@ -166,7 +170,8 @@ impl GroupSurvey {
             );
             ListingGap { cause, fix: grant(Resource::Cluster) }
         });
-        // An ACL on `*` would end `allow.everyone.if.no.acl.found` for all groups. A group that is denied has an ACL already.
+        // An ACL on `*` would end `allow.everyone.if.no.acl.found` for all groups. A group that is denied has
+        // an ACL already.
         let denied = groups.iter().find(|(_, group)| group.is_denied());
         let grant = denied.map(|(name, _)| {
             let grant = grant(Resource::Group(name.clone()));
@@ -205,8 +210,8 @@ impl GroupSurvey {
         Some(format!("{}; fix: {}", unsupported.reason(group), unsupported.fix()))
     }
 
-    /// The groups outside `planned` that consume one of the topics that `selects` accepts, or may do so. `watch`: see
-    /// [`MemberlessCommits::evaluate`].
+    /// The groups outside `planned` that consume one of the topics that `selects` accepts, or may do so.
+    /// `watch`: see [`MemberlessCommits::evaluate`].
     pub fn unplanned(
         &self,
         planned: &BTreeSet<String>,
@@ -221,7 +226,8 @@ impl GroupSurvey {
         )
     }
 
-    /// As [`GroupSurvey::unplanned`] for the topics of `plan`, without visiting the consumers of other topics.
+    /// As [`GroupSurvey::unplanned`] for the topics of `plan`, without visiting the consumers of other
+    /// topics.
     pub fn unplanned_of(&self, plan: &Plan, planned: &BTreeSet<String>, watch: Duration) -> UnplannedGroups {
         let latest = self.latest.read();
         let topics = plan.topics.iter().flat_map(|selector| selector.select(&latest.consumers));
@@ -275,8 +281,8 @@ impl SurveyedGroup {
         self.error.as_ref().and_then(ClientError::code) == Some(ResponseError::GroupAuthorizationFailed)
     }
 
-    /// A streams group, a share group, and a KIP-848 group that also subscribes to a topic which the service may not describe, have
-    /// no `description`. The listing still shows whether they have members.
+    /// A streams group, a share group, and a KIP-848 group that also subscribes to a topic which the service
+    /// may not describe, have no `description`. The listing still shows whether they have members.
     fn update(
         &mut self,
         listing: &GroupListing,
@@ -350,7 +356,8 @@ impl SurveyedGroup {
     }
 }
 
-/// Without Describe on the cluster, ListGroups succeeds and omits the groups that the caller may not describe.
+/// Without Describe on the cluster, ListGroups succeeds and omits the groups that the caller may not
+/// describe.
 async fn lists_all_groups(client: &Client) -> Result<bool, ClientError> {
     /// The cluster does not report authorized operations (KIP-430).
     const NOT_REPORTED: i32 = i32::MIN;

@@ -1,4 +1,5 @@
-//! Batches queries about groups on the source: all queries within a short window become one request per coordinator.
+//! Batches queries about groups on the source: all queries within a short window become one request per
+//! coordinator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! A group that Towpath watches instead of holding it, because its consumers use `assign()`.
 //!
-//! No member can stop such a consumer's fetches. A member only makes the coordinator reject the consumer's commits, which are the
-//! only trace that it leaves. So the group stays empty, and Towpath commits without a membership.
+//! No member can stop such a consumer's fetches. A member only makes the coordinator reject the consumer's
+//! commits, which are the only trace that it leaves. So the group stays empty, and Towpath commits without a
+//! membership.
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
@@ -28,7 +29,7 @@ pub(crate) async fn check(
     } else if is_noted(client, group, hold).await? {
         Membership::Gone("another service has released the group".into())
     } else {
-        Membership::Stands
+        Membership::Present
     })
 }
 
@@ -39,11 +40,11 @@ pub(crate) async fn commit(
 ) -> Result<Membership, LinkerError> {
     use ResponseError as E;
     if offsets.is_empty() {
-        return Ok(Membership::Stands);
+        return Ok(Membership::Present);
     }
     let results = offset_commit(client, group, &CommitAs::NonMember, offsets).await;
     match results.and_then(|each| each.into_values().collect::<Result<(), _>>()) {
-        Ok(()) => Ok(Membership::Stands),
+        Ok(()) => Ok(Membership::Present),
         Err(error)
             if matches!(
                 error.code(),

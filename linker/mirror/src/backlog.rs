@@ -1,4 +1,5 @@
-//! Decides when one fetcher may read its backlog. While the backlog is deferred, the fetcher continues with the live partitions.
+//! Decides when one fetcher may read its backlog. While the backlog is deferred, the fetcher continues with
+//! the live partitions.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -11,10 +12,12 @@ use towpath_wire::client::TopicPartition;
 use crate::budget::Account;
 use crate::budget::live::LiveWrites;
 
-/// Unused bandwidth is kept for this long, so that the time of the fetches themselves does not lower the rate.
+/// Unused bandwidth is kept for this long, so that the time of the fetches themselves does not lower the
+/// rate.
 const BURST: Duration = Duration::from_millis(500);
 const POLL_MIN: Duration = Duration::from_millis(20);
-/// Kafka's default of `segment.bytes`. A reader this far from the log start is safe from retention while it keeps up with the writes.
+/// Kafka's default of `segment.bytes`. A reader this far from the log start is safe from retention while it
+/// keeps up with the writes.
 const SEGMENT_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Backlog {
@@ -25,7 +28,8 @@ pub(crate) struct Backlog {
     paid_until: Duration,
     charged_at: Duration,
     partitions: HashMap<TopicPartition, Partition>,
-    /// The partitions that race against retention, each with the bytes that it still has to read. See [`crate::budget`].
+    /// The partitions that race against retention, each with the bytes that it still has to read. See
+    /// [`crate::budget`].
     racing: HashMap<TopicPartition, u64>,
     /// The partitions that wait for the race of another family to end.
     postponed: HashSet<TopicPartition>,
@@ -139,8 +143,9 @@ impl Backlog {
         }
     }
 
-    /// How long a poll of the live partitions may take while the backlog is deferred. A long poll cannot be interrupted when the
-    /// backlog's turn comes, and short polls of all waiting families would load the broker, so the time grows with the wait.
+    /// How long a poll of the live partitions may take while the backlog is deferred. A long poll cannot be
+    /// interrupted when the backlog's turn comes, and short polls of all waiting families would load the
+    /// broker, so the time grows with the wait.
     pub fn poll_time(&self, now: Duration) -> Duration {
         let waited = now.saturating_sub(self.charged_at);
         self.paid_until.saturating_sub(now).max(waited / 4).max(POLL_MIN)
@@ -160,8 +165,8 @@ mod tests {
     use super::*;
     use crate::budget::Budgets;
 
-    /// Plays a fetcher while producers write 80 MB/s to one partition, and another has a backlog of 1 GB. An offset has 1 kB. Returns
-    /// the seconds until both have caught up, and the largest lag of the first.
+    /// Plays a fetcher while producers write 80 MB/s to one partition, and another has a backlog of 1 GB. An
+    /// offset has 1 kB. Returns the seconds until both have caught up, and the largest lag of the first.
     async fn catch_up(budget: Option<u64>, written_backlog: i64) -> (u64, i64) {
         let env = Env::seeded(1, 0);
         let budgets = Budgets::new(&env, &Limits { backlog_bytes_per_s_max: budget, ..Limits::default() });

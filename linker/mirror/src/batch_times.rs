@@ -1,5 +1,5 @@
-//! Caches the source timestamps of a partition's batches, for the groups whose committed offset is in one of them. The newest are
-//! cached as they are mirrored, older ones after a lookup.
+//! Caches the source timestamps of a partition's batches, for the groups whose committed offset is in one of
+//! them. The newest are cached as they are mirrored, older ones after a lookup.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,7 +27,8 @@ pub struct Written {
 #[derive(Default)]
 pub struct BatchTimes {
     known: Mutex<Known>,
-    /// Locked during a lookup. It keeps the last failure and its time, so that callers that waited for the lock do not retry.
+    /// Locked during a lookup. It keeps the last failure and its time, so that callers that waited for the
+    /// lock do not retry.
     lookup: tokio::sync::Mutex<Option<(std::time::Duration, ClientError)>>,
 }
 
@@ -59,8 +60,8 @@ impl BatchTimes {
         }
     }
 
-    /// The timestamp of the first batch at or after `offset`; `None` if there is no batch, or it has no timestamp. `fetch`
-    /// queries the source, once for all callers that need the same batch.
+    /// The timestamp of the first batch at or after `offset`; `None` if there is no batch, or it has no
+    /// timestamp. `fetch` queries the source, once for all callers that need the same batch.
     ///
     /// # Errors
     /// `fetch` fails.

@@ -7,7 +7,8 @@ use towpath_wire::convert::up_convert_keeping_offsets;
 /// The limit on the decompressed size of the v0 and v1 messages in one response.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
-/// The complete batches of one response; a batch cut off by the size limit at its end is left for the next fetch.
+/// The complete batches of one response; a batch cut off by the size limit at its end is left for the next
+/// fetch.
 #[derive(Debug, Default)]
 pub(crate) struct CompleteBatches {
     /// The bytes as the source sent them, unless they were converted from an old format.
@@ -19,8 +20,8 @@ pub(crate) struct CompleteBatches {
 }
 
 impl CompleteBatches {
-    /// Takes the complete batches from the response to a fetch at `from`. Messages of formats v0 and v1 are converted and keep
-    /// their offsets, because no supported client could read them from the target.
+    /// Takes the complete batches from the response to a fetch at `from`. Messages of formats v0 and v1 are
+    /// converted and keep their offsets, because no supported client could read them from the target.
     ///
     /// # Errors
     /// The bytes are malformed.

@@ -1,7 +1,9 @@
-//! Pads a cluster that rejects WriteTxnMarkers: its coordinator writes an abort marker to each partition of an empty transaction.
+//! Pads a cluster that rejects WriteTxnMarkers: its coordinator writes an abort marker to each partition of
+//! an empty transaction.
 //!
-//! A marker takes several round trips, so records wait for each gap to be filled only with `offsets: identical`. Otherwise their
-//! offsets may differ from the target's, but the end offsets stay close enough for a producer rollback.
+//! A marker takes several round trips, so records wait for each gap to be filled only with
+//! `offsets: identical`. Otherwise their offsets may differ from the target's, but the end offsets stay close
+//! enough for a producer rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +22,8 @@ use towpath_wire::client::{Client, ClientError, Connection, To, TopicPartition};
 
 use crate::padding::EPOCH_EVERY;
 
-/// Transactions that run at the same time. Each has its own connection, because Kafka processes a connection's requests one by one.
+/// Transactions that run at the same time. Each has its own connection, because Kafka processes a
+/// connection's requests one by one.
 const PRODUCERS: usize = 8;
 /// Markers for one partition in one round.
 pub(crate) const ROUND_MAX: i64 = 4 * PRODUCERS as i64;
@@ -53,7 +56,8 @@ impl EmptyTransactions {
         EmptyTransactions(producers.collect())
     }
 
-    /// Returns the partitions whose logs do not end at these offsets. A transaction that a crash has left open gets its marker first.
+    /// Returns the partitions whose logs do not end at these offsets. A transaction that a crash has left
+    /// open gets its marker first.
     pub(crate) async fn unexpected_ends(
         &mut self,
         mut ends: BTreeMap<TopicPartition, i64>,
@@ -72,7 +76,8 @@ impl EmptyTransactions {
         let shares = self.0.iter_mut().zip(0..).map(|(producer, first)| producer.write(counts, first));
         let written: Result<(), _> = join_all(shares.collect::<Vec<_>>()).await.into_iter().collect();
         if written.is_err() {
-            // Initializes the failed producers again now, so that their markers do not land among later records.
+            // Initializes the failed producers again now, so that their markers do not land among later
+            // records.
             join_all(self.0.iter_mut().map(|producer| producer.write(&[], 0)).collect::<Vec<_>>()).await;
         }
         written

@@ -1,12 +1,13 @@
-//! Sizes the fetches from one broker. Nothing arrives during the round trip between two fetches, so a fetch from a distant broker
-//! must last many round trips. Pure.
+//! Sizes the fetches from one broker. Nothing arrives during the round trip between two fetches, so a fetch
+//! from a distant broker must last many round trips. Pure.
 
 use std::time::Duration;
 
 /// The size of a fetch from a near broker. A larger one would only need more memory.
 const USUAL_BYTES: usize = 8 << 20;
 const USUAL_PARTITION_BYTES: usize = 2 << 20;
-/// The limit of a partition that was read to its end. It is below a backlog's, so that a split fetch spreads the backlogs evenly.
+/// The limit of a partition that was read to its end. It is below a backlog's, so that a split fetch spreads
+/// the backlogs evenly.
 pub(crate) const TAIL_BYTES: usize = USUAL_PARTITION_BYTES - 1;
 /// With fetches of this length, the network is busy for seven eighths of the time.
 const ROUND_TRIPS_PER_FETCH: u32 = 8;

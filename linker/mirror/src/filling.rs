@@ -1,7 +1,9 @@
-//! Advances an empty partition of a Kafka target to the source's log start offset, with empty records that are deleted at once.
+//! Advances an empty partition of a Kafka target to the source's log start offset, with empty records that
+//! are deleted at once.
 //!
-//! Each step writes one batch of these *fillers* in a transaction, aborts it, and sends DeleteRecords. So the log never has more than
-//! one batch, and a `read_committed` consumer receives nothing. The log's offsets are the only state.
+//! Each step writes one batch of these *fillers* in a transaction, aborts it, and sends DeleteRecords. So the
+//! log never has more than one batch, and a `read_committed` consumer receives nothing. The log's offsets are
+//! the only state.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,13 +23,15 @@ use crate::identical::{SLOTS, slot_of};
 use crate::pieces::OPENED_BYTES_MAX;
 use crate::producer::{ACKS, RESPONSE_TIMEOUT};
 
-/// Kafka keeps an object for each record of a compressed batch while it validates the batch: about 10 MB of heap for this many.
+/// Kafka keeps an object for each record of a compressed batch while it validates the batch: about 10 MB of
+/// heap for this many.
 const BATCH_RECORDS_MAX: i64 = 100_000;
 /// Limits that heap for all families together.
 static BATCHES_IN_FLIGHT: Semaphore = Semaphore::const_new(2 * SLOTS);
 /// A step needs up to two offsets besides its records, so a batch also takes a remainder of this size.
 const REMAINDER_MAX: i64 = 2;
-/// Kafka measures `segment.ms` from a segment's first timestamp, so the first mirrored record begins a new segment.
+/// Kafka measures `segment.ms` from a segment's first timestamp, so the first mirrored record begins a new
+/// segment.
 const TIMESTAMP_MS: i64 = 1;
 /// A compacted topic rejects a null key.
 const KEY: &[u8] = b"";
@@ -44,7 +48,8 @@ pub struct Filler {
     connection: Option<Arc<Connection>>,
     /// A broker that recompresses checks the size of the result, so the limit is learned from rejections.
     records_max: i64,
-    /// The first batch has one record. If it were rejected for its size, a marker would begin the segment; see [`TIMESTAMP_MS`].
+    /// The first batch has one record. If it were rejected for its size, a marker would begin the segment;
+    /// see [`TIMESTAMP_MS`].
     is_first: bool,
     codec: Codec,
     needs_current_time: bool,
@@ -88,7 +93,8 @@ impl Fillers {
 }
 
 impl Filler {
-    /// Aborts and deletes what an interrupted step has left, up to the first record of another producer. Returns the remaining log.
+    /// Aborts and deletes what an interrupted step has left, up to the first record of another producer.
+    /// Returns the remaining log.
     ///
     /// # Errors
     /// The target fails.

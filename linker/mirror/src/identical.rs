@@ -1,7 +1,9 @@
-//! The mirror's part of `offsets: identical`: when a partition waits for [`crate::filling`], and the padding around direct writes.
+//! The mirror's part of `offsets: identical`: when a partition waits for [`crate::filling`], and the padding
+//! around direct writes.
 //!
-//! [`crate::producer`] pads the side that it writes. But a transactional producer that has not been redeployed yet leaves gaps on that
-//! side, so the side that receives the copies of its records needs padding too.
+//! [`crate::producer`] pads the side that it writes. But a transactional producer that has not been
+//! redeployed yet leaves gaps on that side, so the side that receives the copies of its records needs padding
+//! too.
 
 use std::time::Duration;
 
@@ -23,7 +25,8 @@ pub(crate) const SLOTS: usize = 4;
 /// After a failure, copies do not wait for padding for this long, because their delay can reorder keys.
 const SUSPENDED_FOR: Duration = Duration::from_secs(10);
 
-/// A partition always uses the same transactional IDs, so that their initialization aborts what a crash has left open.
+/// A partition always uses the same transactional IDs, so that their initialization aborts what a crash has
+/// left open.
 pub(crate) fn slot_of(id: &TopicPartition) -> usize {
     (id.topic.bytes().map(usize::from).sum::<usize>() + id.partition.unsigned_abs() as usize) % SLOTS
 }
@@ -37,7 +40,8 @@ pub(crate) struct CopyPadding {
 }
 
 impl Mirror {
-    /// The internal topics of Kafka Streams never keep their offsets. They are purged or heavily compacted, and only Streams reads them.
+    /// The internal topics of Kafka Streams never keep their offsets. They are purged or heavily compacted,
+    /// and only Streams reads them.
     pub fn is_streams_topic(&self, topic: &str) -> bool {
         self.streams_applications.iter().any(|application| is_internal_topic(application, topic))
     }
@@ -73,7 +77,8 @@ impl Mirror {
         self.maps.want_saved();
     }
 
-    /// Continues the filling if retention has advanced the source's log start offset before the first fetch. Returns whether it does.
+    /// Continues the filling if retention has advanced the source's log start offset before the first fetch.
+    /// Returns whether it does.
     pub(crate) fn fill_again(&self, replicator: &Replicator) -> bool {
         let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return false };
         let is_unread = mapping.was_filled() && replicator.positions().origin_answered_ms == 0;
@@ -114,8 +119,8 @@ impl Mirror {
         join_all(rounds).await;
     }
 
-    /// Pads a log until it ends at `offset`. The caller holds the partition's lock `copying`. After a failure the offsets part, which
-    /// raises an alarm.
+    /// Pads a log until it ends at `offset`. The caller holds the partition's lock `copying`. After a failure
+    /// the offsets part, which raises an alarm.
     pub(crate) async fn pad_up_to(&self, side: Side, id: &TopicPartition, offset: i64) {
         let (client, slot) = (self.client(side), slot_of(id));
         let missing = async || {

@@ -22,8 +22,8 @@ pub enum LastRecord {
     NotCompared,
 }
 
-/// Compares the key and the value at the last tried offset of `copy` that has a record on both sides. `source_offset_of` maps an
-/// offset of the target.
+/// Compares the key and the value at the last tried offset of `copy` that has a record on both sides.
+/// `source_offset_of` maps an offset of the target.
 pub async fn compare(
     source: &Client,
     target: &Client,

@@ -1,4 +1,5 @@
-//! Begins an empty partition of the bundled broker at the plan's `start`. On a Kafka target, the offset map begins there instead.
+//! Begins an empty partition of the bundled broker at the plan's `start`. On a Kafka target, the offset map
+//! begins there instead.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ const OPENED_WITHIN: Duration = Duration::from_secs(10);
 const TIMEOUT_MS: i32 = 30_000;
 
 impl Mirror {
-    /// Advances both ends of the target's empty log to `start`, as if the source had deleted the earlier records.
+    /// Advances both ends of the target's empty log to `start`, as if the source had deleted the earlier
+    /// records.
     ///
     /// # Errors
     /// The target does not respond, or rejects the request.

@@ -1,7 +1,9 @@
-//! Detects that the side that the link writes as a producer has lost acknowledged records: its log ends before the offset map does.
+//! Detects that the side that the link writes as a producer has lost acknowledged records: its log ends
+//! before the offset map does.
 //!
-//! That side assigns the lost offsets to other records, so the map is wrong from there on, and a group that moves by it skips
-//! records. The loss is saved with the map, because the log may have grown past the map's end again when the service restarts.
+//! That side assigns the lost offsets to other records, so the map is wrong from there on, and a group that
+//! moves by it skips records. The loss is saved with the map, because the log may have grown past the map's
+//! end again when the service restarts.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +32,8 @@ impl Mirror {
         let mut suspects: BTreeMap<TopicPartition, i64> =
             ids.iter().filter(|_| self.produces()).filter_map(mapped_end).collect();
         let mut ends = BTreeMap::new();
-        // Only the leader returns the high watermark. Its log end offset then tells a loss from replicas that are behind.
+        // Only the leader returns the high watermark. Its log end offset then tells a loss from replicas that
+        // are behind.
         for spec in [OffsetSpec::Latest, OffsetSpec::LogEnd] {
             if suspects.is_empty() {
                 return Ok(());
@@ -85,7 +88,8 @@ impl Mirror {
     /// Removes a recorded loss from the map, for `towpath resume --accept loss`.
     ///
     /// # Errors
-    /// The log still ends before the map, which therefore cannot be continued; or its end offset cannot be listed.
+    /// The log still ends before the map, which therefore cannot be continued; or its end offset cannot be
+    /// listed.
     pub(crate) async fn forget_loss(&self, replicator: &Replicator) -> Result<(), LinkerError> {
         let (id, side) = (&replicator.id, self.origin().other());
         let Some(mapping) = replicator.mapping() else { return Ok(()) };

@@ -1,12 +1,14 @@
-//! Keeps offsets identical while transactions are written back from the bundled broker, and in both directions with
-//! `offsets: identical`.
+//! Keeps offsets identical while transactions are written back from the bundled broker, and in both
+//! directions with `offsets: identical`.
 //!
-//! The link writes only committed records. It fills the offsets of markers and aborted records with *padding*: abort markers of
-//! producers that have written nothing, which no consumer receives. The offset map skips padding, so translation never depends on it.
+//! The link writes only committed records. It fills the offsets of markers and aborted records with
+//! *padding*: abort markers of producers that have written nothing, which no consumer receives. The offset
+//! map skips padding, so translation never depends on it.
 //!
-//! WriteTxnMarkers is not idempotent, and does not return offsets. So a partition has either padding or records in flight, and the
-//! map includes padding only after the next acknowledgement or [`crate::tail`] has shown where it is. The next gap absorbs a surplus.
-//! If the source rejects that request, [`crate::empty_transactions`] writes the markers.
+//! WriteTxnMarkers is not idempotent, and does not return offsets. So a partition has either padding or
+//! records in flight, and the map includes padding only after the next acknowledgement or [`crate::tail`] has
+//! shown where it is. The next gap absorbs a surplus. If the source rejects that request,
+//! [`crate::empty_transactions`] writes the markers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -30,19 +32,21 @@ use crate::chunk::Chunk;
 use crate::replicator::{Direction, FetchedRange};
 use crate::{Mirror, Placed};
 
-/// Markers for one partition in one request. Each has its own producer ID, because Kafka returns one result per ID.
+/// Markers for one partition in one request. Each has its own producer ID, because Kafka returns one result
+/// per ID.
 pub(crate) const MARKERS_MAX: i64 = 100;
 /// Apache Kafka allocates producer IDs from 0, and the bundled broker from the end of this range.
 const PRODUCER_IDS: Range<i64> = (1 << 62) - (1 << 20)..1 << 62;
-/// Compaction never removes the markers of a producer without records while they have its current epoch. It keeps them as empty
-/// batches, on which some clients fail. So padding gets a new epoch this often.
+/// Compaction never removes the markers of a producer without records while they have its current epoch. It
+/// keeps them as empty batches, on which some clients fail. So padding gets a new epoch this often.
 pub(crate) const EPOCH_EVERY: Duration = Duration::from_secs(600);
 /// With this epoch, DescribeProducers does not report the producers of padding as transactional.
 const NO_COORDINATOR_EPOCH: i32 = -1;
 /// How long after a denial the link tries to pad again.
 pub(crate) const RETRY_DENIED_AFTER: Duration = Duration::from_secs(60);
 
-/// With `offsets: identical`, records wait for padding. So the link retries sooner, and raises an alarm after this many failures.
+/// With `offsets: identical`, records wait for padding. So the link retries sooner, and raises an alarm after
+/// this many failures.
 const RETRY_AWAITED_AFTER: Duration = Duration::from_secs(1);
 const FAILURES_WITHOUT_ALARM: u32 = 2;
 
@@ -65,13 +69,15 @@ pub(crate) struct Denials {
     cause: String,
 }
 
-/// The first producer ID and the epoch of the markers at this time. When the epochs are exhausted, other IDs follow.
+/// The first producer ID and the epoch of the markers at this time. When the epochs are exhausted, other IDs
+/// follow.
 fn producers_at(now_ms: i64) -> (i64, i16) {
     let (period, epochs) = (now_ms.max(0) / EPOCH_EVERY.as_millis() as i64, i64::from(i16::MAX));
     (PRODUCER_IDS.start + period / epochs * MARKERS_MAX, (period % epochs) as i16)
 }
 
-/// DescribeProducers without the producers of any link's padding, which would make unrelated topics seem to share a producer.
+/// DescribeProducers without the producers of any link's padding, which would make unrelated topics seem to
+/// share a producer.
 pub async fn describe_writers(
     client: &Client,
     partitions: &[TopicPartition],
@@ -140,7 +146,8 @@ pub(crate) fn request<'a>(
             .with_topics(topics.collect());
         (!marker.topics.is_empty()).then_some(marker)
     });
-    // Kafka may never respond if it has none of the last marker's partitions, but has some of an earlier marker's.
+    // Kafka may never respond if it has none of the last marker's partitions, but has some of an earlier
+    // marker's.
     let mut markers: Vec<_> = markers.collect();
     markers.reverse();
     WriteTxnMarkersRequest::default().with_markers(markers)
@@ -211,7 +218,8 @@ impl Mirror {
         }
     }
 
-    /// The alarm while a missing permission to pad blocks a producer rollback, or while records wait for padding that fails.
+    /// The alarm while a missing permission to pad blocks a producer rollback, or while records wait for
+    /// padding that fails.
     pub fn padding_alarm(&self) -> Option<String> {
         if self.identical_offsets {
             let side = self.origin().other();
@@ -329,8 +337,9 @@ impl Mirror {
         Ok(self.permission_to_pad(granted))
     }
 
-    /// One step towards offset maps that end at `ends` on both sides, which a producer rollback needs. Returns whether they do. The
-    /// producers must be paused, and the target must be written back up to `ends`.
+    /// One step towards offset maps that end at `ends` on both sides, which a producer rollback needs.
+    /// Returns whether they do. The producers must be paused, and the target must be written back up to
+    /// `ends`.
     ///
     /// # Errors
     /// The source has direct writes, or a cluster rejects padding or does not respond.

@@ -1,8 +1,9 @@
 //! Converts fetched batches into batches that a cluster accepts from a producer.
 //!
-//! Normally only the header of a batch changes. Records are re-encoded only where Kafka requires it: it rejects a batch with
-//! offset gaps or with LogAppendTime, and it accepts one batch per partition and request, so consecutive small batches are
-//! merged. A batch that the cluster rejects as too large is split ([`SizeLimit`]).
+//! Normally only the header of a batch changes. Records are re-encoded only where Kafka requires it: it
+//! rejects a batch with offset gaps or with LogAppendTime, and it accepts one batch per partition and
+//! request, so consecutive small batches are merged. A batch that the cluster rejects as too large is split
+//! ([`SizeLimit`]).
 
 use std::ops::Range;
 
@@ -32,8 +33,8 @@ pub struct Piece {
     pub batch: Batch,
 }
 
-/// Converts `batches`, which are all batches in `offsets` on `origin`, into the pieces to produce. The offset map skips the other
-/// offsets.
+/// Converts `batches`, which are all batches in `offsets` on `origin`, into the pieces to produce. The offset
+/// map skips the other offsets.
 ///
 /// # Errors
 /// A damaged batch, with its offset.
@@ -63,13 +64,15 @@ pub fn to_mirror(
     Ok(pieces)
 }
 
-/// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks `max.message.bytes` on the result, which the
-/// link cannot predict, so the bound is learned from rejections. Until the first one, no batch is decompressed for it.
+/// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks
+/// `max.message.bytes` on the result, which the link cannot predict, so the bound is learned from rejections.
+/// Until the first one, no batch is decompressed for it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SizeLimit(Option<usize>);
 
 impl SizeLimit {
-    /// Lowers the limit to half of `piece` if `error` rejects it for its size and it can be split. Returns whether it has done so.
+    /// Lowers the limit to half of `piece` if `error` rejects it for its size and it can be split. Returns
+    /// whether it has done so.
     pub fn lower(&mut self, error: ResponseError, piece: &Piece) -> bool {
         let is_too_large =
             matches!(error, ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge);
@@ -125,8 +128,8 @@ impl Gaps {
 }
 
 impl Piece {
-    /// The records of `batch` that `take` accepts. `take` is called for the whole batch first, and for each record if it
-    /// declines. Only a piece with a single record can exceed `limit`.
+    /// The records of `batch` that `take` accepts. `take` is called for the whole batch first, and for each
+    /// record if it declines. Only a piece with a single record can exceed `limit`.
     ///
     /// # Errors
     /// The batch is corrupt. Producing it would hide that, because its CRC is computed again.
@@ -172,7 +175,8 @@ impl Piece {
         Ok(pieces)
     }
 
-    /// Merges the first of `pieces` with the small pieces that follow it. Also returns the number of merged pieces.
+    /// Merges the first of `pieces` with the small pieces that follow it. Also returns the number of merged
+    /// pieces.
     pub fn together<'a>(
         mut pieces: impl Iterator<Item = &'a Piece>,
         limit: SizeLimit,

@@ -103,13 +103,14 @@ impl Positions {
         }
     }
 
-    /// The lag behind the origin's high watermark, in offsets. It equals the number of records unless the log has gaps.
+    /// The lag behind the origin's high watermark, in offsets. It equals the number of records unless the log
+    /// has gaps.
     pub fn lag_messages(&self) -> i64 {
         (self.origin().end - self.copied_to()).max(0)
     }
 
-    /// The time since the copy last had all of the origin's records; `None` if it never had. The lag is zero while the copy is
-    /// complete and the origin has responded within `fresh_ms`.
+    /// The time since the copy last had all of the origin's records; `None` if it never had. The lag is zero
+    /// while the copy is complete and the origin has responded within `fresh_ms`.
     pub fn lag_ms(&self, now_ms: i64, fresh_ms: i64) -> Option<i64> {
         let silent_ms = now_ms - self.origin_answered_ms;
         if self.origin_answered_ms > 0 && self.lag_messages() == 0 && silent_ms <= fresh_ms {
@@ -130,8 +131,8 @@ impl Positions {
     }
 }
 
-/// The origin's high watermarks with the times of their responses, in ascending order. A copy that reaches one of them has every
-/// record that the origin had at that time.
+/// The origin's high watermarks with the times of their responses, in ascending order. A copy that reaches
+/// one of them has every record that the origin had at that time.
 #[derive(Debug, Default)]
 pub(crate) struct Marks(VecDeque<(i64, i64)>);
 
@@ -143,7 +144,8 @@ impl Marks {
         match self.0.back_mut() {
             // The high watermark has not advanced, so a copy that reaches it is complete as of now.
             Some(last) if last.0 >= mark.0 => last.1 = now_ms,
-            // The queue is full. Replacing its last entry overestimates the lag until the copy reaches the new one.
+            // The queue is full. Replacing its last entry overestimates the lag until the copy reaches the
+            // new one.
             Some(last) if full => *last = mark,
             _ => self.0.push_back(mark),
         }

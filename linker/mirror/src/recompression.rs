@@ -1,8 +1,9 @@
 //! Decides whether small compressed batches are merged before they are produced to one broker. Pure.
 //!
-//! Kafka accepts one batch for each partition and request. To merge compressed batches, the link must decompress and compress them,
-//! and the diff must then decompress both sides. That takes most of the service's CPU time, and only pays if the broker responds too
-//! slowly. So batches stay as they are for as long as the backlog shrinks quickly that way.
+//! Kafka accepts one batch for each partition and request. To merge compressed batches, the link must
+//! decompress and compress them, and the diff must then decompress both sides. That takes most of the
+//! service's CPU time, and only pays if the broker responds too slowly. So batches stay as they are for as
+//! long as the backlog shrinks quickly that way.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ const RETRY_LEAD_S: f64 = 0.05;
 /// The lead that can be saved for a pause of the broker, such as a garbage collection. A link begins with it,
 /// because the first writes to a new topic are slow.
 const LEAD_MAX_S: f64 = 1.0;
-/// Batches are merged for this multiple of the time that an attempt without merging has lost, up to [`MERGED_FOR_MAX_S`].
+/// Batches are merged for this multiple of the time that an attempt without merging has lost, up to
+/// [`MERGED_FOR_MAX_S`].
 const MERGED_FOR: f64 = 10.0;
 const MERGED_FOR_MAX_S: f64 = 10.0;
 

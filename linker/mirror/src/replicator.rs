@@ -1,10 +1,11 @@
 //! The state of one mirrored partition: the fetch offset, the offsets of its copy, and the reason for a halt.
 //!
-//! A replicator does no I/O. The fetcher reads the next fetch offset from it, and the writer reports acknowledgements to it, each
-//! under one short lock. Mirroring resumes at the end offset of the copy, so it needs no local checkpoint.
+//! A replicator does no I/O. The fetcher reads the next fetch offset from it, and the writer reports
+//! acknowledgements to it, each under one short lock. Mirroring resumes at the end offset of the copy, so it
+//! needs no local checkpoint.
 //!
-//! The *origin* is the side that the mirror fetches from, and the *copy* is the partition on the other side. The source is the
-//! origin until the producer cutover.
+//! The *origin* is the side that the mirror fetches from, and the *copy* is the partition on the other side.
+//! The source is the origin until the producer cutover.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use towpath_linker_base::error::Side;
 
 use crate::maps::{OffsetMapping, SharedOffsetMapping};
 
-/// After this many empty responses, a partition is fetched alone, because other partitions may have filled the responses.
+/// After this many empty responses, a partition is fetched alone, because other partitions may have filled
+/// the responses.
 const EMPTY_WITH_OTHERS_MAX: u32 = 2;
 /// After this many empty responses to a partition that is fetched alone, the log probably has a gap.
 const EMPTY_ALONE_MAX: u32 = 4;
@@ -40,7 +42,8 @@ pub struct FetchAt {
     pub alone: bool,
     /// Whether the origin has reported later records, so that the broker will respond without a long poll.
     pub has_more: bool,
-    /// The topic's ID on the source. It is nil if the source has no topic IDs, or if the origin is the target.
+    /// The topic's ID on the source. It is nil if the source has no topic IDs, or if the origin is the
+    /// target.
     pub topic_id: Uuid,
 }
 
@@ -63,8 +66,8 @@ pub enum FetchOutcome {
     Nothing,
     /// The range must be written to the copy.
     Range(FetchedRange),
-    /// Repeated fetches of only this partition have returned no batch below the high watermark `end`, so the log may have a gap.
-    /// [`Replicator::pass_gap`] skips it.
+    /// Repeated fetches of only this partition have returned no batch below the high watermark `end`, so the
+    /// log may have a gap. [`Replicator::pass_gap`] skips it.
     Gap { end: i64 },
 }
 
@@ -86,7 +89,8 @@ pub struct Replicator {
     pub batch_times: BatchTimes,
     /// The source offset of the plan's `start`; 0 if the partition is copied whole.
     pub start: i64,
-    /// Set once the link has written the partition as a producer. Its lock is always taken before that of `state`.
+    /// Set once the link has written the partition as a producer. Its lock is always taken before that of
+    /// `state`.
     mapping: OnceLock<SharedOffsetMapping>,
     state: Mutex<State>,
     /// Locked while direct writes are copied.
@@ -193,7 +197,8 @@ impl Replicator {
         }
     }
 
-    /// The source offsets from `offset` on that precede the plan's `start`, and that the source is not known to have deleted.
+    /// The source offsets from `offset` on that precede the plan's `start`, and that the source is not known
+    /// to have deleted.
     pub fn omitted_from(&self, offset: i64) -> Option<std::ops::Range<i64>> {
         let from = offset.max(self.state.lock().positions.source_log_start).max(0);
         (from < self.start).then_some(from..self.start)
@@ -255,7 +260,8 @@ impl Replicator {
         }
     }
 
-    /// Restarts in `direction` at the end of the offset map. `since_ms` is when both logs ended there, or 0 if unknown.
+    /// Restarts in `direction` at the end of the offset map. `since_ms` is when both logs ended there, or 0
+    /// if unknown.
     pub fn turn(&self, direction: Direction, mapping: &OffsetMapping, since_ms: i64) {
         let (origin, end) = (direction.origin(), mapping.end());
         let mut state = self.state.lock();
@@ -386,7 +392,8 @@ impl Replicator {
         }
     }
 
-    /// The end of the last such range on the target. A restart may forget it, because the group has committed past it by then.
+    /// The end of the last such range on the target. A restart may forget it, because the group has committed
+    /// past it by then.
     pub fn purged_to(&self) -> i64 {
         self.state.lock().purged_to
     }
@@ -461,7 +468,8 @@ impl Replicator {
         state.not_before = env.elapsed() + delay;
     }
 
-    /// Halts the partition until [`Replicator::clear`], and logs an error. A partition that is already halted keeps its reason.
+    /// Halts the partition until [`Replicator::clear`], and logs an error. A partition that is already halted
+    /// keeps its reason.
     pub fn halt(&self, halt: Halt) {
         self.halt_as(HaltKind::Other, halt);
     }
@@ -576,7 +584,8 @@ pub struct FetchedPartition {
     pub high_watermark: i64,
     /// The high watermark, or the last stable offset with `read_committed`.
     pub readable_end: i64,
-    /// The offset after the last complete batch, and that batch's leader epoch; `None` if the response has no batch.
+    /// The offset after the last complete batch, and that batch's leader epoch; `None` if the response has no
+    /// batch.
     pub end: Option<(i64, i32)>,
 }
 

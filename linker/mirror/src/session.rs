@@ -1,9 +1,9 @@
-//! Fetch sessions (KIP-227): the broker remembers a fetcher's partitions, so that a request names only those whose parameters
-//! changed, and a response only those with new data.
+//! Fetch sessions (KIP-227): the broker remembers a fetcher's partitions, so that a request names only those
+//! whose parameters changed, and a response only those with new data.
 //!
-//! Pure: [`Session::request`] builds a request, [`Session::answered`] completes its response, so that callers get one entry for
-//! each partition that they requested. A broker may evict a session, and grants none while its cache is full: requests then name
-//! all partitions.
+//! Pure: [`Session::request`] builds a request, [`Session::answered`] completes its response, so that callers
+//! get one entry for each partition that they requested. A broker may evict a session, and grants none while
+//! its cache is full: requests then name all partitions.
 
 use std::collections::HashMap;
 
@@ -61,8 +61,8 @@ pub(crate) struct Session {
 struct Known {
     topic_id: Uuid,
     terms: Terms,
-    /// Log start, high watermark and last stable offset as last reported; the broker repeats them only when one changes. `None`: its next
-    /// response has them.
+    /// Log start, high watermark and last stable offset as last reported; the broker repeats them only when
+    /// one changes. `None`: its next response has them.
     reported: Option<(i64, i64, i64)>,
     /// Its index among the wanted partitions of the last request that wanted it, and that request's round.
     index: usize,
@@ -76,16 +76,16 @@ impl Session {
         Session { epoch: NO_SESSION_EPOCH, ..Session::default() }
     }
 
-    /// Starts a new session with the next request, which also closes this one at the broker: after a lost response it
-    /// is unknown what the broker remembers.
+    /// Starts a new session with the next request, which also closes this one at the broker: after a lost
+    /// response it is unknown what the broker remembers.
     pub(crate) fn restart(&mut self) {
         self.epoch = FIRST_EPOCH;
         self.known.clear();
         self.names.clear();
     }
 
-    /// The request for `wanted`, without its limits. Partitions are named in the order of `wanted`: a broker fills an
-    /// response from the front, and moves partitions that it sent to the end of a session by itself.
+    /// The request for `wanted`, without its limits. Partitions are named in the order of `wanted`: a broker
+    /// fills an response from the front, and moves partitions that it sent to the end of a session by itself.
     pub(crate) fn request<'a>(
         &mut self,
         wanted: impl Iterator<Item = Wanted<'a>>,
@@ -146,8 +146,8 @@ impl Session {
         topics.into_values().collect()
     }
 
-    /// Whether `error_code` says that the broker has dropped this session, or disagrees about its epoch or topic IDs.
-    /// That is no failure: the next request starts a new one.
+    /// Whether `error_code` says that the broker has dropped this session, or disagrees about its epoch or
+    /// topic IDs. That is no failure: the next request starts a new one.
     pub(crate) fn is_lost(&mut self, error_code: i16) -> bool {
         use ResponseError as E;
         let lost = matches!(
@@ -161,8 +161,8 @@ impl Session {
         lost
     }
 
-    /// Returns the data of every requested partition with its index in `wanted`. The response must have no top-level error. A
-    /// partition that an incremental response omits has no batches and unchanged offsets.
+    /// Returns the data of every requested partition with its index in `wanted`. The response must have no
+    /// top-level error. A partition that an incremental response omits has no batches and unchanged offsets.
     pub(crate) fn answered(&mut self, response: FetchResponse) -> Vec<(usize, PartitionData)> {
         // A broker that throttles sends an empty response at once, without reading any partition.
         let unread = response.throttle_time_ms > 0 && response.responses.is_empty();
@@ -258,8 +258,8 @@ mod tests {
 
     use super::*;
 
-    /// Fetch sessions as Apache Kafka keeps them (`FetchManager`, `IncrementalFetchContext`), over logs without
-    /// records.
+    /// Fetch sessions as Apache Kafka keeps them (`FetchManager`, `IncrementalFetchContext`), over logs
+    /// without records.
     #[derive(Default)]
     struct Broker {
         /// Log start and high watermark by partition.

@@ -8,10 +8,10 @@ const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 
 /// What the source's metadata says about a mirrored topic.
 ///
-/// `KafkaApis.handleTopicMetadataRequest`, the same in 2.8, 3.9 and 4.1 for a topic that is requested by name: a
-/// client without Describe gets TOPIC_AUTHORIZATION_FAILED and a zero ID, whether the topic exists or not; only a
-/// client with Describe gets UNKNOWN_TOPIC_OR_PARTITION. So an authorizer that fails never makes a topic look
-/// deleted.
+/// `KafkaApis.handleTopicMetadataRequest`, the same in 2.8, 3.9 and 4.1 for a topic that is requested by
+/// name: a client without Describe gets TOPIC_AUTHORIZATION_FAILED and a zero ID, whether the topic exists or
+/// not; only a client with Describe gets UNKNOWN_TOPIC_OR_PARTITION. So an authorizer that fails never makes
+/// a topic look deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceTopic {
     /// It exists under the mirrored ID.

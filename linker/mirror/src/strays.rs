@@ -1,9 +1,9 @@
-//! Direct writes: records that another producer wrote to the cluster that the link writes to. Lists them, and copies each exactly
-//! once.
+//! Direct writes: records that another producer wrote to the cluster that the link writes to. Lists them, and
+//! copies each exactly once.
 //!
-//! Copies are written with a separate producer ID, which the mirror skips. After a crash, the end of the other cluster's log shows
-//! which batches arrived. Either the offset map was saved before each batch, or the records are counted ([`count`]), which keeps
-//! the object store out of a copy's latency.
+//! Copies are written with a separate producer ID, which the mirror skips. After a crash, the end of the
+//! other cluster's log shows which batches arrived. Either the offset map was saved before each batch, or the
+//! records are counted ([`count`]), which keeps the object store out of a copy's latency.
 
 mod connections;
 mod continuous;
@@ -33,7 +33,8 @@ use crate::pieces::{Gaps, Merging, Piece, SizeLimit, committed};
 use crate::replicator::Replicator;
 use crate::tail::read_tail;
 
-/// The bundled broker forwards with producer IDs from this value on. If such a request timed out, its producer has retried it.
+/// The bundled broker forwards with producer IDs from this value on. If such a request timed out, its
+/// producer has retried it.
 pub(crate) const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
 /// The maximum number of ranges that are listed for one partition.
 const RANGES_MAX: usize = 100;
@@ -255,7 +256,8 @@ impl<'a> DirectWriteLog<'a> {
         let mut has_retried = false;
         let (mut left, mut limit) = (self.decided().await?, SizeLimit::default());
         'reading: while !left.is_empty() {
-            // A batch with an unknown outcome may still be appended, so its sequence number is reused only for the same records.
+            // A batch with an unknown outcome may still be appended, so its sequence number is reused only
+            // for the same records.
             let again_to = self.mapping.lock().copying(self.side).map(|copying| copying.to);
             let mut next = left.start..again_to.filter(|to| left.contains(&(to - 1))).unwrap_or(left.end);
             let pieces = self.read(&mut next, limit).await?.pieces;
@@ -311,8 +313,8 @@ impl<'a> DirectWriteLog<'a> {
         }
     }
 
-    /// Adds the batches with an unknown outcome to the map if they were appended, and returns their number of records. `None` if
-    /// nothing may be copied yet.
+    /// Adds the batches with an unknown outcome to the map if they were appended, and returns their number of
+    /// records. `None` if nothing may be copied yet.
     async fn settle(&self) -> Result<Option<u64>, LinkerError> {
         let in_progress = {
             let mapping = self.mapping.lock();
@@ -338,7 +340,8 @@ impl<'a> DirectWriteLog<'a> {
         read_tail(client, &self.id, offset..end, copier).await.map_err(self.failed(to))
     }
 
-    /// The direct writes before offset `to` are at `copies`. See [`crate::maps::OffsetMapping::note_copies`] for `parts`.
+    /// The direct writes before offset `to` are at `copies`. See [`crate::maps::OffsetMapping::note_copies`]
+    /// for `parts`.
     fn record_copies(&self, parts: &[(i64, i64)], to: i64, copies: Range<i64>) {
         if self.is_continuous {
             let records = copies.end.abs_diff(copies.start);
@@ -377,8 +380,9 @@ impl<'a> DirectWriteLog<'a> {
         let written =
             self.mirror.direct_writes.connections[to].produce(client, id, piece.written_by(copier)).await;
         let is_forgotten = match written.as_ref().err().and_then(ClientError::code) {
-            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch did not arrive.
-            // A broker also remembers the sequence numbers of copies that expired before they were counted.
+            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch
+            // did not arrive. A broker also remembers the sequence numbers of copies that expired before they
+            // were counted.
             Some(ResponseError::OutOfOrderSequenceNumber) => {
                 let are_counted = self.mapping.lock().are_copies_counted(self.side);
                 is_repeated && (are_counted || !client.offers(Capability::AnyFirstSequence))

@@ -1,5 +1,6 @@
-//! Reads the end of the logs that [`crate::producer`] writes, to find which batches with an unknown outcome arrived, and what
-//! other producers wrote while the link was idle. A log that has become shorter has lost records ([`crate::loss`]).
+//! Reads the end of the logs that [`crate::producer`] writes, to find which batches with an unknown outcome
+//! arrived, and what other producers wrote while the link was idle. A log that has become shorter has lost
+//! records ([`crate::loss`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,8 +55,8 @@ impl Mirror {
         self.outcome_unknown.notify_one();
     }
 
-    /// Extends and saves the offset maps until the future is dropped. It also runs during a pause, because the groups' offsets
-    /// depend on the maps.
+    /// Extends and saves the offset maps until the future is dropped. It also runs during a pause, because
+    /// the groups' offsets depend on the maps.
     pub async fn keep_maps(self: &Arc<Self>) {
         let tails = async {
             loop {
@@ -120,8 +121,8 @@ impl Mirror {
         read.into_iter().collect()
     }
 
-    /// Extends the offset maps to the end offsets of the written side. Acknowledgements do that for partitions with batches in
-    /// flight.
+    /// Extends the offset maps to the end offsets of the written side. Acknowledgements do that for
+    /// partitions with batches in flight.
     ///
     /// # Errors
     /// That side does not respond for every partition.
@@ -164,7 +165,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// When [`Mirror::check_tails`] last had the end offset of every idle partition that exists; 0 if it never has.
+    /// When [`Mirror::check_tails`] last had the end offset of every idle partition that exists; 0 if it
+    /// never has.
     pub fn tails_checked_ms(&self) -> i64 {
         self.tails_checked_ms.load(Ordering::Relaxed)
     }
@@ -238,7 +240,8 @@ pub(crate) async fn read_tail(
             next = batch.next_offset();
             let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch)
                 && Safeguard::OwnBatches.is_on();
-            // The source assigns the producer IDs of empty transactions. Any marker fills an offset, and has no record to copy.
+            // The source assigns the producer IDs of empty transactions. Any marker fills an offset, and has
+            // no record to copy.
             let is_padding = batch.is_control();
             match tail.last_mut() {
                 Some(last)

@@ -1,7 +1,8 @@
 //! Translates offsets of one cluster to offsets of the other, exactly or not at all.
 //!
-//! On the bundled broker, every mirrored record keeps its offset. A Kafka target assigns its own offsets, and direct writes shift
-//! offsets on either kind of target: then the partition's offset map is used ([`crate::maps`]).
+//! On the bundled broker, every mirrored record keeps its offset. A Kafka target assigns its own offsets, and
+//! direct writes shift offsets on either kind of target: then the partition's offset map is used
+//! ([`crate::maps`]).
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -58,9 +59,10 @@ impl Translator {
         found.map_err(|reason| Untranslatable { id: id.clone(), side, offset, reason })
     }
 
-    /// Where a group that has committed `offset` on `side` continues on the other side: at the exact counterpart. A
-    /// committed offset outside the log has none and is copied as it is, so that the consumer's own
-    /// `auto.offset.reset` decides, as it would have here; where nothing is left to read, it is the end.
+    /// Where a group that has committed `offset` on `side` continues on the other side: at the exact
+    /// counterpart. A committed offset outside the log has none and is copied as it is, so that the
+    /// consumer's own `auto.offset.reset` decides, as it would have here; where nothing is left to read, it
+    /// is the end.
     ///
     /// # Errors
     /// [`Untranslatable`]: the partition is not mirrored, or not up to this offset yet.
@@ -94,8 +96,8 @@ impl Translator {
         }
     }
 
-    /// As [`Translator::resumes_at`], for the offset sync of a group that is still consuming. Records that the copy lacks would
-    /// be redelivered there.
+    /// As [`Translator::resumes_at`], for the offset sync of a group that is still consuming. Records that
+    /// the copy lacks would be redelivered there.
     ///
     /// # Errors
     /// [`Untranslatable`]: the partition is not mirrored.
@@ -127,7 +129,8 @@ impl Translator {
         ends
     }
 
-    /// The source's offset after the last record that the target has deleted, given the target's log start offset.
+    /// The source's offset after the last record that the target has deleted, given the target's log start
+    /// offset.
     pub fn source_start(&self, id: &TopicPartition, target_start: i64) -> i64 {
         self.mapped(id, |mapping, _| mapping.last_counterpart(Side::Target, target_start))
             .unwrap_or(target_start)
@@ -160,8 +163,8 @@ impl Translator {
     }
 }
 
-/// The same offset if the mirror holds it or ends there, otherwise why it has no counterpart. `of_side` makes the
-/// offsets in the reason those of the side that `offset` belongs to.
+/// The same offset if the mirror holds it or ends there, otherwise why it has no counterpart. `of_side` makes
+/// the offsets in the reason those of the side that `offset` belongs to.
 fn counterpart<O: Display>(
     of_side: fn(i64) -> O,
     offset: i64,
@@ -177,8 +180,8 @@ fn counterpart<O: Display>(
     Err(reason.to_string())
 }
 
-/// What a committed offset without an exact counterpart becomes, given what both sides hold; `None`: not mirrored up
-/// to there yet. Offsets are identical on both sides.
+/// What a committed offset without an exact counterpart becomes, given what both sides hold; `None`: not
+/// mirrored up to there yet. Offsets are identical on both sides.
 fn carried_over(side: Side, offset: i64, held: &Positions) -> Option<i64> {
     let mirrored = held.lag_messages() == 0;
     // Until the origin has responded, the copy's end offset is only a lower bound of the origin's.

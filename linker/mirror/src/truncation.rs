@@ -1,7 +1,8 @@
 //! Detects that the origin has replaced records that are already mirrored, and halts the partition.
 //!
-//! Leader epochs usually show this. But a ZooKeeper cluster that restarts as a whole keeps its epochs, a re-created topic repeats
-//! them, and a Kafka target does not store the source's. In these cases, the last mirrored record is compared.
+//! Leader epochs usually show this. But a ZooKeeper cluster that restarts as a whole keeps its epochs, a
+//! re-created topic repeats them, and a Kafka target does not store the source's. In these cases, the last
+//! mirrored record is compared.
 
 use std::time::Duration;
 
@@ -37,7 +38,8 @@ pub(crate) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at
         Ok(LastRecord::Differs { source_offset }) => {
             halt_truncated(mirror, replicator, at, format!("{source_offset} or earlier")).await;
         }
-        // The source has just returned later records, so the target has lost this one. The next write reports that.
+        // The source has just returned later records, so the target has lost this one. The next write reports
+        // that.
         Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => return true,
         Err(error) if is_final(&error) => replicator.halt_until_resumed(Halt {
             reason: format!(
@@ -82,8 +84,8 @@ async fn compare_last_record(mirror: &Mirror, replicator: &Replicator) -> Result
     last_record::compare(source, target, &replicator.id, copy.start..copy.end, source_offset_of).await
 }
 
-/// The truncation check for a leader that does not make it. If the last mirrored offset now belongs to a later epoch, then a new leader
-/// has replaced that record.
+/// The truncation check for a leader that does not make it. If the last mirrored offset now belongs to a
+/// later epoch, then a new leader has replaced that record.
 pub(crate) async fn has_last_epoch(mirror: &Mirror, replicator: &Replicator, at: FetchAt) -> bool {
     match first_batch(mirror.client(mirror.origin()), &replicator.id, (at.offset - 1).max(0), at.offset).await
     {
@@ -99,7 +101,8 @@ pub(crate) async fn has_last_epoch(mirror: &Mirror, replicator: &Replicator, at:
     false
 }
 
-/// Handles a diverging epoch. On the origin, the mirror's last epoch (or the latest earlier epoch) ends at `end_offset`.
+/// Handles a diverging epoch. On the origin, the mirror's last epoch (or the latest earlier epoch) ends at
+/// `end_offset`.
 pub(crate) async fn diverged(
     mirror: &Mirror,
     replicator: &Replicator,
@@ -108,7 +111,8 @@ pub(crate) async fn diverged(
     end_offset: i64,
 ) {
     if end_offset >= at.offset {
-        // The origin has all mirrored offsets. It lacks the epoch only because nothing was written after an election.
+        // The origin has all mirrored offsets. It lacks the epoch only because nothing was written after an
+        // election.
         return replicator.forget_epoch(at.generation);
     }
     halt_truncated(mirror, replicator, at, format!("{end_offset} in leader epoch {epoch}")).await;

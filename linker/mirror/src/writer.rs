@@ -1,7 +1,8 @@
 //! Appends chunks to mirror topics of the bundled broker through its private MirrorAppend API.
 //!
-//! One connection per target broker with several requests in flight; the broker appends them in order and responds when they are
-//! durable. The target rejects a chunk whose predecessor failed, so the order is always preserved.
+//! One connection per target broker with several requests in flight; the broker appends them in order and
+//! responds when they are durable. The target rejects a chunk whose predecessor failed, so the order is
+//! always preserved.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,8 +92,8 @@ struct Completed {
 }
 
 impl Writer<'_> {
-    /// Ends with `Ok` when the channel is closed. After an error every chunk that was not acknowledged has been
-    /// rewound.
+    /// Ends with `Ok` when the channel is closed. After an error every chunk that was not acknowledged has
+    /// been rewound.
     async fn run(&mut self, chunks: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
         let result = self.pump(chunks).await;
         // Requests still in flight fail with the connection: their chunks are fetched again.
@@ -119,8 +120,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Sends `first` and whatever else is queued, up to the request bound. A partition may appear several times: with one chunk
-    /// per request, the small fetches of a live partition would queue up behind the batching delay of an object WAL.
+    /// Sends `first` and whatever else is queued, up to the request bound. A partition may appear several
+    /// times: with one chunk per request, the small fetches of a live partition would queue up behind the
+    /// batching delay of an object WAL.
     async fn append(&mut self, first: Chunk, queued: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
         let mut bytes = first.records.len();
         let mut chunks = vec![first];

@@ -1,6 +1,8 @@
-//! The requests to one Kafka Connect cluster: stopping a connector and its offsets (KIP-875), and creating it stopped (KIP-980).
+//! The requests to one Kafka Connect cluster: stopping a connector and its offsets (KIP-875), and creating it
+//! stopped (KIP-980).
 //!
-//! Configs and source offsets can contain secrets, so their types have no `Debug`, and Connect's error messages are never passed on.
+//! Configs and source offsets can contain secrets, so their types have no `Debug`, and Connect's error
+//! messages are never passed on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -114,7 +116,8 @@ impl Connect {
         Connect { rest, env: env.clone() }
     }
 
-    /// Checks that the workers run on the Kafka cluster `cluster_id`, and can create a connector without starting it.
+    /// Checks that the workers run on the Kafka cluster `cluster_id`, and can create a connector without
+    /// starting it.
     pub async fn check(&self, cluster_id: &str) -> Result<(), LinkerError> {
         #[derive(Deserialize)]
         struct Server {
@@ -170,8 +173,8 @@ impl Connect {
         Ok(errors.into_iter().filter(|(_, errors)| !errors.is_empty()).map(|(key, _)| key).collect())
     }
 
-    /// Whether the workers have `exactly.once.source.support=enabled`. No request returns their settings, but they name this one
-    /// when they validate a source connector that requires it.
+    /// Whether the workers have `exactly.once.source.support=enabled`. No request returns their settings, but
+    /// they name this one when they validate a source connector that requires it.
     pub async fn is_exactly_once(&self, config: &Config) -> Result<bool, LinkerError> {
         if has(config, EXACTLY_ONCE, "required") {
             return Ok(true);
@@ -184,7 +187,8 @@ impl Connect {
             .is_some_and(|errors| !errors.iter().any(|error| error.contains(NO_EXACTLY_ONCE))))
     }
 
-    /// Workers show their names only in the status of a connector, so another connector is queried if this one does not exist yet.
+    /// Workers show their names only in the status of a connector, so another connector is queried if this
+    /// one does not exist yet.
     pub async fn strimzi(&self, connector: &str) -> Option<Strimzi> {
         let of_worker = async {
             let status = match self.status(connector).await.ok()? {

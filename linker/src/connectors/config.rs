@@ -1,14 +1,17 @@
-//! What a connector's config says about its topics, its own Kafka clients and its offsets. Discovery and preflight share these rules.
+//! What a connector's config says about its topics, its own Kafka clients and its offsets. Discovery and
+//! preflight share these rules.
 //!
-//! Connect tracks only the topics of records that pass through a task (KIP-558). It does not track a dead letter topic, or the topics
-//! of clients that the connector creates itself, such as Debezium's schema history.
+//! Connect tracks only the topics of records that pass through a task (KIP-558). It does not track a dead
+//! letter topic, or the topics of clients that the connector creates itself, such as Debezium's schema
+//! history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Its values can be secrets.
 pub type Config = BTreeMap<String, String>;
 
-/// The keys that begin with these words name topics of other systems, or topics that each Connect cluster has for itself.
+/// The keys that begin with these words name topics of other systems, or topics that each Connect cluster has
+/// for itself.
 const FOREIGN_KEYS: [&str; 13] = [
     "aws",
     "azure",
@@ -104,14 +107,16 @@ pub fn signal_group(connector: &str, config: &Config) -> Option<String> {
     has_signals.then(|| group.unwrap_or("kafka-signal").to_owned())
 }
 
-/// An Iceberg sink stores the offsets of this topic in its tables, and discards the data files that lower offsets announce.
+/// An Iceberg sink stores the offsets of this topic in its tables, and discards the data files that lower
+/// offsets announce.
 pub(super) fn iceberg_control_topic(config: &Config) -> Option<&str> {
     class(config)
         .contains("IcebergSink")
         .then(|| value(config, "iceberg.control.topic").unwrap_or("control-iceberg"))
 }
 
-/// How a well-known sink uses Kafka's offsets in its external system. With lower offsets, it would skip records or overwrite data.
+/// How a well-known sink uses Kafka's offsets in its external system. With lower offsets, it would skip
+/// records or overwrite data.
 pub(super) fn stored_offsets(config: &Config) -> Option<&'static str> {
     let is = |names: &[&str]| names.iter().any(|name| class(config).contains(name));
     if is(&["HdfsSink", "Hdfs3Sink", "SnowflakeSink", "SnowflakeStreamingSink"])

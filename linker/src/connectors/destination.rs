@@ -1,4 +1,5 @@
-//! Decides which config a connector gets on the destination, and checks that the workers there will keep it as the move leaves it.
+//! Decides which config a connector gets on the destination, and checks that the workers there will keep it
+//! as the move leaves it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use super::strimzi::Strimzi;
 
 const BOOTSTRAP: &str = "bootstrap.servers";
 const BY_HAND: &str = "create the connector there with a suitable config and \"initial_state\": \"STOPPED\"";
-/// The operator starts a connector that it creates, and only then stops it. Without offsets, the connector would repeat its records.
+/// The operator starts a connector that it creates, and only then stops it. Without offsets, the connector
+/// would repeat its records.
 const WITHOUT_A_START: &str = ", annotated with strimzi.io/pause-reconciliation=true, then POST the connector to the workers with \
                                \"initial_state\": \"STOPPED\", and only then remove the annotation";
 
@@ -87,7 +89,8 @@ impl Preflight<'_> {
             || named.iter().any(|topic| topic.key.starts_with(prefix) && self.link.plan.mirrors(&topic.name))
     }
 
-    /// What the user must change in Strimzi's resources after the move. Empty if Strimzi manages neither side.
+    /// What the user must change in Strimzi's resources after the move. Empty if Strimzi manages neither
+    /// side.
     ///
     /// # Errors
     /// The move would change a state that the operator restores, and the user has not accepted that.

@@ -1,7 +1,7 @@
 //! Moves a family's connectors between the Kafka Connect clusters of its source and its target.
 //!
-//! A move stops the connector, copies its offsets, and starts it on the other side. The stopped connector stays behind for a
-//! rollback. `towpath_plans::transition::ConnectorMove` has the states.
+//! A move stops the connector, copies its offsets, and starts it on the other side. The stopped connector
+//! stays behind for a rollback. `towpath_plans::transition::ConnectorMove` has the states.
 
 mod client;
 pub(crate) mod config;
@@ -91,8 +91,8 @@ impl Connectors {
         futures::future::join_all(self.link.plan.connectors.iter().map(|name| self.seen(name))).await
     }
 
-    /// The source connectors on the source whose transactional IDs look like those of the plan's, each with whether it is in the plan
-    /// and has stopped. Empty if a Connect cluster does not respond.
+    /// The source connectors on the source whose transactional IDs look like those of the plan's, each with
+    /// whether it is in the plan and has stopped. Empty if a Connect cluster does not respond.
     pub async fn similar_sources(&self) -> BTreeMap<String, bool> {
         let planned = &self.link.plan.connectors;
         let is_similar = |name: &String| planned.iter().any(|own| own.ends_with(name) || name.ends_with(own));
@@ -170,7 +170,8 @@ impl Connectors {
         })
     }
 
-    /// Runs the checks of a cutover, and returns what needs a person: their warnings, and the steps that must follow the move.
+    /// Runs the checks of a cutover, and returns what needs a person: their warnings, and the steps that must
+    /// follow the move.
     ///
     /// # Errors
     /// Something blocks the cutover.
@@ -242,7 +243,8 @@ impl Connectors {
         Ok(CommandResult::done(()))
     }
 
-    /// Returns a connector that has failed on the destination to the side where it worked. The result is the command's error.
+    /// Returns a connector that has failed on the destination to the side where it worked. The result is the
+    /// command's error.
     async fn move_back(
         &self,
         prepared: &Prepared,

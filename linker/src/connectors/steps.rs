@@ -24,7 +24,8 @@ use super::preflight::Prepared;
 const STEP_MAX: Duration = Duration::from_secs(60);
 /// A Kafka client in a task's `start` gives up after 60 s, and that failure must not be missed.
 const START_MAX: Duration = Duration::from_secs(120);
-/// A task is `RUNNING` before its first record, on which a wrong converter or a missing permission makes it fail.
+/// A task is `RUNNING` before its first record, on which a wrong converter or a missing permission makes it
+/// fail.
 const RUNNING_MIN: Duration = Duration::from_secs(3);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -102,7 +103,8 @@ impl Connectors {
         operation
             .step(Some(connector), format!("the offsets of {partitions} are set on the {to} and read back"));
 
-        // A task that outlives Connect's graceful timeout can commit after the connector is reported as stopped.
+        // A task that outlives Connect's graceful timeout can commit after the connector is reported as
+        // stopped.
         let is_stopped = left.status(connector).await?.is_some_and(|status| status.is_stopped());
         if !is_stopped || !are_same(&left.offsets(connector).await?, &finals) {
             let problem = format!("connector {connector} has run since it was stopped");
@@ -113,7 +115,8 @@ impl Connectors {
         Ok(Copied { partitions: offsets.len(), sink })
     }
 
-    /// Waits until the destination has the connector's state, and every record that its next records must not overtake.
+    /// Waits until the destination has the connector's state, and every record that its next records must not
+    /// overtake.
     async fn drain(&self, left: &Connect, prepared: &Prepared) -> Result<(), LinkerError> {
         let (link, mirror, from) = (&self.link, &self.link.mirror, prepared.record.side);
         // Forwarded records are written to the source first, in order.
@@ -144,7 +147,8 @@ impl Connectors {
             .await
     }
 
-    /// Ends the move that the journal records: undoes it before the switch, and finishes it after. Returns the final record.
+    /// Ends the move that the journal records: undoes it before the switch, and finishes it after. Returns
+    /// the final record.
     pub(super) async fn settle(&self, record: &ConnectorMove) -> Result<ConnectorMove, LinkerError> {
         // The entry of the switch may have been written although its append failed. This entry supersedes it.
         let record = record.after(ConnectorEvent::Interrupted);
@@ -165,8 +169,8 @@ impl Connectors {
             return Err(inactive.rest.error(problem, fix));
         }
         if record.phase == ConnectorPhase::Undoing {
-            // Connect queues a stop but applies a resume at once, so the resume could overtake the move's stop. The response
-            // to a second stop shows that the first has left the queue.
+            // Connect queues a stop but applies a resume at once, so the resume could overtake the move's
+            // stop. The response to a second stop shows that the first has left the queue.
             active.set_target(connector, ConnectorTarget::Stopped).await?;
             // A task that does not stop may be the reason for the undo.
             if let Err(error) = self.stopped(active, connector).await {
@@ -276,7 +280,8 @@ impl Connectors {
         committed: i64,
     ) -> Result<i64, LinkerError> {
         let translator = &self.link.translator;
-        // `resumes_at` alone would accept an offset that the mirror has not heard of yet as one beyond the log.
+        // `resumes_at` alone would accept an offset that the mirror has not heard of yet as one beyond the
+        // log.
         let mirrored = || async {
             let is_reached = translator.held(id)?.mirrored_to(from) >= committed;
             Ok(translator.resumes_at(from, id, committed).ok().filter(|_| is_reached))
@@ -284,7 +289,8 @@ impl Connectors {
         self.until(left, &format!("the mirror to reach offset {committed} of {id}"), mirrored).await
     }
 
-    /// Without this offset, Debezium executes every signal again. Its connectors share one group, so the group cannot move as a whole.
+    /// Without this offset, Debezium executes every signal again. Its connectors share one group, so the
+    /// group cannot move as a whole.
     async fn copy_signal_offset(&self, left: &Connect, prepared: &Prepared) -> Result<(), LinkerError> {
         let Prepared { record, config, signals, .. } = prepared;
         let (Some(topic), Some(old), Some(new)) =

@@ -1,7 +1,7 @@
 //! Connect clusters that Strimzi manages.
 //!
-//! Its operator restores the state in each `KafkaConnector` resource, and deletes a connector that has no resource. Towpath has no
-//! access to Kubernetes, so it names the resources that must change.
+//! Its operator restores the state in each `KafkaConnector` resource, and deletes a connector that has no
+//! resource. Towpath has no access to Kubernetes, so it names the resources that must change.
 
 use towpath_plans::gates::shell_word;
 use towpath_plans::transition::ConnectorTarget;

@@ -1,4 +1,5 @@
-//! Checks that the family mirrors each topic of a connector, and that its writes on the destination will reach both clusters.
+//! Checks that the family mirrors each topic of a connector, and that its writes on the destination will
+//! reach both clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +86,8 @@ impl Preflight<'_> {
         Ok(topics)
     }
 
-    /// The mirrored topics that the config on the destination names. A topic that the source does not have needs no mirror.
+    /// The mirrored topics that the config on the destination names. A topic that the source does not have
+    /// needs no mirror.
     pub(super) async fn named(&self, config: &Config) -> Result<BTreeMap<String, Purpose>, LinkerError> {
         let Preflight { link, connector, to, .. } = *self;
         let (mirrored, mut found, mut missing) = (link.mirror.topics(), BTreeMap::new(), Vec::new());
@@ -117,7 +119,8 @@ impl Preflight<'_> {
         Ok(found)
     }
 
-    /// The target's workers must create and write the connector's own offsets topic, under the name that it has on the source.
+    /// The target's workers must create and write the connector's own offsets topic, under the name that it
+    /// has on the source.
     pub(super) async fn check_offsets_topic(&self, config: &Config) -> Result<(), LinkerError> {
         let Preflight { link, connector, to, .. } = *self;
         let topic =
@@ -140,7 +143,8 @@ impl Preflight<'_> {
         ))
     }
 
-    /// What the connector writes on the destination must reach both clusters. A sink only logs a dead letter that is rejected.
+    /// What the connector writes on the destination must reach both clusters. A sink only logs a dead letter
+    /// that is rejected.
     pub(super) async fn check_writable(&self, topics: &[&String]) -> Result<(), LinkerError> {
         let Preflight { link, connector, to, .. } = *self;
         if link.mirror.origin() == to || link.mirrors_both_ways() {
@@ -169,7 +173,8 @@ impl Preflight<'_> {
         Ok(())
     }
 
-    /// The workers' setting decides whether a source connector writes transactions, whatever its own config says.
+    /// The workers' setting decides whether a source connector writes transactions, whatever its own config
+    /// says.
     pub(super) async fn check_exactly_once(&self, config: &Config, copy: &Config) -> Result<(), LinkerError> {
         let Preflight { link, connector, left, arrived, to, .. } = *self;
         if to == Side::Source {

@@ -1,5 +1,5 @@
-//! Recognises Kafka Streams applications and transactional producers, and follows their producer IDs to the topics that they write.
-//! The gates `streams` and `writes` use the same signs.
+//! Recognises Kafka Streams applications and transactional producers, and follows their producer IDs to the
+//! topics that they write. The gates `streams` and `writes` use the same signs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,8 +72,8 @@ fn topics_by_producer(topics: &Topics) -> BTreeMap<i64, Vec<String>> {
 }
 
 impl Scan<'_> {
-    /// The producers that the coordinators list, and those that only partitions or commits show. `None` if there are none and
-    /// the listing is incomplete.
+    /// The producers that the coordinators list, and those that only partitions or commits show. `None` if
+    /// there are none and the listing is incomplete.
     pub(super) async fn transactions(
         &mut self,
         topics: &Topics,
@@ -88,7 +88,8 @@ impl Scan<'_> {
                 (Vec::new(), false)
             }
         };
-        // ListTransactions omits the IDs that the principal may not describe, and DescribeTransactions denies them.
+        // ListTransactions omits the IDs that the principal may not describe, and DescribeTransactions denies
+        // them.
         if is_complete {
             match self.denied_probes(&Wildcard { all: all(), operation: Describe }).await {
                 Ok(0) => {}

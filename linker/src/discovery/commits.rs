@@ -1,4 +1,5 @@
-//! Finds the last commit of each group in `__consumer_offsets`. No API reports when a group committed, or that a transaction did.
+//! Finds the last commit of each group in `__consumer_offsets`. No API reports when a group committed, or
+//! that a transaction did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,7 +19,8 @@ use crate::sampling::records_of;
 
 /// Active groups have committed in the last offsets of their partition.
 const TAIL_OFFSETS: i64 = 5_000;
-/// Of up to 1 MB each, for the tail and again for the head, where compaction collects the commits of idle groups.
+/// Of up to 1 MB each, for the tail and again for the head, where compaction collects the commits of idle
+/// groups.
 const FETCHES_MAX: usize = 2;
 
 const COMMITS: Need = Need {
@@ -38,8 +40,8 @@ struct Commits {
     intervals: Intervals,
 }
 
-/// The times between two commits of the same partition. Members commit in turns, so the group as a whole commits more often than
-/// any member finishes a batch.
+/// The times between two commits of the same partition. Members commit in turns, so the group as a whole
+/// commits more often than any member finishes a batch.
 #[derive(Default)]
 struct Intervals {
     latest_ms: BTreeMap<TopicPartition, i64>,
@@ -53,7 +55,8 @@ impl Intervals {
         }
     }
 
-    /// The maximum would be an outage, and the median would miss the batches of a client that commits each offset twice.
+    /// The maximum would be an outage, and the median would miss the batches of a client that commits each
+    /// offset twice.
     fn upper_quartile_ms(mut self) -> Option<u64> {
         self.lengths_ms.sort_unstable();
         self.lengths_ms.get(self.lengths_ms.len() * 3 / 4).copied()
@@ -76,7 +79,8 @@ impl Scan<'_> {
             }
             return;
         };
-        // Every partition is searched, because Apache Kafka and the bundled broker assign a group to different ones.
+        // Every partition is searched, because Apache Kafka and the bundled broker assign a group to
+        // different ones.
         for is_tail in [true, false] {
             for (done, (&index, partition)) in topic.partitions.iter().enumerate() {
                 let (Some(start), Some(end)) = (partition.start, partition.end.latest()) else { continue };

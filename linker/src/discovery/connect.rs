@@ -1,7 +1,8 @@
-//! Finds Kafka Connect clusters and their connectors in the config and status topics (Kafka's `KafkaConfigBackingStore` and
-//! `KafkaStatusBackingStore`).
+//! Finds Kafka Connect clusters and their connectors in the config and status topics (Kafka's
+//! `KafkaConfigBackingStore` and `KafkaStatusBackingStore`).
 //!
-//! Configurations and stack traces contain secrets. Only the class, the group ID and the names of existing topics leave this module.
+//! Configurations and stack traces contain secrets. Only the class, the group ID and the names of existing
+//! topics leave this module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,7 +134,8 @@ impl Scan<'_> {
         clusters
     }
 
-    /// The offsets of MirrorMaker 2 name the topics that it writes. `IdentityReplicationPolicy` leaves no other trace.
+    /// The offsets of MirrorMaker 2 name the topics that it writes. `IdentityReplicationPolicy` leaves no
+    /// other trace.
     pub(super) async fn mirror_maker_keys(&mut self, found: &ConnectTopics, topics: &Topics) -> OffsetKeys {
         let mut keys = OffsetKeys::new();
         for name in &found.mirror_offsets {
@@ -144,7 +146,8 @@ impl Scan<'_> {
         keys
     }
 
-    /// The values of the keys that begin with `prefix`. `None`, with a gap, if the topic cannot be read to its end.
+    /// The values of the keys that begin with `prefix`. `None`, with a gap, if the topic cannot be read to
+    /// its end.
     async fn latest_values(&mut self, topics: &Topics, name: &str, prefix: &str) -> Option<Latest> {
         let (mut latest, partitions) = (Latest::new(), &topics.get(name)?.partitions);
         for (done, (&index, partition)) in partitions.iter().enumerate() {
@@ -250,7 +253,8 @@ fn connectors(configs: &Latest, status: &Latest, exists: &dyn Fn(&str) -> bool) 
     facts.collect()
 }
 
-/// Sets the group of each cluster, and returns the groups of workers that match none. Connect does not store its group ID.
+/// Sets the group of each cluster, and returns the groups of workers that match none. Connect does not store
+/// its group ID.
 fn match_groups(clusters: &mut [ConnectFacts], groups: &Groups) -> Vec<String> {
     let mut unmatched: Vec<_> =
         groups.values().map(|group| &group.facts).filter(|group| group.protocol_type == "connect").collect();

@@ -1,4 +1,5 @@
-//! Collects what a scan could not see, and reports each cause once, with the command that grants a missing permission.
+//! Collects what a scan could not see, and reports each cause once, with the command that grants a missing
+//! permission.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -67,7 +67,8 @@ impl Scan<'_> {
         }
     }
 
-    /// The sum of the committed offsets of each empty group. [`Scan::describe_groups`] reports the groups that fail.
+    /// The sum of the committed offsets of each empty group. [`Scan::describe_groups`] reports the groups
+    /// that fail.
     pub(super) async fn memberless_offsets(&mut self, listed: &[GroupListing]) -> BTreeMap<String, i128> {
         // ListGroups reports no state before Kafka 2.6.
         let empty: Vec<String> = listed

@@ -1,4 +1,5 @@
-//! Scans a cluster for its inventory. The scan only reads: it creates no topic, joins no group and commits no offset.
+//! Scans a cluster for its inventory. The scan only reads: it creates no topic, joins no group and commits no
+//! offset.
 //!
 //! `towpath_plans::discovery` derives the families from the inventory.
 
@@ -93,7 +94,8 @@ struct Scan<'a> {
     gaps: Gaps,
 }
 
-/// Authorized operations (KIP-430). A cluster logs each denial, so the scan sends no request that these exclude.
+/// Authorized operations (KIP-430). A cluster logs each denial, so the scan sends no request that these
+/// exclude.
 #[derive(Clone, Copy)]
 struct Allowed(i32);
 
@@ -108,7 +110,8 @@ impl Allowed {
 /// Scans the cluster that plans call `name`, over connections of its own.
 ///
 /// # Errors
-/// The cluster cannot be reached, or does not list its topics or groups. Any other failure becomes a gap in the inventory.
+/// The cluster cannot be reached, or does not list its topics or groups. Any other failure becomes a gap in
+/// the inventory.
 pub async fn scan(
     name: &str,
     config: ClientConfig,
@@ -187,7 +190,8 @@ pub async fn scan(
     Ok(inventory)
 }
 
-/// The scan's principal as Kafka derives it by default. The subject of an access token is known only after a login.
+/// The scan's principal as Kafka derives it by default. The subject of an access token is known only after a
+/// login.
 fn own_principal(config: &ClientConfig) -> String {
     let certificate = config.security.tls.as_ref().filter(|_| config.security.sasl.is_none());
     certificate.and_then(Tls::subject).map_or_else(|| principal(config), |subject| format!("User:{subject}"))

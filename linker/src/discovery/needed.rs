@@ -1,4 +1,5 @@
-//! Estimates how many offsets `start: needed` would copy: the largest lag of each partition, and as many as the last hour has added.
+//! Estimates how many offsets `start: needed` would copy: the largest lag of each partition, and as many as
+//! the last hour has added.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Limits the rate of a scan's requests and of the records that it fetches, and reports its progress.
 //!
-//! The scan may share a quota with the mirror. So it slows down each time a broker throttles it, and finally stops fetching.
+//! The scan may share a quota with the mirror. So it slows down each time a broker throttles it, and finally
+//! stops fetching.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Requests names that no ACL is expected to mention, to learn how the cluster treats resources without ACLs.
 //!
-//! With `allow.everyone.if.no.acl.found=true`, such resources are open to all clients until an ACL on `*` exists. So the scan
-//! proposes an ACL on `*` only if the cluster already denies unused names.
+//! With `allow.everyone.if.no.acl.found=true`, such resources are open to all clients until an ACL on `*`
+//! exists. So the scan proposes an ACL on `*` only if the cluster already denies unused names.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,8 @@ impl Scan<'_> {
                 Ok(groups.values().filter(|outcome| outcome.as_ref().is_err_and(is_denial)).count())
             }
             Resource::TransactionalId(_) | Resource::TransactionalIdPrefix(_) => {
-                // Not routed, because FindCoordinator would create `__transaction_state`. The broker checks the permission first.
+                // Not routed, because FindCoordinator would create `__transaction_state`. The broker checks
+                // the permission first.
                 let connection = self.client.connection(To::Any).await?;
                 let ids = PROBES.map(|name| TransactionalId(StrBytes::from_static_str(name)));
                 let request = DescribeTransactionsRequest::default().with_transactional_ids(ids.to_vec());

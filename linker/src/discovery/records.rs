@@ -1,5 +1,5 @@
-//! Samples the latest records of each topic, for their schema IDs and to recognise the topics of Kafka Connect. No key or value
-//! is kept.
+//! Samples the latest records of each topic, for their schema IDs and to recognise the topics of Kafka
+//! Connect. No key or value is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,13 @@ use super::topics::{Topic, Topics};
 use crate::sampling::records_of;
 use crate::schemas::formats::OtherRef;
 
-/// The sample begins this far before the end, because the last offsets may be transaction markers or tombstones.
+/// The sample begins this far before the end, because the last offsets may be transaction markers or
+/// tombstones.
 const OFFSETS_BACK: i64 = 8;
 const RECORDS_MAX: usize = 100;
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
-/// The limit per partition in each round. A partition whose batch is larger waits for the next round. A broker returns the first
-/// batch of a response at any size.
+/// The limit per partition in each round. A partition whose batch is larger waits for the next round. A
+/// broker returns the first batch of a response at any size.
 const ROUND_BYTES: [usize; 3] = [64 << 10, 1 << 20, RESPONSE_BYTES_MAX];
 /// The limit of the whole scan.
 const SAMPLED_BYTES_MAX: usize = 256 << 20;
@@ -163,7 +164,8 @@ fn fullest_partition(topic: &Topic) -> Option<(i32, Sample)> {
     (start < end).then_some((partition.leader, sample))
 }
 
-/// Binary data can begin like a schema ID. So a prefix counts only if every sampled key, or every sampled value, has one.
+/// Binary data can begin like a schema ID. So a prefix counts only if every sampled key, or every sampled
+/// value, has one.
 fn schema_ids(records: &[RecordView]) -> Vec<String> {
     let framed = |part: fn(&RecordView) -> &Option<Bytes>| {
         let payloads = records.iter().filter_map(|record| part(record).as_deref());

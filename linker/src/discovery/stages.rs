@@ -1,4 +1,5 @@
-//! Compares the latest scan of a cluster with the journal: how much of the estate is unplanned, linked, moved and completed.
+//! Compares the latest scan of a cluster with the journal: how much of the estate is unplanned, linked, moved
+//! and completed.
 
 use std::collections::HashMap;
 
@@ -17,8 +18,8 @@ enum Stage {
     Completed,
 }
 
-/// The stages of the topics and consumer groups that `inventory` or a plan names. `redeploying` are the families whose producers may
-/// still write to the source after their cutover.
+/// The stages of the topics and consumer groups that `inventory` or a plan names. `redeploying` are the
+/// families whose producers may still write to the source after their cutover.
 pub fn estate_progress(inventory: &Inventory, recorded: &Recorded, redeploying: &[String]) -> EstateProgress {
     let mut topics: HashMap<&str, Stage> = HashMap::new();
     let mut patterns: Vec<(&TopicPattern, Stage)> = Vec::new();

@@ -101,7 +101,8 @@ impl Partition {
         Some((self.end.latest()? - self.start?).max(0).unsigned_abs())
     }
 
-    /// Retention makes the growth of the log too low, and compaction the mean size of an offset. So the higher rate counts.
+    /// Retention makes the growth of the log too low, and compaction the mean size of an offset. So the
+    /// higher rate counts.
     fn share(&self) -> Option<LeaderShare> {
         let bytes = self.bytes.latest()?.max(0).unsigned_abs();
         let bytes_per_offset =
@@ -306,8 +307,8 @@ impl Scan<'_> {
         names
     }
 
-    /// Metadata omits the topics that the principal may not describe, but DescribeLogDirs lists them. Without the log directories,
-    /// only a denied request for an unused name shows that topics may be hidden.
+    /// Metadata omits the topics that the principal may not describe, but DescribeLogDirs lists them. Without
+    /// the log directories, only a denied request for an unused name shows that topics may be hidden.
     pub(super) async fn find_hidden_topics(&mut self, topics: &Topics) {
         let has_directories = !self.gaps.has(SIZES);
         let mut names: Vec<&str> = topics.unlisted.iter().map(String::as_str).collect();
@@ -320,7 +321,8 @@ impl Scan<'_> {
         }
     }
 
-    /// The unlisted `names` that the principal may not describe, which become a gap. The others do not exist, or are new.
+    /// The unlisted `names` that the principal may not describe, which become a gap. The others do not exist,
+    /// or are new.
     pub(super) async fn denied_topics(&mut self, names: &[&str]) -> BTreeSet<String> {
         let mut denied = BTreeSet::new();
         for (batch, some) in names.chunks(TOPICS_MAX).enumerate() {

@@ -1,4 +1,5 @@
-//! Compares a server's clock with this machine's, by a timestamp that the server assigned within a known interval.
+//! Compares a server's clock with this machine's, by a timestamp that the server assigned within a known
+//! interval.
 
 use std::ops::RangeInclusive;
 
@@ -6,7 +7,8 @@ use towpath_api::doctor::Check;
 
 use super::Subject;
 
-/// Lags in time and the age of offsets are differences between two machines' clocks. Object stores report whole seconds.
+/// Lags in time and the age of offsets are differences between two machines' clocks. Object stores report
+/// whole seconds.
 const SKEW_MAX_MS: i64 = 5_000;
 
 pub(super) const FIX: &str = "synchronize both machines with NTP (`timedatectl`, `chronyc tracking`)";

@@ -15,8 +15,8 @@ use crate::service::Service;
 
 const CHECK: &str = "link";
 
-/// Checks each plan as if the others were linked. `earlier` are the results of [`super::examine`], which are not repeated.
-/// `scratch` is an empty folder, because a running service has locked the configured one.
+/// Checks each plan as if the others were linked. `earlier` are the results of [`super::examine`], which are
+/// not repeated. `scratch` is an empty folder, because a running service has locked the configured one.
 pub async fn rehearse_links(
     path: &Path,
     plans: &[PlanText],

@@ -38,7 +38,8 @@ pub(super) fn check(service: &Subject, config: &ServiceConfig, env: &Env) -> [Ch
     [secrets, directory(service, "data", &config.data)]
 }
 
-/// Whether this user can write to the directory, or create it. Creates nothing: the service may run as another user.
+/// Whether this user can write to the directory, or create it. Creates nothing: the service may run as
+/// another user.
 pub(super) fn directory(subject: &Subject, check: &str, path: &Path) -> Check {
     let (shown, path) = (path.display(), std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
     let existing = path.ancestors().find_map(|folder| Some((folder, folder.metadata().ok()?)));

@@ -1,7 +1,8 @@
-//! The checks of `towpath doctor`: a service's configuration against this machine, its clusters and its store.
+//! The checks of `towpath doctor`: a service's configuration against this machine, its clusters and its
+//! store.
 //!
-//! They need no running service and do not disturb one. They only read the clusters, and write only under `probe/` in the store
-//! and the warehouses, and to a scratch table in a REST catalog.
+//! They need no running service and do not disturb one. They only read the clusters, and write only under
+//! `probe/` in the store and the warehouses, and to a scratch table in a REST catalog.
 
 mod access;
 mod clock;

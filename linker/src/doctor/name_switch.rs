@@ -24,10 +24,12 @@ use super::link::open_service;
 use crate::family::name_switch::{KEEPS_POSITION, describe, groups_outside, is_covered, linked_plans};
 use crate::service::Service;
 
-/// The default client IDs of franz-go and kafka-python begin with these. Neither library follows a switch while it runs.
+/// The default client IDs of franz-go and kafka-python begin with these. Neither library follows a switch
+/// while it runs.
 const NEEDS_RESTART: [&str; 2] = ["kgo", "kafka-python-"];
 
-/// Checks each cluster that has a `client_bootstrap`. The other arguments are those of [`super::rehearse_links`].
+/// Checks each cluster that has a `client_bootstrap`. The other arguments are those of
+/// [`super::rehearse_links`].
 pub async fn examine_name_switches(
     path: &Path,
     plans: &[Plan],
@@ -282,8 +284,8 @@ impl Switch<'_> {
         }))
     }
 
-    /// Each Kafka cluster allocates producer IDs from 0, and a running producer takes its ID along. The target, and the link, would
-    /// confuse it with the producer that has this ID there.
+    /// Each Kafka cluster allocates producer IDs from 0, and a running producer takes its ID along. The
+    /// target, and the link, would confuse it with the producer that has this ID there.
     async fn check_producer_ids(&self) -> Result<Check, LinkerError> {
         const CHECK: &str = "producer IDs";
         let (subject, target) = (self.subject, &self.target.name);

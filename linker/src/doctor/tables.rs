@@ -19,7 +19,8 @@ use crate::tables::Connections;
 /// The namespace of the scratch table, unless a table file names one in which the service may create tables.
 const NAMESPACE: &str = "towpath_doctor";
 
-/// Replaces [`examine`] if there are only table files, which need none of a migration's permissions and protocol features.
+/// Replaces [`examine`] if there are only table files, which need none of a migration's permissions and
+/// protocol features.
 pub async fn examine_for_tables(path: &Path, files: &[TableFile], env: &Env) -> Vec<Check> {
     let Ok(config) = ServiceConfig::read(path) else { return Box::pin(examine(path, &[], env)).await };
     let service = Subject("service".to_owned());

@@ -30,7 +30,8 @@ impl Running {
         self.reachability.addresses.latest(&self.link.source, &self.link.target)
     }
 
-    /// The alarms about addresses that Towpath itself uses. Printed commands and recovery sheets contain the service's addresses.
+    /// The alarms about addresses that Towpath itself uses. Printed commands and recovery sheets contain the
+    /// service's addresses.
     pub(crate) fn own_address_alarms(&self) -> Vec<String> {
         let (link, observed) = (&self.link, self.addresses());
         let mut alarms = Vec::new();
@@ -119,8 +120,8 @@ impl Running {
         obstacles.map(|obstacle| format!("{name} leads to the target, but {obstacle}")).collect()
     }
 
-    /// The alarms about the name that concern the whole source. They do not stop the migration of a family, whose held groups
-    /// need their cutover all the more after the switch.
+    /// The alarms about the name that concern the whole source. They do not stop the migration of a family,
+    /// whose held groups need their cutover all the more after the switch.
     pub(crate) fn source_switch_alarms(&self) -> Vec<String> {
         let (link, observed) = (&self.link, self.addresses());
         let (source, target) = (&link.source.name, &link.target.name);
@@ -176,7 +177,8 @@ impl Running {
         }
     }
 
-    /// Without the link, the clients of the name would read stale records, and write records that the source never gets.
+    /// Without the link, the clients of the name would read stale records, and write records that the source
+    /// never gets.
     pub(crate) async fn check_name_not_switched(&self) -> Result<(), LinkerError> {
         let (link, addresses) = (&self.link, &self.reachability.addresses);
         if self.name_switch().is_none() {

@@ -1,4 +1,5 @@
-//! What happens next in a family, and who it is waiting for. A migration obeys the same reasons that the status shows.
+//! What happens next in a family, and who it is waiting for. A migration obeys the same reasons that the
+//! status shows.
 
 use std::collections::BTreeSet;
 
@@ -79,7 +80,8 @@ impl Running {
             .with(|recorded| recorded.armed_in(self.link.family()).find(covers).map(|armed| armed.id.clone()))
     }
 
-    /// The decisions of people that keep a migration from moving anything. Each fix for an operator is a command.
+    /// The decisions of people that keep a migration from moving anything. Each fix for an operator is a
+    /// command.
     pub(crate) fn interventions(&self) -> Vec<Wait> {
         let (name, mut waits) = (self.link.family(), Vec::new());
         let family = shell_word(name);
@@ -136,7 +138,8 @@ impl Running {
         waits
     }
 
-    /// The first alarm. The alarm of a group that has stopped until its cutover does not count, because the cutover is its fix.
+    /// The first alarm. The alarm of a group that has stopped until its cutover does not count, because the
+    /// cutover is its fix.
     pub(crate) fn alarm_wait(&self, status: &FamilyStatus) -> Option<Wait> {
         let unmoved = status
             .groups
@@ -151,7 +154,8 @@ impl Running {
         ignored.extend(self.producers.reorder_alarms());
         // The denied client may be a monitor. If it is an application, no move makes its failure worse.
         ignored.extend(self.link.other_topics.lookup_alarms());
-        // Towpath still reaches the advertised brokers, and the members that have followed the name wait for their cutover.
+        // Towpath still reaches the advertised brokers, and the members that have followed the name wait for
+        // their cutover.
         ignored.extend(self.own_address_alarms());
         let alarm = status
             .alarms
@@ -207,7 +211,8 @@ impl Running {
                 waits.extend(names.iter().cloned().map(Part::Connector).flat_map(blocking))
             }
             Stage::Groups(names) | Stage::Producers(names) => {
-                // The other owners must not be urged to redeploy before the canary has moved, because their groups could stop.
+                // The other owners must not be urged to redeploy before the canary has moved, because their
+                // groups could stop.
                 let canary = plan
                     .waves
                     .canary
@@ -326,7 +331,8 @@ impl Running {
         waits
     }
 
-    /// After the producer cutover to a Kafka cluster, producers write to both sides, and a group that moves may receive records twice.
+    /// After the producer cutover to a Kafka cluster, producers write to both sides, and a group that moves
+    /// may receive records twice.
     pub(crate) fn readers_before_producers(&self) -> Vec<Wait> {
         match self.link.mirror.features.forwards_producers {
             true => Vec::new(),
@@ -334,8 +340,8 @@ impl Running {
         }
     }
 
-    /// The unmoved groups of other families that use this family's topics. `only_independent` omits those that may themselves wait for
-    /// a producer cutover, so that two families never wait for each other.
+    /// The unmoved groups of other families that use this family's topics. `only_independent` omits those
+    /// that may themselves wait for a producer cutover, so that two families never wait for each other.
     fn other_readers(&self, only_independent: bool) -> Vec<Wait> {
         let link = &self.link;
         link.journal.with(|recorded| {

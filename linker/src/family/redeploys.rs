@@ -1,4 +1,5 @@
-//! Which groups depend on the target and the mirror before their cutover, because their owners have redeployed them.
+//! Which groups depend on the target and the mirror before their cutover, because their owners have
+//! redeployed them.
 
 use std::sync::Arc;
 

@@ -26,7 +26,8 @@ impl Running {
         })
     }
 
-    /// The groups that consume the family's topics on the source and that no plan moves, as of the latest survey.
+    /// The groups that consume the family's topics on the source and that no plan moves, as of the latest
+    /// survey.
     pub fn unplanned_groups(&self) -> UnplannedGroups {
         let link = &self.link;
         let planned =
@@ -43,8 +44,8 @@ pub(crate) fn unplanned_groups(
     survey.unplanned_of(plan, planned, watch_time(plan))
 }
 
-/// The groups that must be on the target before the family of `plan` is completed: its own, and those of plans that use its topics.
-/// Plans `beside` it count as linked.
+/// The groups that must be on the target before the family of `plan` is completed: its own, and those of
+/// plans that use its topics. Plans `beside` it count as linked.
 pub(crate) fn planned_groups(
     plan: &Plan,
     source_cluster_id: &str,

@@ -11,7 +11,8 @@ use towpath_plans::gates::{Acceptance, GatedCommand, Risk};
 
 use super::problem::Refusal;
 
-/// A `T` that was sent as a JSON object. Serde also reads a struct from an array, so `[]` would be a command with all defaults.
+/// A `T` that was sent as a JSON object. Serde also reads a struct from an array, so `[]` would be a command
+/// with all defaults.
 pub struct Object<T>(pub T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {

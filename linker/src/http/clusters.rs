@@ -13,8 +13,8 @@ use towpath_wire::client::Client;
 use super::Shared;
 use crate::service::Service;
 
-/// How long one answer may take. With two attempts and the delay before the command asks, a person learns within 2 s
-/// that a cluster does not answer.
+/// How long one answer may take. With two attempts and the delay before the command asks, a person learns
+/// within 2 s that a cluster does not answer.
 const ANSWER_MAX: Duration = Duration::from_millis(600);
 
 /// Asks both sides of one family, the clusters that are named, or all of the service's file.
@@ -37,7 +37,8 @@ pub async fn answering(State(shared): State<Shared>, Query(query): Query<Cluster
     Json(Clusters { clusters: join_all(answers).await })
 }
 
-/// Asks over the connections that a family has, and if they do not answer, or there are none, whether anything listens.
+/// Asks over the connections that a family has, and if they do not answer, or there are none, whether
+/// anything listens.
 async fn ask(service: &Service, name: &str) -> Result<(), String> {
     if let Some(client) = client_of(service, name)
         && let Ok(Ok(_)) = timeout(ANSWER_MAX, client.metadata::<&str>(&[])).await

@@ -9,7 +9,8 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::files::api_connections;
 
-/// Within `limits.http_connections_max`, or what the limit of open files leaves of it, and `limits.http_head_ms`.
+/// Within `limits.http_connections_max`, or what the limit of open files leaves of it, and
+/// `limits.http_head_ms`.
 ///
 /// # Errors
 /// The certificate cannot be used, or the metrics are registered already.

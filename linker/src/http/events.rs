@@ -1,5 +1,5 @@
-//! `GET /v1/operations/{id}/events`: an operation's view whenever it changes, one JSON document per line, until it
-//! has ended or the service drains.
+//! `GET /v1/operations/{id}/events`: an operation's view whenever it changes, one JSON document per line,
+//! until it has ended or the service drains.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -44,8 +44,8 @@ pub async fn bundle(State(shared): State<Shared>, Path(family): Path<String>) ->
     Ok((headers, Body::from_stream(bundle)).into_response())
 }
 
-/// `GET /v1/families/{family}/evidence/report`: the bundle as a page that needs nothing else. Its signatures are not
-/// checked against a pinned key; `towpath evidence report --trust` does that.
+/// `GET /v1/families/{family}/evidence/report`: the bundle as a page that needs nothing else. Its signatures
+/// are not checked against a pinned key; `towpath evidence report --trust` does that.
 pub async fn report(State(shared): State<Shared>, Path(family): Path<String>) -> Result<Response, Refusal> {
     let bundle =
         shared.service.evidence_bundle(&family).await.map_err(|error| unknown(&shared, &family, error))?;

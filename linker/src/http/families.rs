@@ -87,7 +87,8 @@ pub async fn status(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<FamilyStatus>, Refusal> {
-    /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer by this much.
+    /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer
+    /// by this much.
     const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
     if let Some(ended) = status::ended_family(shared.service.journal(), shared.service.env(), &family) {
         return Ok(Json(ended));
@@ -231,7 +232,8 @@ pub async fn translate(
     let running = running(&shared, &family)?;
     let side = if query.reverse { Side::Target } else { Side::Source };
     let id = TopicPartition::new(&query.topic, query.partition);
-    // A partition that is not mirrored is a mistake of the caller, an offset without counterpart is an answer.
+    // A partition that is not mirrored is a mistake of the caller, an offset without counterpart is an
+    // answer.
     running.link.translator.held(&id)?;
     let found = running.link.translator.position(side, &id, query.offset);
     Ok(Json(Translated {

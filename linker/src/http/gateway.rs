@@ -1,4 +1,5 @@
-//! The API for pages in the same process. Their requests pass the same routes, roles and limits as those of the CLI.
+//! The API for pages in the same process. Their requests pass the same routes, roles and limits as those of
+//! the CLI.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl Gateway {
         self.guard.holder_of(token)
     }
 
-    /// The caller of a service without tokens, which serves only its own host; `None` if the service has tokens.
+    /// The caller of a service without tokens, which serves only its own host; `None` if the service has
+    /// tokens.
     ///
     /// # Errors
     /// The request names another host, as after DNS rebinding.

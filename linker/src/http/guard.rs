@@ -148,8 +148,8 @@ impl Guard {
         !self.tokens.is_empty()
     }
 
-    /// Whether the page is served to unauthenticated clients too. Such pages name no cluster, family or group to
-    /// them.
+    /// Whether the page is served to unauthenticated clients too. Such pages name no cluster, family or group
+    /// to them.
     fn is_open(path: &str) -> bool {
         matches!(path, "/healthz" | "/readyz")
     }
@@ -223,8 +223,8 @@ fn refuse_other_sites(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Without tokens only this host is served, so only its names are right: any other name in `Host` means that a
-/// foreign page reached this address through its own name (DNS rebinding).
+/// Without tokens only this host is served, so only its names are right: any other name in `Host` means that
+/// a foreign page reached this address through its own name (DNS rebinding).
 pub(super) fn refuse_other_hosts(headers: &HeaderMap) -> Result<(), Refusal> {
     let host = headers.get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if is_loopback(host) {

@@ -1,5 +1,5 @@
-//! The tables of the embedded catalogs as a read-only Iceberg REST catalog. Iceberg's specification describes these routes and
-//! their errors. Clients read the data files with their own credentials.
+//! The tables of the embedded catalogs as a read-only Iceberg REST catalog. Iceberg's specification describes
+//! these routes and their errors. Clients read the data files with their own credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ const ENDPOINTS: [&str; 6] = [
     "HEAD /v1/{prefix}/namespaces/{namespace}/tables/{table}",
 ];
 
-/// Every request below `/iceberg/v1/`. Table names are unique in a service, so the client's `warehouse` is ignored.
+/// Every request below `/iceberg/v1/`. Table names are unique in a service, so the client's `warehouse` is
+/// ignored.
 pub async fn serve(
     State(shared): State<Shared>,
     method: Method,

@@ -1,5 +1,5 @@
-//! Axum's `get` and `post` for routers with many routes. Axum compiles a stack of services for each type of handler, so
-//! these functions first give all handlers the same type.
+//! Axum's `get` and `post` for routers with many routes. Axum compiles a stack of services for each type of
+//! handler, so these functions first give all handlers the same type.
 
 use std::sync::Arc;
 

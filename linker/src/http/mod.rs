@@ -1,7 +1,7 @@
 //! The HTTP API of the linking service: access control, responses and limits.
 //!
-//! Commands return `202 Accepted` with an operation; `GET /v1/operations/{id}/events` follows it. Every error is a document
-//! `{schema, error: {kind, message, fix}}`.
+//! Commands return `202 Accepted` with an operation; `GET /v1/operations/{id}/events` follows it. Every error
+//! is a document `{schema, error: {kind, message, fix}}`.
 
 mod body;
 mod clusters;
@@ -57,7 +57,8 @@ pub use routes::openapi_document;
 /// Renders a verified bundle as an HTML page. The program that serves the API supplies it.
 pub type ReportPage = fn(bundle: &str, verified: &Verified) -> String;
 
-/// Builds the routes of the console: `/`, `/console` and everything below it. They authenticate their own requests.
+/// Builds the routes of the console: `/`, `/console` and everything below it. They authenticate their own
+/// requests.
 pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
 
 /// What handlers share.
@@ -113,7 +114,8 @@ impl Api {
         server.serve(socket, with_console(shared, guard, console), stop).await;
     }
 
-    /// As [`Api::serve`], from the moment that `service` arrives. Until then every verb is answered with who is `active`.
+    /// As [`Api::serve`], from the moment that `service` arrives. Until then every verb is answered with who
+    /// is `active`.
     pub async fn serve_standby(
         self,
         active: watch::Receiver<Active>,
@@ -143,8 +145,8 @@ impl Api {
     }
 }
 
-/// Middleware: a superseded service refuses every request about the present state, which it no longer knows. Its own
-/// operations can still be read.
+/// Middleware: a superseded service refuses every request about the present state, which it no longer knows.
+/// Its own operations can still be read.
 async fn superseded(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let about_now = path.starts_with("/v1/") && !path.starts_with("/v1/operations");

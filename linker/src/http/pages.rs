@@ -13,11 +13,11 @@ use towpath_linker_base::outage;
 use super::Shared;
 use super::guard::Caller;
 
-/// Whether the service may act, runs every link, and is not draining. Only callers who may read status get the
-/// reason: it names families and clusters.
+/// Whether the service may act, runs every link, and is not draining. Only callers who may read status get
+/// the reason: it names families and clusters.
 ///
-/// A cluster that cannot be reached is reported in the body, and the service stays ready: a restart would not help,
-/// and fences would go unwatched meanwhile.
+/// A cluster that cannot be reached is reported in the body, and the service stays ready: a restart would not
+/// help, and fences would go unwatched meanwhile.
 pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller>>) -> Response {
     if shared.stop.is_cancelled() {
         return (StatusCode::SERVICE_UNAVAILABLE, "stopping\n").into_response();

@@ -1,5 +1,5 @@
-//! The API's routes. Each route is declared once, with its handler, its permission and its description, and both the router and
-//! the OpenAPI document are built from that declaration.
+//! The API's routes. Each route is declared once, with its handler, its permission and its description, and
+//! both the router and the OpenAPI document are built from that declaration.
 
 use std::sync::Arc;
 

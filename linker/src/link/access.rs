@@ -1,9 +1,10 @@
-//! `security: copy`: copies the ACLs of the family's topics and groups from the source to the target, creates the SCRAM users
-//! that these ACLs name, copies their quotas, and checks for the gate `access` whether the source's consumers would be authorized there.
+//! `security: copy`: copies the ACLs of the family's topics and groups from the source to the target, creates
+//! the SCRAM users that these ACLs name, copies their quotas, and checks for the gate `access` whether the
+//! source's consumers would be authorized there.
 //!
-//! This module only adds ACLs. An ACL that exists only on the target is listed with the command that removes it, since an
-//! administrator may have added it. The ACLs of a group are copied until the group moves: later the source gets ACLs that deny
-//! the group.
+//! This module only adds ACLs. An ACL that exists only on the target is listed with the command that removes
+//! it, since an administrator may have added it. The ACLs of a group are copied until the group moves: later
+//! the source gets ACLs that deny the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,8 +94,8 @@ impl Sides {
         is_on_source: impl Fn(&str) -> bool,
     ) -> Result<Compared, LinkerError> {
         let AclsAndUsers { at_source, at_target, source_users, target_users } = self.read().await?;
-        // The routes are checked after the ACLs were read. If a group is still on the source, its ACLs therefore predate its
-        // move.
+        // The routes are checked after the ACLs were read. If a group is still on the source, its ACLs
+        // therefore predate its move.
         let has_moved = groups.iter().any(|group| !is_on_source(&group.name));
         let on_source: Vec<_> = groups.iter().filter(|group| is_on_source(&group.name)).collect();
         let topics = Vec::from_iter(topics);
@@ -113,8 +114,8 @@ impl Sides {
         let service = self.service();
         let Differences { mut missing, mut extra } =
             acls::compare(&at_source, &at_target, &resources, &service);
-        // An administrator who retires the source denies its topics to all principals. Such an ACL must not reach groups that
-        // have moved.
+        // An administrator who retires the source denies its topics to all principals. Such an ACL must not
+        // reach groups that have moved.
         missing.retain(|acl| acl.allows || !has_moved);
         let of_ids = acls::compare_transactional_ids(&at_source, &at_target, &on_source, &service);
         missing.extend(of_ids.missing);
@@ -169,8 +170,8 @@ impl Sides {
         Ok(Compared { missing, new_users, quotas, seen, admission })
     }
 
-    /// Checks whether the principals that may consume on a group's current side could authenticate, fetch and commit on its
-    /// destination.
+    /// Checks whether the principals that may consume on a group's current side could authenticate, fetch and
+    /// commit on its destination.
     ///
     /// # Errors
     /// A cluster has no authorizer, or does not show its ACLs and users.
@@ -185,7 +186,8 @@ impl Sides {
         let consumers = Consumers { group, topics, service: &service };
         let (from_acls, to_acls, from_users, to_users, arriving) = match to {
             Side::Target => (at_source, at_target, source_users, target_users, &self.target),
-            // A source without SCRAM users authenticates its clients in another way, although the link has created them on the target.
+            // A source without SCRAM users authenticates its clients in another way, although the link has
+            // created them on the target.
             Side::Source => (
                 at_target,
                 at_source,
@@ -249,7 +251,8 @@ impl Sides {
         read.boxed()
     }
 
-    /// The linking service's own principals, whose ACLs are not copied. The principal of a certificate is unknown.
+    /// The linking service's own principals, whose ACLs are not copied. The principal of a certificate is
+    /// unknown.
     fn service(&self) -> Vec<String> {
         let logins =
             [&self.source, &self.target].into_iter().filter_map(|side| side.config.security.sasl.as_ref());
@@ -392,7 +395,8 @@ impl Access {
         let is_on_source = |group: &str| is_on_source(&self.journal, &self.plan.family, group);
         let mut compared =
             self.sides.compare(self.mirror.topics(), &groups_and_sinks(&self.plan), is_on_source).await?;
-        // After a producer cutover, the principals that the source denies must be able to write to the target.
+        // After a producer cutover, the principals that the source denies must be able to write to the
+        // target.
         if self.journal.with(|recorded| {
             recorded.families.get(&self.plan.family).is_some_and(|family| family.producers.is_some())
         }) {

@@ -1,5 +1,6 @@
-//! Whether a family's applications could log in to the target, and consume and produce there. Owners are told to redeploy only
-//! after this check, because an instance that the target rejects fails before any gate is evaluated.
+//! Whether a family's applications could log in to the target, and consume and produce there. Owners are told
+//! to redeploy only after this check, because an instance that the target rejects fails before any gate is
+//! evaluated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -178,7 +179,8 @@ impl<'a> Accounts<'a> {
         Ok(Accounts { cluster, acls: listed.acls.clone(), users: listed.users.clone() })
     }
 
-    /// The service's own login shows how the cluster authenticates. The applications may use another listener, with SCRAM.
+    /// The service's own login shows how the cluster authenticates. The applications may use another
+    /// listener, with SCRAM.
     fn requires_login(&self) -> bool {
         let security = &self.cluster.config.security;
         security.sasl.is_some()
@@ -252,7 +254,8 @@ async fn is_kafka_4(cluster: &Cluster) -> bool {
         && TargetFeatures::of(&cluster.client).await.is_ok_and(|features| !features.has_mirror_topics)
 }
 
-/// The principal under which the bundled broker forwards. Its ACLs on the source look like those of an application.
+/// The principal under which the bundled broker forwards. Its ACLs on the source look like those of an
+/// application.
 async fn forwarder(source: &Cluster, target: &Cluster) -> Option<String> {
     let check =
         ForwardingCheck { source_cluster_id: source.id.clone(), topics: Vec::new(), groups: Vec::new() };

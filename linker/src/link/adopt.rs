@@ -55,7 +55,8 @@ pub fn is_replaceable(target: &Client, configs: &Configs) -> bool {
 }
 
 impl Follow {
-    /// Replaces the target's topic `existing`, which the link cannot use as it is. Returns `false` unless the topic is empty.
+    /// Replaces the target's topic `existing`, which the link cannot use as it is. Returns `false` unless the
+    /// topic is empty.
     pub(super) async fn adopt(
         &self,
         name: &str,
@@ -81,7 +82,8 @@ impl Follow {
     }
 }
 
-/// Kafka can neither remove partitions nor delete a topic only if it is empty. So the topic rejects all batches before the last check.
+/// Kafka can neither remove partitions nor delete a topic only if it is empty. So the topic rejects all
+/// batches before the last check.
 async fn recreate(
     creator: &TopicCreator,
     target: &Client,
@@ -123,7 +125,8 @@ async fn recreate(
         alter_configs(target, &resource, &[restored]).await.map_err(failed())?;
         return deleted;
     }
-    // With ZooKeeper, a deletion takes a moment. If a client creates the topic again first, the next comparison starts over.
+    // With ZooKeeper, a deletion takes a moment. If a client creates the topic again first, the next
+    // comparison starts over.
     let until = env.elapsed() + REPLACED_WITHIN;
     loop {
         match creator.create(target, wanted).await {

@@ -1,8 +1,9 @@
-//! Creates a mirror topic that is as durable as its source topic, with as many of the source's configs as the target accepts.
+//! Creates a mirror topic that is as durable as its source topic, with as many of the source's configs as the
+//! target accepts.
 //!
-//! A target may not know a config, or have a policy against its value (KIP-108), and its error does not reliably name the config.
-//! Requests with `validate_only` find the config, and their results also serve the link's other topics. The next comparison of
-//! configs reports what is missing.
+//! A target may not know a config, or have a policy against its value (KIP-108), and its error does not
+//! reliably name the config. Requests with `validate_only` find the config, and their results also serve the
+//! link's other topics. The next comparison of configs reports what is missing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +30,8 @@ pub(super) struct WantedTopic {
     pub durability: Option<SourceDurability>,
 }
 
-/// Creates the topics of one link. It outlives a failed start of the link, so that the next start respects what the target responded.
+/// Creates the topics of one link. It outlives a failed start of the link, so that the next start respects
+/// what the target responded.
 #[derive(Default)]
 pub struct TopicCreator {
     pub(super) mutations: Mutations,
@@ -38,15 +40,16 @@ pub struct TopicCreator {
     rejected_topics: Rejections<NewTopic>,
     /// The configs, with their values, that a search has omitted.
     omitted: Mutex<BTreeSet<(String, String)>>,
-    /// The results of validations, for topics without their names. A valid topic uses quota, so a search that the quota interrupts
-    /// would never end if it started from scratch.
+    /// The results of validations, for topics without their names. A valid topic uses quota, so a search that
+    /// the quota interrupts would never end if it started from scratch.
     valid: Mutex<BTreeSet<NewTopic>>,
     invalid: Rejections<NewTopic>,
 }
 
 impl TopicCreator {
     /// # Errors
-    /// The target does not respond, throttles the link, or rejects the topic whichever optional configs are omitted.
+    /// The target does not respond, throttles the link, or rejects the topic whichever optional configs are
+    /// omitted.
     pub(super) async fn create(&self, target: &Client, wanted: &WantedTopic) -> Result<(), LinkerError> {
         let topic = &wanted.topic;
         let mut outcome = self.rejected_topics.check(topic, target.env().elapsed());
@@ -112,8 +115,8 @@ impl TopicCreator {
         Ok(defaults)
     }
 
-    /// The whole topic comes first, because a config may be invalid only in combination with another one. A rejected request uses no
-    /// quota.
+    /// The whole topic comes first, because a config may be invalid only in combination with another one. A
+    /// rejected request uses no quota.
     async fn create_accepted_part(
         &self,
         target: &Client,
@@ -159,7 +162,8 @@ impl TopicCreator {
         self.mutations.send(target, |client| async move { create_topic(&client, topic.clone()).await }).await
     }
 
-    /// `rejected` without the optional configs that the target rejects. `None` if omitting configs does not help.
+    /// `rejected` without the optional configs that the target rejects. `None` if omitting configs does not
+    /// help.
     async fn search(&self, target: &Client, rejected: &NewTopic) -> Result<Option<NewTopic>, ClientError> {
         let optional: Vec<(String, String)> =
             rejected.configs.clone().into_iter().filter(|(key, _)| !is_required(key)).collect();

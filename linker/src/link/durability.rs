@@ -1,6 +1,8 @@
-//! Makes the topics of a Kafka target as durable as the source's, and observes both sides for the gate `durability`.
+//! Makes the topics of a Kafka target as durable as the source's, and observes both sides for the gate
+//! `durability`.
 //!
-//! The link never weakens a default of the target, and keeps the values that an operator has set on a target topic.
+//! The link never weakens a default of the target, and keeps the values that an operator has set on a target
+//! topic.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,8 @@ use towpath_wire::client::admin::{ConfigSource, NewTopic, TopicDefaults, describ
 use super::follow::Follow;
 use super::settings::{Configs, MIN_IN_SYNC, TIERING, UNCLEAN_ELECTIONS, is_tiered, value};
 
-/// The usual replication of a production cluster. It stands for an unknown default, and for the object store of a bundled source.
+/// The usual replication of a production cluster. It stands for an unknown default, and for the object store
+/// of a bundled source.
 const USUAL_REPLICAS: usize = 3;
 const USUAL_MIN_IN_SYNC: usize = 2;
 
@@ -42,8 +45,8 @@ impl SourceDurability {
         self
     }
 
-    /// The variants of `topic` to request, the most durable first. The first one may have more replicas than there are `brokers`,
-    /// because a KRaft controller also assigns replicas to a broker that is restarting.
+    /// The variants of `topic` to request, the most durable first. The first one may have more replicas than
+    /// there are `brokers`, because a KRaft controller also assigns replicas to a broker that is restarting.
     pub fn candidates(&self, topic: &NewTopic, defaults: &TopicDefaults, brokers: usize) -> Vec<NewTopic> {
         let default = defaults.replication_factor.map(usize::from);
         let wanted = self.durability.replicas.max(default.unwrap_or(brokers.min(USUAL_REPLICAS)));
@@ -66,7 +69,8 @@ impl SourceDurability {
         factors.into_iter().map(variant).collect()
     }
 
-    /// The configs to set on an existing target topic. Tiered storage is not among them, because Kafka before 3.9 cannot disable it.
+    /// The configs to set on an existing target topic. Tiered storage is not among them, because Kafka before
+    /// 3.9 cannot disable it.
     pub fn raised_configs(&self, topic: &TopicMetadata, configs: &Configs) -> BTreeMap<String, String> {
         // Replicas that are still catching up do not count, or the topic would reject the mirror's writes.
         let mut raised = self.stronger_configs(in_sync_replicas(topic), configs);

@@ -1,8 +1,9 @@
-//! Keeps a link's mirror topics in sync with their source topics: topics, partition counts, configs, leaders, identity.
+//! Keeps a link's mirror topics in sync with their source topics: topics, partition counts, configs, leaders,
+//! identity.
 //!
-//! Compares both clusters every few seconds, and immediately when a broker fails or rejects a partition. Differences are listed
-//! by [`Follow::differences`]; a change that would make the mirror wrong halts its partitions. While producers write to the
-//! target, the source follows ([`super::follow_back`]).
+//! Compares both clusters every few seconds, and immediately when a broker fails or rejects a partition.
+//! Differences are listed by [`Follow::differences`]; a change that would make the mirror wrong halts its
+//! partitions. While producers write to the target, the source follows ([`super::follow_back`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -141,7 +142,8 @@ impl Follow {
         self.differences.lock().iter().cloned().collect()
     }
 
-    /// What kept topics from being mirrored at the last comparison, and the configs that endanger records, each with its fix.
+    /// What kept topics from being mirrored at the last comparison, and the configs that endanger records,
+    /// each with its fix.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.problems.lock().clone();
         problems.extend(self.retention.problems(self.mirror.env.elapsed()).iter().map(LinkerError::one_line));
@@ -182,12 +184,12 @@ impl Follow {
         }
     }
 
-    /// Compares both clusters once: creates missing mirror topics, adds partitions, sets configs and assigns leaders.
-    /// A problem with one topic does not stop the others.
+    /// Compares both clusters once: creates missing mirror topics, adds partitions, sets configs and assigns
+    /// leaders. A problem with one topic does not stop the others.
     ///
     /// # Errors
-    /// A cluster does not respond, a topic that the plan names does not exist, or a target topic is not this link's
-    /// mirror. Of several problems the first is returned.
+    /// A cluster does not respond, a topic that the plan names does not exist, or a target topic is not this
+    /// link's mirror. Of several problems the first is returned.
     pub async fn sync_topics(&self) -> Result<(), LinkerError> {
         self.sync_with_listing(Duration::ZERO).await
     }
@@ -321,8 +323,8 @@ impl Follow {
         })
     }
 
-    /// Requests the named topics only, unless there are patterns: the list of all topics of a large cluster is
-    /// expensive.
+    /// Requests the named topics only, unless there are patterns: the list of all topics of a large cluster
+    /// is expensive.
     async fn source_topics(&self, age_max: Duration) -> Result<ClusterMetadata, LinkerError> {
         let source = &self.mirror.source;
         let failed = || LinkerError::cluster(Side::Source, "list topics");
@@ -340,7 +342,8 @@ impl Follow {
             return source.metadata(&Vec::from_iter(&names)).await.map_err(failed());
         }
         let mut all = source.metadata_all().await.map_err(failed())?;
-        // The list omits topics that the service may not describe. A request by name returns their authorization error.
+        // The list omits topics that the service may not describe. A request by name returns their
+        // authorization error.
         names.retain(|name| !all.topics.contains_key(name));
         if !names.is_empty() {
             all.topics.extend(source.metadata(&Vec::from_iter(&names)).await.map_err(failed())?.topics);
@@ -403,8 +406,9 @@ impl Follow {
         mirrored.is_some_and(|mirrored| SourceTopic::of(mirrored, Some(topic)) == SourceTopic::Recreated)
     }
 
-    /// Topics of an old cluster get their IDs when its `inter.broker.protocol.version` is raised to 2.8 (KIP-516).
-    /// Mirroring continues, and from then on detects when a topic is re-created under the same name.
+    /// Topics of an old cluster get their IDs when its `inter.broker.protocol.version` is raised to 2.8
+    /// (KIP-516). Mirroring continues, and from then on detects when a topic is re-created under the same
+    /// name.
     async fn take_over_ids(&self, selected: &Selected<'_>) -> Result<(), LinkerError> {
         for (name, topic) in selected {
             let unnamed = self.identities.lock().get(*name).is_some_and(Uuid::is_nil);
@@ -429,8 +433,8 @@ impl Follow {
         Ok(())
     }
 
-    /// Returns existing target topics that are not this link's mirror; remembers the source topic IDs of those that
-    /// are.
+    /// Returns existing target topics that are not this link's mirror; remembers the source topic IDs of
+    /// those that are.
     pub(super) async fn foreign(
         &self,
         selected: &Selected<'_>,
@@ -565,7 +569,8 @@ impl Follow {
         })
     }
 
-    /// Gives every partition a replicator, and every replicator the brokers that lead it. Returns the target's topics.
+    /// Gives every partition a replicator, and every replicator the brokers that lead it. Returns the
+    /// target's topics.
     pub(super) async fn place(&self, selected: &Selected<'_>) -> Result<ClusterMetadata, LinkerError> {
         let mirror = &self.mirror;
         let target = self.target_topics(selected).await?;
@@ -639,7 +644,8 @@ impl Follow {
         }
     }
 
-    /// The ID of the source topic that the mirror was created from. `listed` is the ID that the source reports now.
+    /// The ID of the source topic that the mirror was created from. `listed` is the ID that the source
+    /// reports now.
     fn mirrored_id(&self, topic: &str, listed: Uuid) -> Uuid {
         self.identities.lock().get(topic).copied().unwrap_or(listed)
     }
@@ -674,7 +680,8 @@ impl Follow {
 
     fn new_replicator(&self, id: TopicPartition, topic_id: Uuid, held: CopiedLog) -> Replicator {
         let mirrored = self.mirrored_id(&id.topic, topic_id);
-        // The clusters' leader epochs are unrelated, and after a producer move the target's log may have epochs of both.
+        // The clusters' leader epochs are unrelated, and after a producer move the target's log may have
+        // epochs of both.
         let has_moved = self.moved.lock().as_ref().is_some_and(|moved| moved.topics.contains(&id.topic));
         let last_epoch = if has_moved { -1 } else { held.last_epoch };
         let held = CopiedLog { last_epoch, ..held };
@@ -769,8 +776,8 @@ impl Follow {
         Ok(())
     }
 
-    /// Config changes for the target, each with the difference to report. Nothing is reported where the target's
-    /// default has the same value and it is only pinned on the topic.
+    /// Config changes for the target, each with the difference to report. Nothing is reported where the
+    /// target's default has the same value and it is only pinned on the topic.
     fn config_changes(
         &self,
         topic: &str,
@@ -824,7 +831,8 @@ impl Follow {
         let all_set = all.len() > 1
             && !has_rejected
             && alter_configs(&self.mirror.target, &resource, &all).await.is_ok();
-        // The policy `delete` comes last. Without the source's retention, it would delete records that the source keeps.
+        // The policy `delete` comes last. Without the source's retention, it would delete records that the
+        // source keeps.
         changes.sort_by_key(|(_, change)| enables_deletion(change));
         let mut lacks_retention = false;
         for (what, change) in changes {
@@ -893,7 +901,8 @@ pub(super) const OWN_CONFIGS: &str = "towpath.";
 pub(super) const RECREATED_FIX: &str = "if this was intended, run `towpath cancel FAMILY`, delete the target topic and link again; otherwise decide which \
      records to keep before producers write again";
 
-/// A producer on the target would map its keys to other partitions, and the producer cutover would extend the source for good.
+/// A producer on the target would map its keys to other partitions, and the producer cutover would extend the
+/// source for good.
 fn extra_partitions(name: &str, source: &TopicMetadata, target: &TopicMetadata) -> Option<LinkerError> {
     let (on_source, on_target) = (source.partitions.len(), target.partitions.len());
     (on_target > on_source).then(|| {

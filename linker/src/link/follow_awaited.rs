@@ -1,5 +1,5 @@
-//! Checks the offsets beyond the end of a mirror topic at which consumers wait, and reports to the target which of them the source
-//! lacks too. Only those are out of range.
+//! Checks the offsets beyond the end of a mirror topic at which consumers wait, and reports to the target
+//! which of them the source lacks too. Only those are out of range.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,7 +40,8 @@ impl Follow {
             Err(ClientError::Unsupported { .. }) => return Ok(()),
             response => response?.awaited,
         };
-        // The source of a halted partition may be truncated or another topic, so its end offset proves nothing.
+        // The source of a halted partition may be truncated or another topic, so its end offset proves
+        // nothing.
         awaited.retain(|one| {
             mirror.partition(&id(one)).is_some_and(|placed| placed.replicator.halted().is_none())
         });

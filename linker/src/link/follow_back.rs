@@ -1,5 +1,5 @@
-//! After the producer cutover, keeps the source in sync with the target: finds the source's leaders, and applies added
-//! partitions, config changes and record deletions to the source.
+//! After the producer cutover, keeps the source in sync with the target: finds the source's leaders, and
+//! applies added partitions, config changes and record deletions to the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,8 @@ impl Follow {
         self.set_findings(found, problems)
     }
 
-    /// Adds the partitions that were added on the target to the source, so that their records can be written back.
+    /// Adds the partitions that were added on the target to the source, so that their records can be written
+    /// back.
     async fn extend_source(
         &self,
         name: &str,
@@ -90,8 +91,8 @@ impl Follow {
         self.differ(found, name, format!("partitions: source {held}, target {wanted}"), &outcome);
     }
 
-    /// Copies config changes since the producer cutover to the source, unless they delete records. Restores the suspended
-    /// timestamp bounds and the removed overrides on the target.
+    /// Copies config changes since the producer cutover to the source, unless they delete records. Restores
+    /// the suspended timestamp bounds and the removed overrides on the target.
     async fn follow_settings(
         &self,
         selected: &Selected<'_>,
@@ -146,7 +147,8 @@ impl Follow {
         Ok(())
     }
 
-    /// The configs with which the target keeps fewer records than the source, from a new description of both sides.
+    /// The configs with which the target keeps fewer records than the source, from a new description of both
+    /// sides.
     pub async fn retention_problems(&self) -> Vec<LinkerError> {
         if self.mirror.origin() == Side::Target {
             let topics = self.mirrored();
@@ -192,7 +194,8 @@ impl Follow {
         Ok((described(Side::Source).await?, described(Side::Target).await?))
     }
 
-    /// Reports to the target which records it may delete, and repeats the target's DeleteRecords requests on the source.
+    /// Reports to the target which records it may delete, and repeats the target's DeleteRecords requests on
+    /// the source.
     async fn delete_at_source(
         &self,
         moved: &ProducersMove,
@@ -214,7 +217,8 @@ impl Follow {
         });
         let mut due = Vec::new();
         for (id, before) in deleted {
-            // DeleteRecords removes a prefix of the log, which would include the only copy of the omitted records.
+            // DeleteRecords removes a prefix of the log, which would include the only copy of the omitted
+            // records.
             match self.mirror.partition(&id).and_then(|placed| placed.replicator.omitted_from(0)) {
                 None => due.push((id, before)),
                 Some(omitted) if before > omitted.end => self.differ(

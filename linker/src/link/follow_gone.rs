@@ -1,8 +1,8 @@
-//! Distinguishes a topic that was deleted on the source from one that a starting broker does not know yet. The response is the
-//! same for both.
+//! Distinguishes a topic that was deleted on the source from one that a starting broker does not know yet.
+//! The response is the same for both.
 //!
-//! A new controller on ZooKeeper first sends its brokers no topics, and then all topics, once the brokers have opened their
-//! partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
+//! A new controller on ZooKeeper first sends its brokers no topics, and then all topics, once the brokers
+//! have opened their partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Attaches offset maps to partitions, and trims the maps. On a Kafka target the maps also identify the link's topics, because
-//! Kafka has no topic config to mark them.
+//! Attaches offset maps to partitions, and trims the maps. On a Kafka target the maps also identify the
+//! link's topics, because Kafka has no topic config to mark them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use uuid::Uuid;
 use super::adopt::{Content, content};
 use super::follow::Follow;
 
-/// Why the link cannot mirror `partitions` partitions into an existing topic of a Kafka target. `None` if the topic is empty, or
-/// already this link's mirror.
+/// Why the link cannot mirror `partitions` partitions into an existing topic of a Kafka target. `None` if the
+/// topic is empty, or already this link's mirror.
 ///
 /// # Errors
 /// The target does not respond.
@@ -48,7 +48,8 @@ impl Follow {
     pub(super) fn attach_map(&self, replicator: &Replicator, target_id: Uuid) {
         let (mirror, id) = (&self.mirror, &replicator.id);
         let ids = incarnation(replicator.source_topic_id(), target_id);
-        // A topic that was deleted on the target is mirrored again from scratch, unless producers have written to it.
+        // A topic that was deleted on the target is mirrored again from scratch, unless producers have
+        // written to it.
         let has_moved = self.moved.lock().is_some();
         let known =
             mirror.maps.get(id).filter(|known| has_moved || known.lock().incarnation().target == ids.target);
@@ -129,7 +130,8 @@ impl Follow {
             let seen = replicator.positions();
             let mut mapping = mapping.lock();
             mapping.trim(Both { source: seen.source_log_start, target: seen.target_log_start });
-            // Kafka saves log start offsets once a minute, so deleted fillers can return after a crash of all replicas.
+            // Kafka saves log start offsets once a minute, so deleted fillers can return after a crash of all
+            // replicas.
             if side == Side::Target
                 && mapping.keeps_offsets()
                 && *start < mapping.start().target
@@ -146,8 +148,8 @@ impl Follow {
         Ok(())
     }
 
-    /// Limits the deletions in repartition topics to the application's committed offsets on the source, where it resumes if the
-    /// target is lost.
+    /// Limits the deletions in repartition topics to the application's committed offsets on the source, where
+    /// it resumes if the target is lost.
     async fn keep_unconsumed(
         &self,
         mut due: Vec<(TopicPartition, i64)>,
@@ -168,7 +170,8 @@ impl Follow {
         Ok(due)
     }
 
-    /// Deletes the records on `side` that the other side has deleted before these offsets. Returns the rejections.
+    /// Deletes the records on `side` that the other side has deleted before these offsets. Returns the
+    /// rejections.
     pub(super) async fn delete_at(
         &self,
         side: Side,
@@ -193,7 +196,8 @@ impl Follow {
             .await
             .map_err(LinkerError::cluster(side, "delete records"))?;
         let refused = answered.into_iter().filter_map(|(id, outcome)| {
-            // A topic that is only compacted rejects DeleteRecords. Its log cleaner advances the log start offset.
+            // A topic that is only compacted rejects DeleteRecords. Its log cleaner advances the log start
+            // offset.
             let error = outcome.err().filter(|error| error.code() != Some(ResponseError::PolicyViolation))?;
             let what = format!("delete records of {id} that were deleted on the {}", side.other());
             Some((id, LinkerError::cluster(side, what)(error)))

@@ -1,7 +1,9 @@
-//! Finds the flows of MirrorMaker 2 that harm a migration. Both clusters would have the duplicates, so the diff cannot notice them.
+//! Finds the flows of MirrorMaker 2 that harm a migration. Both clusters would have the duplicates, so the
+//! diff cannot notice them.
 //!
 //! - A flow into the source copies every record again on the target, unless its offsets move with its topics.
-//! - A flow from the source to the target forms a loop with the link, which copies the target's new records to the source.
+//! - A flow from the source to the target forms a loop with the link, which copies the target's new records
+//!   to the source.
 //! - A flow from the source to a third cluster receives no records after the completion.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,12 +30,13 @@ use towpath_wire::client::{Capability, Client, TopicPartition};
 
 use crate::sampling::records_of;
 
-/// This many offsets are read at each end of a partition. Active topics have their keys at the tail, and compaction collects those of
-/// idle topics at the head.
+/// This many offsets are read at each end of a partition. Active topics have their keys at the tail, and
+/// compaction collects those of idle topics at the head.
 const SAMPLED_OFFSETS: i64 = 1_000;
 /// By default, MirrorMaker 2 stores its offsets once a minute.
 const ACTIVE_MS: i64 = 5 * 60_000;
-/// How long the checks of several plans share one observation. This is much shorter than the time between two stored offsets.
+/// How long the checks of several plans share one observation. This is much shorter than the time between two
+/// stored offsets.
 const SHARED_MAX: Duration = Duration::from_secs(10);
 /// No ACL is expected to name this topic.
 const UNUSED_TOPIC: &str = "towpath-describe-probe";
@@ -55,7 +58,8 @@ pub struct MirrorMakers {
     on_source: MirrorMakerFacts,
     /// The source's offsets topics that have records and cannot be read.
     unreadable: Vec<String>,
-    /// The target's offsets topics that are not mirror topics, each with the topics that its flow has written recently.
+    /// The target's offsets topics that are not mirror topics, each with the topics that its flow has written
+    /// recently.
     on_target: BTreeMap<String, BTreeSet<String>>,
     /// Whether the target may have offsets topics that the service may not describe.
     target_hides_topics: bool,
@@ -107,7 +111,8 @@ impl MirrorMakers {
         seen
     }
 
-    /// The flows that are known to duplicate records of the plan's topics. `is_mirrored` says whether any plan mirrors a topic.
+    /// The flows that are known to duplicate records of the plan's topics. `is_mirrored` says whether any
+    /// plan mirrors a topic.
     pub fn duplicating(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<LinkerError> {
         let missing = self.on_source.missing_offsets(plan).into_iter();
         let mut problems = Vec::from_iter(missing.map(|it| LinkerError::refused(it.message, it.fix)));
@@ -174,7 +179,8 @@ struct Observation {
     flows: Arc<MirrorMakers>,
 }
 
-/// What must be unchanged for an observation to apply. Each link creates topics on the target, so only its offsets topics count.
+/// What must be unchanged for an observation to apply. Each link creates topics on the target, so only its
+/// offsets topics count.
 #[derive(PartialEq)]
 struct Scope {
     clusters: [String; 2],
@@ -245,7 +251,8 @@ async fn hides_topics(client: &Client) -> bool {
     probed.topics.values().any(|topic| topic.error == Some(ResponseError::TopicAuthorizationFailed))
 }
 
-/// The aliases of the clusters that MirrorMaker 2 has copied one of `topics` to. A flow counts if its offset syncs cannot be read.
+/// The aliases of the clusters that MirrorMaker 2 has copied one of `topics` to. A flow counts if its offset
+/// syncs cannot be read.
 ///
 /// # Errors
 /// The source does not list its topics.
@@ -270,7 +277,8 @@ fn syncs_topic(alias: &str) -> String {
     format!("mm2-offset-syncs.{alias}.internal")
 }
 
-/// `None` if the topic is too large. It has one partition, and each key begins with a topic's name and its length in two bytes.
+/// `None` if the topic is too large. It has one partition, and each key begins with a topic's name and its
+/// length in two bytes.
 async fn synced_topics(source: &Client, syncs: &str) -> Result<Option<BTreeSet<String>>, LinkerError> {
     let ids = [TopicPartition::new(syncs, 0)];
     let [id] = &ids;

@@ -45,8 +45,8 @@ use crate::schemas::FamilySchemas;
 use follow::Follow;
 use other_topics::OtherTopics;
 
-/// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that job's type: `Diff`,
-/// `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.
+/// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that
+/// job's type: `Diff`, `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.
 pub struct Link {
     /// The active plan.
     pub plan: Arc<Plan>,
@@ -91,7 +91,8 @@ impl Link {
         Some(gate)
     }
 
-    /// Whether the producers change clusters by redeployment, so that the link copies direct writes without a command.
+    /// Whether the producers change clusters by redeployment, so that the link copies direct writes without a
+    /// command.
     pub fn mirrors_both_ways(&self) -> bool {
         self.mirror.mirrors_both_ways(&self.journal)
     }

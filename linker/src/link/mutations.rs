@@ -1,8 +1,9 @@
 //! Sends the requests that count towards a cluster's controller mutation quota (KIP-599).
 //!
-//! A broker mutes a throttled connection, so these requests have a client of their own: the link's client also sends the holders'
-//! heartbeats. During the throttle time, a request fails without being sent. It does not wait, because the comparison that sends it
-//! also finds the new leaders of the topics that are already mirrored.
+//! A broker mutes a throttled connection, so these requests have a client of their own: the link's client
+//! also sends the holders' heartbeats. During the throttle time, a request fails without being sent. It does
+//! not wait, because the comparison that sends it also finds the new leaders of the topics that are already
+//! mirrored.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_wire::client::{Client, ClientConfig, ClientError, ThrottleWatch};
 
-/// After a successful request, the next one waits for a shorter throttle time than this on the muted connection.
+/// After a successful request, the next one waits for a shorter throttle time than this on the muted
+/// connection.
 const MUTED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]

@@ -20,7 +20,8 @@ pub(crate) async fn producer_expiry_ms(cluster: &Client) -> u64 {
             configs.get("producer.id.expiration.ms").or(configs.get("transactional.id.expiration.ms"))?;
         config.value.as_ref()?.parse::<u64>().ok()
     });
-    // If the brokers hide their configs, their default applies. No API marks KIP-854, but Fetch version 15 came after it.
+    // If the brokers hide their configs, their default applies. No API marks KIP-854, but Fetch version 15
+    // came after it.
     let has_kip_854 = cluster.supports(ApiKey::Fetch as i16, 15);
     expiries.max().unwrap_or(if has_kip_854 {
         PRODUCER_EXPIRY_DEFAULT_MS

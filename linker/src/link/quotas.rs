@@ -1,7 +1,8 @@
 //! `security: copy`: copies the quotas of the users that the family's ACLs name.
 //!
-//! Like ACLs, quotas are only added. A limit that the target already has is kept, because the clusters may differ in size. Default
-//! quotas and those of a client ID alone are not copied: they would also throttle clients outside the family.
+//! Like ACLs, quotas are only added. A limit that the target already has is kept, because the clusters may
+//! differ in size. Default quotas and those of a client ID alone are not copied: they would also throttle
+//! clients outside the family.
 
 use std::collections::{BTreeMap, BTreeSet};
 

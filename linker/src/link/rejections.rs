@@ -1,4 +1,5 @@
-//! Remembers the requests that a cluster has rejected, so that the comparison of topics does not repeat them every few seconds.
+//! Remembers the requests that a cluster has rejected, so that the comparison of topics does not repeat them
+//! every few seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,8 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_wire::client::ClientError;
 
-/// An operator may change the cluster's policy, so a request is repeated after a delay, which doubles with each rejection.
+/// An operator may change the cluster's policy, so a request is repeated after a delay, which doubles with
+/// each rejection.
 const DELAY_MIN: Duration = Duration::from_secs(60);
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
 
@@ -52,8 +54,8 @@ impl<R: Ord> Rejections<R> {
     }
 }
 
-/// Whether the cluster objects to the content of the request. A missing permission does not count, because a new ACL must take
-/// effect at once.
+/// Whether the cluster objects to the content of the request. A missing permission does not count, because a
+/// new ACL must take effect at once.
 pub(super) fn is_rejection(error: &ClientError) -> bool {
     use ResponseError as E;
     matches!(error.code(), Some(E::InvalidConfig | E::PolicyViolation | E::InvalidRequest))

@@ -1,5 +1,5 @@
-//! Notices that another tool, such as Strimzi's User Operator, removes the ACLs and passwords that the link has copied. The link
-//! copies them again, but the applications on the target fail in between.
+//! Notices that another tool, such as Strimzi's User Operator, removes the ACLs and passwords that the link
+//! has copied. The link copies them again, but the applications on the target fail in between.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::retention::ALARM_MINUTES;
 
 #[derive(Default)]
 pub(super) struct RemovalWatch {
-    /// What the target lacked at the latest comparison. A broker may list a new ACL late, so that alone shows no removal.
+    /// What the target lacked at the latest comparison. A broker may list a new ACL late, so that alone shows
+    /// no removal.
     missing: BTreeSet<String>,
     /// What the target lacked once, and had at a later comparison.
     copied: BTreeSet<String>,

@@ -1,7 +1,8 @@
 //! Finds the configs with which the target keeps fewer records than the source.
 //!
-//! The source is the copy for a rollback, so the link never copies such a value to it. The usual cause is a topic operator, such as
-//! Strimzi's, which periodically removes the overrides that its own definition of the topic lacks.
+//! The source is the copy for a rollback, so the link never copies such a value to it. The usual cause is a
+//! topic operator, such as Strimzi's, which periodically removes the overrides that its own definition of the
+//! topic lacks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +24,8 @@ const WATCHED: [&str; 7] = [
     "max.compaction.lag.ms",
     MESSAGE_BYTES,
 ];
-/// The link restores an override within seconds, so the alarm must last until the operator's next reconciliation.
+/// The link restores an override within seconds, so the alarm must last until the operator's next
+/// reconciliation.
 pub(super) const ALARM_MINUTES: u64 = 5;
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;
@@ -82,7 +84,8 @@ enum Cause {
 }
 
 impl RetentionWatch {
-    /// Returns the overrides to restore on the target. `is_copied_back` says whether the source follows the target in a config.
+    /// Returns the overrides to restore on the target. `is_copied_back` says whether the source follows the
+    /// target in a config.
     pub fn observe(
         &self,
         topic: &str,

@@ -1,7 +1,7 @@
 //! Which permissions Towpath has on both clusters, of those that `towpath plan permissions` prints.
 //!
-//! Commands and `status` report a missing permission with the command that grants it. Granting it needs no restart: mirroring
-//! continues with the next fetch.
+//! Commands and `status` report a missing permission with the command that grants it. Granting it needs no
+//! restart: mirroring continues with the next fetch.
 
 mod administrator;
 mod allowed;
@@ -34,8 +34,8 @@ use towpath_linker_mirror::Mirror;
 
 use self::allowed::Allowed;
 
-/// The number of topic checks per permission check while no request is denied. Each makes the source's authorizer evaluate every
-/// topic and operation.
+/// The number of topic checks per permission check while no request is denied. Each makes the source's
+/// authorizer evaluate every topic and operation.
 const TOPIC_CHECKS_PER_POLL: u32 = 6;
 /// The minimum interval between checks, however many requests the source denies.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -110,7 +110,8 @@ impl<'a> PermissionCheck<'a> {
         PermissionCheck { plan, topics: mirror.topics(), source, target, features: mirror.features }
     }
 
-    /// Checks the service's permissions that `selects` accepts. Boxed, because the commands that await it are nested deeply.
+    /// Checks the service's permissions that `selects` accepts. Boxed, because the commands that await it are
+    /// nested deeply.
     fn check(
         &self,
         selects: impl Fn(&Right) -> bool,
@@ -217,7 +218,8 @@ impl Rights {
         self.missing.lock().clone()
     }
 
-    /// Present if forwarded groups bypassed the source's ACLs at the last check. Either authorizer can change after `link`.
+    /// Present if forwarded groups bypassed the source's ACLs at the last check. Either authorizer can change
+    /// after `link`.
     pub fn forwarding_alarm(&self) -> Option<String> {
         self.forwarding_alarm.lock().clone()
     }
@@ -235,7 +237,8 @@ impl Rights {
             }
             // Optional permissions may never be granted.
             let complete = self.missing.lock().iter().all(|evaluated| !evaluated.right.is_required());
-            // While a required permission is missing, frequent checks show the operator that a grant has worked.
+            // While a required permission is missing, frequent checks show the operator that a grant has
+            // worked.
             let check = Duration::from_millis(self.mirror.limits.topic_check_ms);
             let wait = if complete { check * TOPIC_CHECKS_PER_POLL } else { check };
             tokio::select! {
@@ -243,7 +246,8 @@ impl Rights {
                 () = env.sleep(wait) => {}
                 () = self.mirror.refused(), if complete => {}
             }
-            // The source denies every request until the permission is granted, so the rate of checks needs a limit.
+            // The source denies every request until the permission is granted, so the rate of checks needs a
+            // limit.
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = env.sleep(CHECK_INTERVAL_MIN) => {}

@@ -1,9 +1,10 @@
 //! Which configs of a source topic are copied to its mirror, from whatever level they come. Pure.
 //!
-//! A topic's effective configs come from the topic, the brokers (`log.retention.hours`, `message.max.bytes`, …) and Kafka's
-//! defaults, which differ between versions. A source returns the effective value, and that is what is compared. Configs that
-//! affect producers and consumers are set on the mirror topic itself, even where the target's default is the same: otherwise a
-//! change of that default would reach the mirror, and delete what the source keeps.
+//! A topic's effective configs come from the topic, the brokers (`log.retention.hours`, `message.max.bytes`,
+//! …) and Kafka's defaults, which differ between versions. A source returns the effective value, and that is
+//! what is compared. Configs that affect producers and consumers are set on the mirror topic itself, even
+//! where the target's default is the same: otherwise a change of that default would reach the mirror, and
+//! delete what the source keeps.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use super::follow::OWN_CONFIGS;
 /// All configs of a topic, as its cluster describes them.
 pub type Configs = BTreeMap<String, ConfigValue>;
 
-/// The configs that affect clients: which records are accepted, how long they are retained, and how they are compacted.
+/// The configs that affect clients: which records are accepted, how long they are retained, and how they are
+/// compacted.
 const COPIED: &[&str] = &[
     "cleanup.policy",
     "delete.retention.ms",
@@ -28,7 +30,8 @@ const COPIED: &[&str] = &[
     "retention.bytes",
     "retention.ms",
 ];
-/// The configs that decide which records a topic deletes. With its own defaults, a target could delete records that the source keeps.
+/// The configs that decide which records a topic deletes. With its own defaults, a target could delete
+/// records that the source keeps.
 pub(super) const RETAINING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 const TIMESTAMPS: &str = "message.timestamp.type";
 /// Both bounds in one, until Kafka 3.9; it applies where they are not set (KIP-937).
@@ -37,12 +40,13 @@ const BEFORE: &str = "message.timestamp.before.max.ms";
 const AFTER: &str = "message.timestamp.after.max.ms";
 /// Before Kafka 4.0 the default of all three bounds.
 const NO_BOUND: &str = "9223372036854775807";
-/// A bound that the link has suspended. A Kafka cluster checks mirrored records like new ones, and would reject a backlog. The value is
-/// as good as [`NO_BOUND`], and tells the link's own setting from an operator's without any state in the service.
+/// A bound that the link has suspended. A Kafka cluster checks mirrored records like new ones, and would
+/// reject a backlog. The value is as good as [`NO_BOUND`], and tells the link's own setting from an
+/// operator's without any state in the service.
 const SUSPENDED: &str = "9223372036854775806";
 
-/// The configs that depend on how a cluster is operated, and are not kept equal; but see [`super::durability`]. A difference is
-/// reported if the entry has a reason.
+/// The configs that depend on how a cluster is operated, and are not kept equal; but see
+/// [`super::durability`]. A difference is reported if the entry has a reason.
 const CLUSTER_SPECIFIC: &[(&str, Option<&str>)] = &[
     (MIN_IN_SYNC, Some("the object store replicates the target's data")),
     (UNCLEAN_ELECTIONS, Some("the target has no replica that can miss an acknowledged record")),
@@ -69,7 +73,8 @@ pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
 pub(super) const TIERING: &str = "remote.storage.enable";
 pub(super) const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 const OWN_SEGMENTS: &str = "the target sizes its segments by its own limits";
-/// Copied from the topic's own configs only: stored batches are already compressed as the brokers' config says.
+/// Copied from the topic's own configs only: stored batches are already compressed as the brokers' config
+/// says.
 const COMPRESSION: (&str, &str) = ("compression.type", "the target stores batches as they are sent");
 
 pub(super) fn value<'a>(configs: &'a Configs, key: &str) -> Option<&'a str> {
@@ -104,14 +109,15 @@ fn wanted(source: &Configs) -> BTreeMap<String, String> {
     wanted
 }
 
-/// Whether the topic itself has each config that a link copies from every version of Kafka. Clients set few of them, or none.
+/// Whether the topic itself has each config that a link copies from every version of Kafka. Clients set few
+/// of them, or none.
 pub(super) fn are_set_by_link(target: &Configs) -> bool {
     let mut always = COPIED.iter().filter(|name| ![BEFORE, AFTER, "max.compaction.lag.ms"].contains(*name));
     always.all(|name| target.get(*name).is_some_and(|config| config.source == ConfigSource::Resource))
 }
 
-/// The changes that give the source's topic the target's configs after a producer cutover. `None` resets a config to its default.
-/// The timestamp type is not copied, so that records keep their timestamps.
+/// The changes that give the source's topic the target's configs after a producer cutover. `None` resets a
+/// config to its default. The timestamp type is not copied, so that records keep their timestamps.
 pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String, Option<String>> {
     let differs = |key: &String, value: &String| {
         source.get(key).is_some_and(|there| there.value.as_ref() != Some(value))
@@ -131,7 +137,8 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
     changes
 }
 
-/// The source's timestamp bounds that are suspended on the target. They apply there once producers have moved.
+/// The source's timestamp bounds that are suspended on the target. They apply there once producers have
+/// moved.
 pub(super) fn suspended(source: &Configs, target: &Configs) -> BTreeMap<String, String> {
     let mut wanted = wanted(source);
     let is_suspended =

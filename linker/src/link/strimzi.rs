@@ -1,5 +1,5 @@
-//! A plan's mirror topics and their users as `KafkaTopic` and `KafkaUser` resources. Strimzi's operators remove the configs, ACLs,
-//! quotas and passwords that no resource lists.
+//! A plan's mirror topics and their users as `KafkaTopic` and `KafkaUser` resources. Strimzi's operators
+//! remove the configs, ACLs, quotas and passwords that no resource lists.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,8 @@ pub async fn kafka_topics(plan: &Plan, target: &Client) -> Result<Vec<Value>, Li
     Ok(resources)
 }
 
-/// Each resource has all ACLs of its user, also those of other families, because the operator would remove the rest.
+/// Each resource has all ACLs of its user, also those of other families, because the operator would remove
+/// the rest.
 ///
 /// # Errors
 /// The target does not list its topics, ACLs, users or quotas.

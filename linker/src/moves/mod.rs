@@ -1,8 +1,9 @@
 //! Moves consumer groups: carries out what [`towpath_plans::transition`] decides, one step at a time.
 //!
-//! Each group has one task, its [`Owner`], and the service sends it commands through a [`Mover`]. A command runs [`steps`], which
-//! share a [`run`]. Between commands the owner does the group's [`duties`]. All of these act on a [`group::LinkedGroup`]:
-//! [`source_side`] stops the group on the source and releases it, and [`observe`] gathers what the gates evaluate.
+//! Each group has one task, its [`Owner`], and the service sends it commands through a [`Mover`]. A command
+//! runs [`steps`], which share a [`run`]. Between commands the owner does the group's [`duties`]. All of
+//! these act on a [`group::LinkedGroup`]: [`source_side`] stops the group on the source and releases it, and
+//! [`observe`] gathers what the gates evaluate.
 
 mod batching;
 mod duties;
@@ -23,6 +24,6 @@ pub use mover::{Mover, Reservation};
 pub use observe::ready::Blocked;
 pub(crate) use observe::{has_stream_time, is_own_topic, not_forwardable};
 pub use owner::Owner;
-pub use recovery_sheet::ways_back;
+pub use recovery_sheet::recovery_sheets;
 pub use source_side::alone::{Lost, ReadsOn, SourceAlone};
 pub use steps::failpoint;

@@ -1,4 +1,5 @@
-//! The service's handle of one group. It sends commands to the group's owner, and reads what the owner publishes.
+//! The service's handle of one group. It sends commands to the group's owner, and reads what the owner
+//! publishes.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +53,8 @@ impl Unfinished {
 }
 
 impl Mover {
-    /// The handle of `group`, and the task that serves it, which the caller spawns. The group's record comes from the journal.
+    /// The handle of `group`, and the task that serves it, which the caller spawns. The group's record comes
+    /// from the journal.
     pub fn new(family: Arc<FamilyGroups>, group: GroupPlan, target: TargetGroup) -> (Arc<Mover>, Owner) {
         let group = Arc::new(LinkedGroup::new(family, group, target));
         let (commands, on_command) = mpsc::channel(1);
@@ -93,7 +95,8 @@ impl Mover {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupCompletion> {
-        // `complete --when-ready` repeats its dry run, which takes seconds. As a command, it would make the owner reject a rollback.
+        // `complete --when-ready` repeats its dry run, which takes seconds. As a command, it would make the
+        // owner reject a rollback.
         if request.dry_run && request.when_ready_ms.is_some() {
             return CommandResult::of(Box::pin(self.group.complete(request, operation)).await);
         }
@@ -192,7 +195,8 @@ impl Mover {
         self.published.borrow().is_window_current
     }
 
-    /// How long the group stays held without this service. A partial cutover holds the group on both clusters.
+    /// How long the group stays held without this service. A partial cutover holds the group on both
+    /// clusters.
     pub fn hold_timeout_ms(&self) -> Option<u64> {
         let on_source = self.group.source.hold_timeout_ms(&self.record());
         on_source.into_iter().chain(self.group.target.hold_timeout_ms()).min()
@@ -260,8 +264,8 @@ impl Mover {
         }
     }
 
-    /// Sends a command to the owner and waits for its result. The command is withdrawn if `aborted` resolves, or the group is
-    /// stopped, before it has begun.
+    /// Sends a command to the owner and waits for its result. The command is withdrawn if `aborted` resolves,
+    /// or the group is stopped, before it has begun.
     async fn send<T>(
         &self,
         queue: &mpsc::Sender<Queued>,

@@ -1,5 +1,5 @@
-//! The recovery sheet of a move: how to move the group to the other cluster with Kafka's own tools, if Towpath and its store are
-//! lost. Every command in it is complete.
+//! The recovery sheet of a move: how to move the group to the other cluster with Kafka's own tools, if
+//! Towpath and its store are lost. Every command in it is complete.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl LinkedGroup {
 ///
 /// # Errors
 /// The service configuration lacks one of the family's clusters, or that cluster's settings are invalid.
-pub fn ways_back(
+pub fn recovery_sheets(
     config: &ServiceConfig,
     record: &FamilyRecord,
 ) -> Result<BTreeMap<String, String>, LinkerError> {

@@ -1,4 +1,5 @@
-//! The observations of the gates `capacity` and `kafkajs`. The bundled broker has measured the producers while it forwarded them.
+//! The observations of the gates `capacity` and `kafkajs`. The bundled broker has measured the producers
+//! while it forwarded them.
 
 use std::collections::BTreeSet;
 

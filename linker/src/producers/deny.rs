@@ -1,6 +1,8 @@
-//! `--deny-direct`: deny ACLs keep forgotten producers from writing to the source, until the producers are rolled back.
+//! `--deny-direct`: deny ACLs keep forgotten producers from writing to the source, until the producers are
+//! rolled back.
 //!
-//! Each principal is denied by name. A deny ACL for `User:*` overrides every grant, so it would stop the link and forwarding too.
+//! Each principal is denied by name. A deny ACL for `User:*` overrides every grant, so it would stop the link
+//! and forwarding too.
 
 use towpath_linker_base::cluster::acls::{add_acls, list_acls, remove_acls};
 use towpath_linker_base::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
@@ -13,7 +15,8 @@ use super::route::described;
 use super::{Direct, Producers};
 
 impl Producers {
-    /// The principals that the source's ACLs allow to write the topics, except this service and the target's broker.
+    /// The principals that the source's ACLs allow to write the topics, except this service and the target's
+    /// broker.
     ///
     /// # Errors
     /// The ACLs do not distinguish the applications from those two principals.
@@ -39,7 +42,8 @@ impl Producers {
         };
         let mut ours = vec![source.config.security.sasl.as_ref().and_then(Sasl::principal)];
         ours.extend(described(&self.link, topics.clone()).await?.topics.pop().map(|topic| topic.forwards_as));
-        // The ACLs are listed by resource ID, such as `sa-1a2b`, so an API key or an integer ID would not exempt Towpath.
+        // The ACLs are listed by resource ID, such as `sa-1a2b`, so an API key or an integer ID would not
+        // exempt Towpath.
         let are_resource_ids = ours.iter().all(|own| own.as_ref().is_some_and(|own| own.contains('-')));
         if source.client.managed_service() == Some(ManagedService::ConfluentCloud) && !are_resource_ids {
             return Err(refused(

@@ -1,4 +1,5 @@
-//! The observations of the gate `direct-writers`: the latest direct writes to the source, and their quiet periods.
+//! The observations of the gate `direct-writers`: the latest direct writes to the source, and their quiet
+//! periods.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -78,7 +79,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Describes the topics on the target, once its brokers have had the time to count the forwarded offsets before `ends`.
+    /// Describes the topics on the target, once its brokers have had the time to count the forwarded offsets
+    /// before `ends`.
     async fn describe_through(
         &self,
         record: &ProducersMove,
@@ -144,7 +146,8 @@ impl Producers {
         (after_ms == last_ms).then_some(length_ms)
     }
 
-    /// The last direct write of each partition, if it has no timestamp and no forwarded record shows that it is old.
+    /// The last direct write of each partition, if it has no timestamp and no forwarded record shows that it
+    /// is old.
     async fn undated(&self, states: &States<'_>, ends: &Ends, declared: &Ends) -> Vec<DirectWrites> {
         let (source, since_ms) = (&self.link.source.client, self.link.env.now_ms() - DIRECT_WRITES_MS);
         let (returned, mut undated) = (ends_of(&self.record()), Vec::new());
@@ -222,7 +225,8 @@ fn unforwarded_range(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) ->
 async fn history(link: &Link, ends: &Ends, last_ms: i64) -> Result<WriteHistory, ClientError> {
     let (source, ids) = (&link.source.client, Vec::from_iter(ends.keys().cloned()));
     let mut history = WriteHistory { first_ms: last_ms, ..WriteHistory::default() };
-    // The time before a record is a silence only once an earlier record is found; otherwise the topic begins there.
+    // The time before a record is a silence only once an earlier record is found; otherwise the topic begins
+    // there.
     let (mut age_ms, mut before_first_ms) = (FIRST_SAMPLE_AGE_MS, 0);
     loop {
         // The last sample finds the oldest record, however long ago a rare producer has written it.

@@ -1,5 +1,5 @@
-//! The completion of a migration: the mirror topics become ordinary topics of the target, and records are no longer written back
-//! to the source.
+//! The completion of a migration: the mirror topics become ordinary topics of the target, and records are no
+//! longer written back to the source.
 
 use std::time::Duration;
 
@@ -94,7 +94,8 @@ impl Producers {
         self.await_order_checks().await
     }
 
-    /// A super user can write in spite of deny ACLs. Without them, only the quiet period shows that a slow producer has moved.
+    /// A super user can write in spite of deny ACLs. Without them, only the quiet period shows that a slow
+    /// producer has moved.
     async fn check_source_unwritten(&self, is_denied: bool) -> Result<(), LinkerError> {
         let link = &self.link;
         let Some(writes) = self.source_writes().filter(|writes| writes.last_write_ms.is_some()) else {

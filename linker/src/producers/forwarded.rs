@@ -1,7 +1,8 @@
 //! Which offsets of the source were forwarded by the target, and when the others appeared.
 //!
-//! A broker counts forwarded offsets in memory, and a broker that crashes cannot know what became of its requests in flight. So the
-//! service joins the ranges that the brokers report, keeps the result in the store, and reads the batches between two ranges.
+//! A broker counts forwarded offsets in memory, and a broker that crashes cannot know what became of its
+//! requests in flight. So the service joins the ranges that the brokers report, keeps the result in the
+//! store, and reads the batches between two ranges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,8 @@ const PRECEDING_OFFSETS: i64 = 2_000;
 const FETCHES_MAX: usize = 16;
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// What is known of one partition. Times are those of the service's polls, because records can carry any timestamp.
+/// What is known of one partition. Times are those of the service's polls, because records can carry any
+/// timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Account {
@@ -44,13 +46,15 @@ pub(super) struct Account {
     tail_ms: i64,
     /// When a broker last reported the end of `range`.
     reported_ms: i64,
-    /// The offsets in `range` that are attributed only by their time, because their batches have no producer ID or were too many.
+    /// The offsets in `range` that are attributed only by their time, because their batches have no producer
+    /// ID or were too many.
     pub unconfirmed: u64,
 }
 
 pub(super) type Accounts = BTreeMap<TopicPartition, Account>;
 
-/// The accounts by the ID of the mirror topic and by partition, so that they never apply to a later topic of the same name.
+/// The accounts by the ID of the mirror topic and by partition, so that they never apply to a later topic of
+/// the same name.
 type Saved = BTreeMap<String, BTreeMap<i32, Account>>;
 
 impl Account {
@@ -153,7 +157,8 @@ pub(super) fn reported(states: &[LinkTopicState], id: &TopicPartition) -> Forwar
     topic.and_then(|topic| topic.forwarded.get(id.partition as usize)).copied().unwrap_or_default()
 }
 
-/// The accounts of one family. Losing them is safe: earlier records then count as direct writes for one more quiet period.
+/// The accounts of one family. Losing them is safe: earlier records then count as direct writes for one more
+/// quiet period.
 pub(super) struct ForwardedOffsets {
     link: Arc<Link>,
     store: Arc<dyn ObjectStore>,
@@ -190,7 +195,8 @@ impl ForwardedOffsets {
         for (id, advanced) in
             stream::iter(updates).buffer_unordered(PARTITIONS_AT_ONCE).collect::<Vec<_>>().await
         {
-            // The offsets of a partition that cannot be read count as direct writes until a later poll can read them.
+            // The offsets of a partition that cannot be read count as direct writes until a later poll can
+            // read them.
             accounts.extend(advanced.ok().map(|account| (id, account)));
         }
     }

@@ -3,10 +3,11 @@
 //! 1. The producers and all groups pass their gates.
 //! 2. Each group stops, drains its input and output, and reports its final offsets.
 //! 3. The producers move. Their journal entry contains those offsets.
-//! 4. Each group records its offsets and resumes on the other side, or is undone if the producers did not move.
+//! 4. Each group records its offsets and resumes on the other side, or is undone if the producers did not
+//!    move.
 //!
-//! Step 3 decides for all groups, also after a crash (`ProducersMove::decided`). So no application resumes on a side that would
-//! reject its transactions, or whose changelogs the link still writes.
+//! Step 3 decides for all groups, also after a crash (`ProducersMove::decided`). So no application resumes on
+//! a side that would reject its transactions, or whose changelogs the link still writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +66,8 @@ impl Coordinator {
         (Coordinator { groups, gates, stopped, group_left, _ended: ended.drop_guard() }, participants)
     }
 
-    /// Lets the groups stop, and waits for all of them. `None` if one has failed, or has waited for its whole `pause_max`.
+    /// Lets the groups stop, and waits for all of them. `None` if one has failed, or has waited for its whole
+    /// `pause_max`.
     pub(super) async fn stop_groups(&mut self, env: &Env) -> Option<Stopped> {
         let stopping = async {
             self.gates.wait().await;

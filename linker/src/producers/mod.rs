@@ -1,11 +1,12 @@
 //! The producer cutover and its rollback, without an error for any producer.
 //!
-//! The target's broker buffers all produce requests ([`route`]) until both clusters have the same end offsets. Then one atomic
-//! operation on the target changes which cluster is written first, and the buffered requests continue there. The journal records
-//! that the move began; only the target knows whether it took effect, so a restarted service queries the target.
+//! The target's broker buffers all produce requests ([`route`]) until both clusters have the same end
+//! offsets. Then one atomic operation on the target changes which cluster is written first, and the buffered
+//! requests continue there. The journal records that the move began; only the target knows whether it took
+//! effect, so a restarted service queries the target.
 //!
-//! A Kafka target neither buffers nor forwards requests. There, a journal entry only reverses the link; producers change clusters
-//! afterwards, and the records that they write meanwhile are copied ([`strays`]).
+//! A Kafka target neither buffers nor forwards requests. There, a journal entry only reverses the link;
+//! producers change clusters afterwards, and the records that they write meanwhile are copied ([`strays`]).
 
 mod capacity;
 mod deny;
@@ -68,7 +69,8 @@ pub struct Producers {
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
     redeploy: parking_lot::Mutex<Option<ProducerRedeploy>>,
     throttled: parking_lot::Mutex<Vec<ThrottledClient>>,
-    /// Whether the source has a `client_bootstrap`. Direct writes are then listed even if no producer has reached the target.
+    /// Whether the source has a `client_bootstrap`. Direct writes are then listed even if no producer has
+    /// reached the target.
     follows_name: bool,
     transaction_alarms: parking_lot::Mutex<Vec<String>>,
     forwarded: forwarded::ForwardedOffsets,
@@ -94,7 +96,8 @@ pub struct Direct {
 }
 
 impl Direct {
-    /// Kafka Connect gives an exactly-once source task the transactional ID `GROUP-CONNECTOR-TASK`. Both names may contain hyphens.
+    /// Kafka Connect gives an exactly-once source task the transactional ID `GROUP-CONNECTOR-TASK`. Both
+    /// names may contain hyphens.
     fn is_stopped_task(&self, transactional_id: &str) -> bool {
         let Some((prefix, task)) = transactional_id.rsplit_once('-') else { return false };
         let mut owners = self
@@ -240,7 +243,8 @@ impl Producers {
         if self.copies_continuously() {
             self.link.mirror.prepare_copies().await;
         }
-        // The target's timestamp bounds depend on the direction, and owners redirect their producers when this command returns.
+        // The target's timestamp bounds depend on the direction, and owners redirect their producers when
+        // this command returns.
         if !self.link.mirror.features.keeps_offsets
             && let Err(error) = self.link.follow.sync_topics().await
         {
@@ -329,7 +333,8 @@ impl Producers {
                 }
                 Err(error) => return Err(error),
             };
-            // The broker rejects a transaction that it cannot forward, so its producer fails without losing or repeating a record.
+            // The broker rejects a transaction that it cannot forward, so its producer fails without losing
+            // or repeating a record.
             if verb == MoveKind::Rollback && request.allows(Risk::StrandedTransactions) {
                 report = report.accepting(GateName::OpenTransactions);
             }
@@ -357,8 +362,8 @@ impl Producers {
         }
     }
 
-    /// Journals the state after `event`. A write with an unknown outcome is retried until it is confirmed, because the mirror's
-    /// direction depends on it.
+    /// Journals the state after `event`. A write with an unknown outcome is retried until it is confirmed,
+    /// because the mirror's direction depends on it.
     async fn decide(
         &self,
         record: &ProducersMove,
@@ -573,7 +578,8 @@ fn destination(verb: MoveKind) -> Side {
     }
 }
 
-/// A point at which a test may kill the process: `producers:VERB:POINT`, see [`towpath_linker_base::failpoint`].
+/// A point at which a test may kill the process: `producers:VERB:POINT`, see
+/// [`towpath_linker_base::failpoint`].
 fn pass(verb: MoveKind, point: &str) {
     towpath_linker_base::failpoint::reach(|| format!("producers:{verb}:{point}"));
 }

@@ -16,7 +16,8 @@ use crate::link::Link;
 
 /// The maximum age of the fetch response from which the lag is evaluated.
 const FRESH_MS: i64 = 5_000;
-/// How far back transactions count, ms: the longest that Kafka allows by default. Earlier ones count as direct writes.
+/// How far back transactions count, ms: the longest that Kafka allows by default. Earlier ones count as
+/// direct writes.
 const TRANSACTIONS_MS: i64 = 15 * 60 * 1_000;
 
 impl Producers {
@@ -91,8 +92,8 @@ impl Producers {
         Ok(seen)
     }
 
-    /// The producers that recently wrote transactions directly to partitions that are not `declared`, by transactional ID where the
-    /// source reports it. `None` if no partition has recent transactions.
+    /// The producers that recently wrote transactions directly to partitions that are not `declared`, by
+    /// transactional ID where the source reports it. `None` if no partition has recent transactions.
     async fn transactional(
         &self,
         ids: &[TopicPartition],
@@ -109,7 +110,8 @@ impl Producers {
                     || (one.is_transactional && one.last_timestamp_ms >= since_ms)
                 {
                     has_any = true;
-                    // Where the source does not name it, a producer that has written only markers is the link's padding.
+                    // Where the source does not name it, a producer that has written only markers is the
+                    // link's padding.
                     let has_only_markers = one.last_sequence < 0 && one.transaction_start.is_none();
                     if !declared.contains_key(&id) && (has_names || !has_only_markers) {
                         named.insert(one.producer_id, format!("producer id {}", one.producer_id));

@@ -20,7 +20,8 @@ impl Producers {
         let changes_acls = if verb == MoveKind::Cutover { direct.deny } else { !record.denied.is_empty() };
         let mut permissions =
             PermissionCheck::of(&link.plan, &link.mirror).for_producers(changes_acls).await?;
-        // The bundled broker forwards under its own principal. Otherwise the applications return to the source themselves.
+        // The bundled broker forwards under its own principal. Otherwise the applications return to the
+        // source themselves.
         if verb == MoveKind::Rollback && !link.mirror.features.forwards_producers {
             permissions.extend(StopCheck::of_topics(&link.source).locking_out(&record.topics).await);
         }

@@ -1,4 +1,5 @@
-//! Observes which producers already connect through the bundled broker, and which topics are still written on the source directly.
+//! Observes which producers already connect through the bundled broker, and which topics are still written on
+//! the source directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +65,8 @@ impl Producers {
 
 #[derive(Default)]
 struct Watch {
-    /// During a takeover, a description waits for seconds. On a shared connection, it would delay the requests of a move.
+    /// During a takeover, a description waits for seconds. On a shared connection, it would delay the
+    /// requests of a move.
     connection: Option<Arc<Connection>>,
     partitions: BTreeMap<TopicPartition, Writes>,
     polls: u64,
@@ -146,7 +148,8 @@ struct Writes {
 }
 
 impl Writes {
-    /// The mirror can see a forwarded record before the broker has its acknowledgement, so this evaluates the previous high watermark.
+    /// The mirror can see a forwarded record before the broker has its acknowledgement, so this evaluates the
+    /// previous high watermark.
     fn observe(&mut self, end: i64, forwarded: Forwarded, now_ms: i64) {
         let is_direct = self.has_advanced && !(forwarded.from < self.end && self.end <= forwarded.to);
         self.direct_ms = if is_direct { now_ms } else { self.direct_ms.max(forwarded.passed_over_ms) };
@@ -154,7 +157,8 @@ impl Writes {
     }
 }
 
-/// The idempotent producers that recently wrote to these partitions directly, as far as the source lists them.
+/// The idempotent producers that recently wrote to these partitions directly, as far as the source lists
+/// them.
 async fn direct_producers(link: &Link, partitions: &[TopicPartition], since_ms: i64) -> Vec<String> {
     if partitions.is_empty() {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Whether any producer still writes to the side that the producers are leaving. They have moved only once none does.
+//! Whether any producer still writes to the side that the producers are leaving. They have moved only once
+//! none does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -72,8 +73,8 @@ impl Producers {
         last_writes
     }
 
-    /// `None` before the cutover, and once the source has been without direct writes for the quiet period. Reads only the
-    /// service's memory.
+    /// `None` before the cutover, and once the source has been without direct writes for the quiet period.
+    /// Reads only the service's memory.
     pub fn source_writes(&self) -> Option<RemainingWrites> {
         self.writes_to(Side::Source)
     }
@@ -84,7 +85,8 @@ impl Producers {
     }
 
     /// # Errors
-    /// A producer may have remained on the target after the rollback. Without the link, its records would not reach the source.
+    /// A producer may have remained on the target after the rollback. Without the link, its records would not
+    /// reach the source.
     pub fn check_target_unwritten(&self) -> Result<(), LinkerError> {
         let link = &self.link;
         let Some(writes) = self.target_writes().filter(|writes| writes.last_write_ms.is_some()) else {
@@ -138,8 +140,8 @@ impl Producers {
         (records * 1_000).div_ceil((now_ms - since_ms).max(1_000).unsigned_abs())
     }
 
-    /// How much longer the source must be without direct writes until all producers count as redeployed. `None` before the
-    /// cutover, and if the source cannot be sampled.
+    /// How much longer the source must be without direct writes until all producers count as redeployed.
+    /// `None` before the cutover, and if the source cannot be sampled.
     pub async fn remaining_quiet_ms(&self) -> Option<u64> {
         self.sample_periods(&self.last_move().filter(|moved| moved.side() == Side::Target)?).await.ok()?;
         self.source_writes().map_or(Some(0), |writes| writes.quiet_remaining_ms)
@@ -160,8 +162,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Whether another direct write follows a recent one. The link copies so quickly that an active producer seldom has a record
-    /// that is not copied.
+    /// Whether another direct write follows a recent one. The link copies so quickly that an active producer
+    /// seldom has a record that is not copied.
     pub(super) async fn is_source_written(&self) -> bool {
         let env = &self.link.env;
         let last_write_ms = || self.last_writes(&self.last_move()?).into_values().max();

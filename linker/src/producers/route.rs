@@ -95,8 +95,8 @@ impl Route<'_> {
         let (origin, copy) = (mirror.client(from), mirror.client(to));
 
         loop {
-            // The log end offset is needed, because producers with `acks=1` have acknowledgements for records above the high
-            // watermark.
+            // The log end offset is needed, because producers with `acks=1` have acknowledgements for records
+            // above the high watermark.
             let ends = offsets(origin, from, &ids, OffsetSpec::LogEnd).await?;
             if Safeguard::EqualEnds.is_off() {
                 return offsets(copy, to, &ids, OffsetSpec::LogEnd).await;
@@ -146,7 +146,8 @@ impl Route<'_> {
                 Err(error.message)
             }
             Ok(LinkTopicsResponse { error: None, .. }) => Ok(()),
-            // The client repeats a request whose response is lost, and another broker may still be processing the first one.
+            // The client repeats a request whose response is lost, and another broker may still be processing
+            // the first one.
             Ok(LinkTopicsResponse { error: Some(error), .. }) => {
                 settled(self.link, &self.link.target.client, self.begun)
                     .await
@@ -168,7 +169,8 @@ impl Route<'_> {
         }
     }
 
-    /// Resumes the producers on their previous side. If the request fails, the target resumes them at its timeout.
+    /// Resumes the producers on their previous side. If the request fails, the target resumes them at its
+    /// timeout.
     pub(super) async fn release(&self) {
         if let Err(error) = ask(&self.link.target.client, self.begun, TopicsOp::Release).await {
             tracing::info!(

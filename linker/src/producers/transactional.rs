@@ -1,5 +1,5 @@
-//! The checks that only topics with transactions need. The gates of a producer cutover use them, and they also run periodically,
-//! because an owner can redeploy a producer or change a config at any time.
+//! The checks that only topics with transactions need. The gates of a producer cutover use them, and they
+//! also run periodically, because an owner can redeploy a producer or change a config at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +27,8 @@ impl Producers {
     /// happens if a marker's `delete.retention.ms` ends before its producer ID expires.
     pub(super) async fn short_delete_retention(&self) -> Result<Option<ShortDeleteRetention>, LinkerError> {
         let link = &self.link;
-        // Only the Java client reads the internal topics of Kafka Streams. Faust uses the same names, and reads them with aiokafka.
+        // Only the Java client reads the internal topics of Kafka Streams. Faust uses the same names, and
+        // reads them with aiokafka.
         let mirrored = link.mirror.topics();
         let is_of_streams = |topic: &str| {
             link.plan.groups.iter().any(|group| {
@@ -58,7 +59,8 @@ impl Producers {
         let needed_ms = producer_expiry_ms(&link.source.client).await.max(DELETE_RETENTION_MIN_MS);
         compacted.retain(|_, ms| *ms < needed_ms);
         let topics = self.with_transactions(&Vec::from_iter(compacted.into_keys())).await?;
-        // The link copies configs from the side that is written first, except those that differed at the cutover.
+        // The link copies configs from the side that is written first, except those that differed at the
+        // cutover.
         let left = self.record().settings_left;
         let is_copied = !topics.iter().any(|topic| left.contains(&format!("{topic} delete.retention.ms")));
         let side = if is_copied { link.mirror.origin() } else { Side::Source };
@@ -66,7 +68,8 @@ impl Producers {
         Ok((!topics.is_empty()).then_some(ShortDeleteRetention { topics, needed_ms, bootstrap }))
     }
 
-    /// The ACLs without which the target would deny the family's transactional producers. A group's own cutover checks its output.
+    /// The ACLs without which the target would deny the family's transactional producers. A group's own
+    /// cutover checks its output.
     pub(super) async fn denied_transactional_ids(&self) -> Result<Vec<Permission>, LinkerError> {
         let (link, failed) = (&self.link, |side| LinkerError::cluster(side, "list ACLs"));
         let Listing::Acls(on_target) =
@@ -147,7 +150,8 @@ impl Producers {
         }
     }
 
-    /// For each transactional ID on the source, a number that changes when it writes. Empty unless a redeploy is in progress.
+    /// For each transactional ID on the source, a number that changes when it writes. Empty unless a redeploy
+    /// is in progress.
     async fn transaction_progress(&self) -> BTreeMap<String, i128> {
         let Some(redeploy) = self.redeploy().filter(|it| !it.direct_topics.is_empty()) else {
             return BTreeMap::new();
@@ -181,7 +185,8 @@ struct Twins {
 }
 
 impl Twins {
-    /// Both must have written in two consecutive intervals. One interval also covers a restart, or the timeout of the last transaction.
+    /// Both must have written in two consecutive intervals. One interval also covers a restart, or the
+    /// timeout of the last transaction.
     fn observe(&mut self, progress: BTreeMap<String, i128>) -> Vec<String> {
         let has_written =
             |id: &str| self.progress.get(id).zip(progress.get(id)).is_some_and(|(old, new)| old != new);

@@ -1,4 +1,5 @@
-//! `erasure check`: searches both logs, the bundled broker's stored bytes, the tables and the evidence for the values of one key.
+//! `erasure check`: searches both logs, the bundled broker's stored bytes, the tables and the evidence for
+//! the values of one key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use super::MeasuredFamily;
 use super::reading::{DECOMPRESSED_BYTES_MAX, REQUEST_TIMEOUT, RangeReader, Throttle, stored};
 use super::store::{inspect, is_bundled};
 
-/// Merging moves records to new objects during the search, so the store is listed until no listed object has vanished.
+/// Merging moves records to new objects during the search, so the store is listed until no listed object has
+/// vanished.
 const LISTINGS_MAX: usize = 6;
 const PARTITIONS_LISTED_MAX: usize = 20;
 

@@ -187,8 +187,8 @@ impl MeasuredFamily {
         Ok(CommandResult { exit_code, problem, outcome: Some(Outcome::Measured(Box::new(outcome))) })
     }
 
-    /// Records the measurements that say something new. Figures that change all the time count as new only after `drift_ms`, so
-    /// that polling the scorecard does not fill the evidence.
+    /// Records the measurements that say something new. Figures that change all the time count as new only
+    /// after `drift_ms`, so that polling the scorecard does not fill the evidence.
     pub async fn record_news(
         &self,
         mut measurements: Vec<Measurement>,

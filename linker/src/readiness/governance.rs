@@ -48,7 +48,8 @@ pub(crate) async fn measure(family: &MeasuredFamily, side: Side) -> Vec<Measurem
     each.map(|(check, result)| result.unwrap_or_else(|error| unobserved(check, &error))).collect()
 }
 
-/// The places that hold or process records on one side. The linking service and its store count for the target.
+/// The places that hold or process records on one side. The linking service and its store count for the
+/// target.
 #[derive(Default)]
 pub(crate) struct Places {
     pub places: Vec<Place>,

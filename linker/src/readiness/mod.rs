@@ -1,8 +1,8 @@
-//! Takes the measurements of the readiness scorecard, and records them in a family's evidence. `towpath_plans::readiness` evaluates
-//! them.
+//! Takes the measurements of the readiness scorecard, and records them in a family's evidence.
+//! `towpath_plans::readiness` evaluates them.
 //!
-//! Measurements use connections of their own, so that they never delay the mirror or a move, and so that they continue after the
-//! family is completed.
+//! Measurements use connections of their own, so that they never delay the mirror or a move, and so that they
+//! continue after the family is completed.
 
 pub(crate) mod cost;
 pub(crate) mod drills;

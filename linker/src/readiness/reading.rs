@@ -26,7 +26,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// The consumers that read a range together.
 pub(super) const READERS: usize = 4;
-/// A reader changes the partition after this many fetches, so that a read that ends early has covered many topics.
+/// A reader changes the partition after this many fetches, so that a read that ends early has covered many
+/// topics.
 const FETCHES_PER_TURN: usize = 16;
 
 pub(super) type Offsets = BTreeMap<TopicPartition, i64>;

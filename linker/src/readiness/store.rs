@@ -13,7 +13,8 @@ pub(super) fn is_bundled(client: &Client) -> bool {
     client.supports(MIRROR_APPEND, 0)
 }
 
-/// The brokers of a cluster keep their write-ahead logs in the store, so any of them lists and searches the records of all.
+/// The brokers of a cluster keep their write-ahead logs in the store, so any of them lists and searches the
+/// records of all.
 pub(super) async fn inspect(
     client: &Client,
     side: Side,
@@ -57,7 +58,8 @@ pub(super) async fn counters(client: &Client, side: Side) -> Option<Counters> {
 }
 
 impl Counters {
-    /// The read requests of all brokers; `None` if one has started or stopped meanwhile, because its count is incomplete.
+    /// The read requests of all brokers; `None` if one has started or stopped meanwhile, because its count is
+    /// incomplete.
     pub fn gets_since(&self, before: &Counters) -> Option<u64> {
         if !self.0.keys().eq(before.0.keys()) {
             return None;

@@ -25,7 +25,8 @@ pub(super) fn of(family: &MeasuredFamily) -> Vec<(Arc<ManagedTable>, TableRecord
     tables.into_iter().filter_map(|table| table.record().ok().map(|record| (table, record))).collect()
 }
 
-/// `None` if the family has no table. An unmasked table is shown but passes, because its topic may have no personal data.
+/// `None` if the family has no table. An unmasked table is shown but passes, because its topic may have no
+/// personal data.
 pub(crate) fn measure(family: &MeasuredFamily) -> Option<Measurement> {
     let tables = Some(of(family)).filter(|tables| !tables.is_empty())?;
     let (mut details, mut shortfalls, mut unmasked, mut overdue) = (Vec::new(), Vec::new(), 0, 0);

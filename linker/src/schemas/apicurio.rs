@@ -1,5 +1,5 @@
-//! The requests to Apicurio Registry's own API. Its Confluent-compatible API knows only one of the two kinds of id, and only the
-//! default group.
+//! The requests to Apicurio Registry's own API. Its Confluent-compatible API knows only one of the two kinds
+//! of id, and only the default group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

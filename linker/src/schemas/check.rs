@@ -23,8 +23,8 @@ struct Lookup {
     arrived: Option<Resolved>,
 }
 
-/// `usage` is the topic's according to `from`, the registry of the side that the clients leave. `is_written_there`: whether
-/// producers have written on the side of `to`.
+/// `usage` is the topic's according to `from`, the registry of the side that the clients leave.
+/// `is_written_there`: whether producers have written on the side of `to`.
 pub(super) async fn compare(
     from: &Registry,
     to: &Registry,
@@ -84,7 +84,8 @@ pub(super) async fn compare(
     Ok(found)
 }
 
-/// Looks up Apicurio's ids if both registries are Apicurio. Every other reference is added to `found.unchecked`.
+/// Looks up Apicurio's ids if both registries are Apicurio. Every other reference is added to
+/// `found.unchecked`.
 async fn other_formats(
     from: &Registry,
     to: &Registry,
@@ -94,7 +95,8 @@ async fn other_formats(
     let mut ids = BTreeSet::new();
     for (name, field) in [("keys", &sample.keys), ("values", &sample.values)] {
         ids.extend(field.other_in_headers.iter().copied());
-        // Apicurio's serializers can write either kind of id in 4 bytes, and its Confluent-compatible API resolves only one.
+        // Apicurio's serializers can write either kind of id in 4 bytes, and its Confluent-compatible API
+        // resolves only one.
         if let (Some(apicurio), Some(_)) = (&from.apicurio, &to.apicurio)
             && field.has_other_sizes
             && field.candidates.len() <= OTHER_IDS_MAX

@@ -1,11 +1,13 @@
-//! `schemas: copy`: imports subjects from the source's registry into the target's, with their ids and versions.
+//! `schemas: copy`: imports subjects from the source's registry into the target's, with their ids and
+//! versions.
 //!
-//! Two registries that both assign ids would sooner or later give one id to two schemas. So an imported subject stays in the mode
-//! IMPORT until the family ends: clients can look up its versions on the target, and register new ones only on the source. The
-//! source's registry is never written to, and has every schema that a rollback needs.
+//! Two registries that both assign ids would sooner or later give one id to two schemas. So an imported
+//! subject stays in the mode IMPORT until the family ends: clients can look up its versions on the target,
+//! and register new ones only on the source. The source's registry is never written to, and has every schema
+//! that a rollback needs.
 //!
-//! A family's records can also need a subject that the target's own producers already write to, such as one of a completed family.
-//! Such a subject is *open*: it keeps its mode and its settings.
+//! A family's records can also need a subject that the target's own producers already write to, such as one
+//! of a completed family. Such a subject is *open*: it keeps its mode and its settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,8 @@ pub(super) struct Round<'a> {
 /// What has been copied since the service started.
 #[derive(Default)]
 pub(super) struct Copier {
-    /// The id of each version that was read back from the target, by subject. This includes referenced subjects.
+    /// The id of each version that was read back from the target, by subject. This includes referenced
+    /// subjects.
     verified: BTreeMap<String, BTreeMap<u32, u32>>,
     /// The subjects that have the mode IMPORT only until the end of the round.
     borrowed: BTreeSet<String>,
@@ -67,7 +70,8 @@ impl Copier {
         let Registries { source, target, .. } = round.registries;
         let mut settings = source.settings(subject).await?;
         match settings.remove("alias") {
-            // The source redirects the requests for an alias, so the target would get a second subject with the same versions.
+            // The source redirects the requests for an alias, so the target would get a second subject with
+            // the same versions.
             Some(Value::String(original)) => {
                 self.copy_subject(round, &original, source.settings(&original).await?).await?;
                 self.copy_settings(target, subject, Map::from_iter([("alias".to_owned(), original.into())]))
@@ -88,7 +92,8 @@ impl Copier {
         Ok(())
     }
 
-    /// After a permanent delete, the next schema gets the same version number. So only the id shows that it is new.
+    /// After a permanent delete, the next schema gets the same version number. So only the id shows that it
+    /// is new.
     async fn has_changed(&self, round: &Round<'_>, subject: &str) -> Result<bool, LinkerError> {
         if !self.verified.contains_key(subject) && !round.listed.contains(subject) {
             return Ok(false);
@@ -116,7 +121,8 @@ impl Copier {
         if let Some(verified) = self.verified.get_mut(subject) {
             verified.retain(|version, _| present.contains(version));
         }
-        // A registry reuses only the highest version numbers, so the search ends at the first version that is unchanged.
+        // A registry reuses only the highest version numbers, so the search ends at the first version that is
+        // unchanged.
         let mut reused = BTreeSet::new();
         for &version in versions.iter().rev() {
             let Some(id) = self.id_of(subject, version) else { continue };
@@ -206,14 +212,16 @@ impl Copier {
         successor: &Schema,
     ) -> Result<bool, LinkerError> {
         let Registries { source, target, .. } = round.registries;
-        // After a restart, the evidence is that only imports have written the subject, and that the source has forgotten the older id.
+        // After a restart, the evidence is that only imports have written the subject, and that the source
+        // has forgotten the older id.
         Ok(self.id_of(subject, version) == Some(present.id)
             || (present.id < successor.id
                 && target.is_importing(subject, false).await?
                 && source.lookup(SchemaRef::Id(present.id), subject).await?.is_none()))
     }
 
-    /// Frees a version number. The target may have the last copy of a schema that records use, so another subject keeps its id.
+    /// Frees a version number. The target may have the last copy of a schema that records use, so another
+    /// subject keeps its id.
     async fn set_aside(
         &mut self,
         target: &Registry,

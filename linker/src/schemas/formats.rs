@@ -1,4 +1,5 @@
-//! How records name their schemas in the formats of Apicurio Registry and AWS Glue. `towpath_wire::schema_id` has Confluent's.
+//! How records name their schemas in the formats of Apicurio Registry and AWS Glue. `towpath_wire::schema_id`
+//! has Confluent's.
 
 use std::fmt;
 
@@ -9,7 +10,8 @@ use towpath_wire::schema_id::SchemaRef;
 pub enum OtherRef {
     GlobalId(u64),
     ContentId(u64),
-    /// Byte 0 and an 8-byte id of Apicurio. The clients' setting `apicurio.registry.use-id` says which kind it is.
+    /// Byte 0 and an 8-byte id of Apicurio. The clients' setting `apicurio.registry.use-id` says which kind
+    /// it is.
     EitherId(u64),
     /// Apicurio's headers name an artifact or a hash instead of an id.
     Artifact,
@@ -43,7 +45,8 @@ impl OtherRef {
         }
     }
 
-    /// A small 64-bit key with a timestamp after it, as in a window of Kafka Streams, reads as an id that ends in a zero byte.
+    /// A small 64-bit key with a timestamp after it, as in a window of Kafka Streams, reads as an id that
+    /// ends in a zero byte.
     pub fn may_be_windowed_key(self) -> bool {
         matches!(self, OtherRef::EitherId(id) if id.to_be_bytes()[7] == 0)
     }

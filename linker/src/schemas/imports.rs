@@ -1,6 +1,7 @@
 //! The subjects that each family keeps in the mode IMPORT, and their release when the family has ended.
 //!
-//! The lists are objects in the store, because a release must also work after a crash, and without the source's registry.
+//! The lists are objects in the store, because a release must also work after a crash, and without the
+//! source's registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,8 +34,9 @@ impl Imports {
         self.store.put(&path_of(&self.family), json.into()).await.map(drop).map_err(store_failed)
     }
 
-    /// Ends the mode IMPORT if the family has ended, and returns the number of subjects that had it. A subject that a linked
-    /// family copies keeps the mode, unless it is named after a topic that has been completed.
+    /// Ends the mode IMPORT if the family has ended, and returns the number of subjects that had it. A
+    /// subject that a linked family copies keeps the mode, unless it is named after a topic that has been
+    /// completed.
     ///
     /// # Errors
     /// The store or the registry fails. The list remains for the next attempt.

@@ -1,6 +1,7 @@
 //! The schemas of a family: the observations for the gate `schemas`, and `schemas: copy`.
 //!
-//! Nothing here runs unless both clusters have a `schema_registry`. The mirror never decodes records, so `sample` reads its own.
+//! Nothing here runs unless both clusters have a `schema_registry`. The mirror never decodes records, so
+//! `sample` reads its own.
 
 mod apicurio;
 mod check;
@@ -50,7 +51,8 @@ const FOLLOW_PER_SUBJECT: Duration = Duration::from_millis(50);
 const SAMPLE_MAX: Duration = Duration::from_secs(3);
 /// How long a gate waits for the copy, which continues in the background.
 const COPY_MAX: Duration = Duration::from_secs(10);
-/// How long a gate waits for the registries. Each request has its own timeout, so only thousands of versions take this long.
+/// How long a gate waits for the registries. Each request has its own timeout, so only thousands of versions
+/// take this long.
 const COMPARISON_MAX: Duration = Duration::from_secs(120);
 /// A rollback is urgent.
 const ROLLBACK_COMPARISON_MAX: Duration = Duration::from_secs(15);
@@ -160,7 +162,8 @@ impl FamilySchemas {
         Gate { accepted: request.allows(Risk::Schemas) && gate.verdict != Verdict::Pass, ..gate }
     }
 
-    /// Samples the newest records, copies what is new, and compares the schemas of `topics` for a move to the side `to`.
+    /// Samples the newest records, copies what is new, and compares the schemas of `topics` for a move to the
+    /// side `to`.
     pub async fn observe(&self, to: Side, topics: &[String]) -> SchemasObserved {
         if self.registries.is_shared() {
             return SchemasObserved { is_shared: true, ..SchemasObserved::default() };
@@ -203,7 +206,8 @@ impl FamilySchemas {
             operation.step(None, format!("warning: {alarm}"));
         }
         self.copier.lock().await.is_released = true;
-        // A round that has begun before this family ended could restore the mode, and has not saved its subjects yet.
+        // A round that has begun before this family ended could restore the mode, and has not saved its
+        // subjects yet.
         for other in live {
             drop(other.copier.lock().await);
         }
@@ -261,7 +265,8 @@ impl FamilySchemas {
         }
     }
 
-    /// The mirror does not wait for an import. If a record has the new id already, a consumer may have failed to look it up.
+    /// The mirror does not wait for an import. If a record has the new id already, a consumer may have failed
+    /// to look it up.
     async fn check_late_imports(&self) {
         let ids = std::mem::take(&mut *self.late_ids.lock());
         if ids.is_empty() {

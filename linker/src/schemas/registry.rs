@@ -80,8 +80,8 @@ impl Schema {
     }
 }
 
-/// A schema as a deserializer sees it. References count by their contents, because subjects and versions may differ between
-/// registries. Rules count because they can encrypt fields.
+/// A schema as a deserializer sees it. References count by their contents, because subjects and versions may
+/// differ between registries. Rules count because they can encrypt fields.
 #[derive(Debug, PartialEq)]
 pub(super) struct Resolved {
     kind: String,
@@ -102,7 +102,8 @@ impl Resolved {
 /// The registry of one cluster.
 pub struct Registry {
     rest: Rest,
-    /// `:.CONTEXT:` if the URL ends in `/contexts/.CONTEXT`. The registry adds it to the subjects in its responses.
+    /// `:.CONTEXT:` if the URL ends in `/contexts/.CONTEXT`. The registry adds it to the subjects in its
+    /// responses.
     context: String,
     pub(super) apicurio: Option<Apicurio>,
     env: Env,
@@ -129,7 +130,8 @@ impl Registry {
         &self.rest
     }
 
-    /// All subjects, including the soft-deleted. Older versions of Apicurio ignore the paging, and list only their first 1,000.
+    /// All subjects, including the soft-deleted. Older versions of Apicurio ignore the paging, and list only
+    /// their first 1,000.
     pub(crate) async fn subjects(&self) -> Result<BTreeSet<String>, LinkerError> {
         let mut all = BTreeSet::new();
         loop {
@@ -145,8 +147,8 @@ impl Registry {
         }
     }
 
-    /// Why the registry cannot import schemas with their ids, if so. No request reads whether modes can be changed, so the check
-    /// sets and removes the mode of a subject that does not exist.
+    /// Why the registry cannot import schemas with their ids, if so. No request reads whether modes can be
+    /// changed, so the check sets and removes the mode of a subject that does not exist.
     pub(crate) async fn import_obstacle(&self) -> Result<Option<String>, LinkerError> {
         if self.rest.send_retrying(&self.env, Method::GET, &["mode"], &[], None).await?.json["mode"]
             == "IMPORT"
@@ -183,7 +185,8 @@ impl Registry {
         self.schema(&["subjects", subject, "versions", "latest"], &[]).await
     }
 
-    /// Looks a schema up as a deserializer does. With `subject`, the registry also searches that subject in other contexts.
+    /// Looks a schema up as a deserializer does. With `subject`, the registry also searches that subject in
+    /// other contexts.
     ///
     /// Within a context, it searches only that subject. Deserializers with RecordNameStrategy pass none.
     pub(super) async fn lookup(&self, id: SchemaRef, subject: &str) -> Result<Option<Schema>, LinkerError> {
@@ -310,7 +313,8 @@ impl Registry {
         Ok(self.get::<Value>(&["mode", subject], query).await?.is_some_and(|found| found["mode"] == "IMPORT"))
     }
 
-    /// Without `force`, the registry rejects a subject that has versions, and permanently deletes soft-deleted ones.
+    /// Without `force`, the registry rejects a subject that has versions, and permanently deletes
+    /// soft-deleted ones.
     pub(super) async fn begin_import(&self, subject: &str) -> Result<(), LinkerError> {
         self.change(Method::PUT, &["mode", subject], &[("force", "true")], Some(&json!({ "mode": "IMPORT" })))
             .await
@@ -374,7 +378,8 @@ impl Registry {
         if response.status != StatusCode::NOT_FOUND {
             return self.rest.parse(response).map(Some);
         }
-        // Karapace omits the error code for routes that it lacks, such as those of GUIDs. So does a proxy that has lost its registry.
+        // Karapace omits the error code for routes that it lacks, such as those of GUIDs. So does a proxy
+        // that has lost its registry.
         if !response.json["error_code"].is_u64() && !path.starts_with(&["schemas", "guids"]) {
             self.rest.parse::<Vec<IgnoredAny>>(
                 self.rest
@@ -402,8 +407,8 @@ impl Registry {
     }
 }
 
-/// Whether a serializer would register a schema for `topic` under this subject: `TOPIC-key`, `TOPIC-value`, or the topic and a
-/// record's full name. The subjects of a topic `orders-dlq` are not those of `orders`.
+/// Whether a serializer would register a schema for `topic` under this subject: `TOPIC-key`, `TOPIC-value`,
+/// or the topic and a record's full name. The subjects of a topic `orders-dlq` are not those of `orders`.
 pub(super) fn is_subject_of(subject: &str, topic: &str) -> bool {
     let suffix = subject.strip_prefix(topic).and_then(|rest| rest.strip_prefix('-'));
     suffix.is_some_and(|suffix| {

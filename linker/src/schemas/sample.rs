@@ -1,7 +1,7 @@
 //! Reads a sample of each partition, and collects the schema ids that its records begin with.
 //!
-//! The first pass reads several places of a partition, and later passes read the beginning and the end of what is new. A partition
-//! of a few MiB is therefore read completely.
+//! The first pass reads several places of a partition, and later passes read the beginning and the end of
+//! what is new. A partition of a few MiB is therefore read completely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -233,7 +233,8 @@ impl Reader<'_> {
             }
             let records = match read_batches(self.client, self.id, from..end, false).await {
                 Ok(read) => read.map(|read| read.records).unwrap_or_default(),
-                // Compaction has removed the remaining records, or their format is older than v2. They count as unread.
+                // Compaction has removed the remaining records, or their format is older than v2. They count
+                // as unread.
                 Err(error) if error.code() == Some(ResponseError::RequestTimedOut) => continue,
                 Err(error) => {
                     return Err(LinkerError::cluster(self.side, format!("sample {}", self.id))(error));
@@ -250,7 +251,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Adds the records from offset `next` on, which a fetch at `from` has returned. Returns the offset after them.
+    /// Adds the records from offset `next` on, which a fetch at `from` has returned. Returns the offset after
+    /// them.
     fn take(&self, records: Bytes, mut next: i64, from: i64) -> i64 {
         for (index, batch) in split(records).map_while(Result::ok).enumerate() {
             let records = batch.records(DECOMPRESSED_BYTES_MAX).ok().filter(|_| !batch.is_control());

@@ -18,7 +18,8 @@ pub(crate) struct SchemaTexts {
 }
 
 impl Registry {
-    /// `None` also if a reference is missing or beyond the limit, because part of a schema would decode into other columns.
+    /// `None` also if a reference is missing or beyond the limit, because part of a schema would decode into
+    /// other columns.
     pub(crate) async fn texts(
         &self,
         id: SchemaRef,

@@ -1,7 +1,8 @@
 //! Decides which schemas a topic uses, from its sample and one registry.
 //!
-//! A prefix counts as a schema id only if the registry knows the id. That is not enough for 64-bit integers: every number from 2^24
-//! to 2^25 begins like schema 1. Their ids count only if they are registered under a subject of the topic.
+//! A prefix counts as a schema id only if the registry knows the id. That is not enough for 64-bit integers:
+//! every number from 2^24 to 2^25 begins like schema 1. Their ids count only if they are registered under a
+//! subject of the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,8 +113,8 @@ impl Lookups {
     }
 }
 
-/// Unrelated topics share the id of a common schema, such as a string key. Another topic's subject counts only if no other has the
-/// id, as for a dead letter topic.
+/// Unrelated topics share the id of a common schema, such as a string key. Another topic's subject counts
+/// only if no other has the id, as for a dead letter topic.
 fn closest_subjects(versions: &[Version], topic: &str) -> Vec<String> {
     let distance =
         |subject: &str| if is_subject_of(subject, topic) { 0 } else { 1 + u8::from(is_of_a_topic(subject)) };

@@ -42,7 +42,7 @@ use crate::evidence::Evidence;
 use crate::family::locks::FamilyLocks;
 use crate::family::{Families, Running};
 use crate::migration::Migrations;
-use crate::moves::ways_back;
+use crate::moves::recovery_sheets;
 use crate::plan_check::{Checked, PlanChecker};
 use crate::readiness::measuring::Measuring;
 use crate::runner::Runner;
@@ -240,7 +240,7 @@ impl Service {
         if !self.families.contains(name) {
             self.family(name)?;
         }
-        ways_back(&self.config, &self.record_of(name)?)
+        recovery_sheets(&self.config, &self.record_of(name)?)
     }
 
     /// Every running family, by name.

@@ -13,7 +13,7 @@ use towpath_env::Env;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::state::journal::Journal;
 
-use crate::moves::ways_back;
+use crate::moves::recovery_sheets;
 
 const FOLDER: &str = "recovery";
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,7 +57,8 @@ impl SheetWriter {
             let Some(record) = &self.journal.with(|recorded| recorded.families.get(family).cloned()) else {
                 continue;
             };
-            let sheets = if record.is_over() { Ok(BTreeMap::new()) } else { ways_back(&self.config, record) };
+            let sheets =
+                if record.is_over() { Ok(BTreeMap::new()) } else { recovery_sheets(&self.config, record) };
             let Ok(mut sheets) = sheets else { continue };
             for (name, _) in record.groups.iter().filter(|(_, group)| group.state.is_at_rest()) {
                 // A group ID may contain any character, including `/`.

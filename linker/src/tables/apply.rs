@@ -1,4 +1,5 @@
-//! `table draft` and `table apply`: checks a file against the topic and the existing table, and makes it the table's file.
+//! `table draft` and `table apply`: checks a file against the topic and the existing table, and makes it the
+//! table's file.
 
 use std::sync::Arc;
 
@@ -112,7 +113,8 @@ impl Context {
     }
 }
 
-/// A file in version control still names the source after a migration, and applying it must not move the table back.
+/// A file in version control still names the source after a migration, and applying it must not move the
+/// table back.
 fn keep_cluster(file: &mut TableFile, applied: &TableRecord) -> Option<String> {
     let named = std::mem::replace(&mut file.cluster, applied.file.cluster.clone());
     (named != file.cluster).then(|| {

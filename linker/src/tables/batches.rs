@@ -1,5 +1,5 @@
-//! Turns the bytes of a fetch response into committed records. A batch that cannot be read yields one unreadable record per
-//! offset, so that the table reports the loss and continues.
+//! Turns the bytes of a fetch response into committed records. A batch that cannot be read yields one
+//! unreadable record per offset, so that the table reports the loss and continues.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -35,8 +35,8 @@ pub(super) fn decode(mut rest: Bytes, aborted: &[AbortedTransaction], wanted: Ra
         let (count, from) = (decoded.fetched.records.len(), decoded.fetched.next_offset);
         let entry = rest.slice(..size);
         let result = if is_old(&entry) {
-            // The response's list includes aborted transactions that have ended by now. To apply it again after an old
-            // message would drop the later, committed batches of their producers.
+            // The response's list includes aborted transactions that have ended by now. To apply it again
+            // after an old message would drop the later, committed batches of their producers.
             if delivered.take().is_some() && from > wanted.start {
                 break;
             }
@@ -135,7 +135,8 @@ fn is_old(entry: &[u8]) -> bool {
     matches!(entry.get(MAGIC_AT), Some(0 | 1))
 }
 
-/// The wanted offsets of an unreadable entry. Its header may be what is corrupt, so no single field of it is trusted.
+/// The wanted offsets of an unreadable entry. Its header may be what is corrupt, so no single field of it is
+/// trusted.
 fn offsets_of(entry: &Bytes, rest: &[u8], wanted: &Range<i64>) -> Range<i64> {
     let offset_of = |bytes: &[u8]| bytes.first_chunk().map(|offset| i64::from_be_bytes(*offset));
     let offset = offset_of(entry).unwrap_or(wanted.start);

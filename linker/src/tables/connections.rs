@@ -1,4 +1,5 @@
-//! The clients of clusters, registries and catalogs, which all tables share. Each is created at its first use.
+//! The clients of clusters, registries and catalogs, which all tables share. Each is created at its first
+//! use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,7 +93,8 @@ impl Connections {
         Ok(catalog)
     }
 
-    /// A table file comes from a request. Hashes under a password of the service would let its sender guess that password offline.
+    /// A table file comes from a request. Hashes under a password of the service would let its sender guess
+    /// that password offline.
     pub(super) fn check_mask_secret(&self, file: &TableFile) -> Result<()> {
         let allowed = &configured("catalog", &file.catalog, &self.config.catalogs)?.mask_secrets;
         if file.mask.iter().flat_map(|mask| &mask.secret).all(|reference| allowed.contains(reference)) {

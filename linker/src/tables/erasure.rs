@@ -21,7 +21,8 @@ impl ManagedTable {
     /// Each key comes with the timestamp up to which its records are erased. Tombstones have no actor.
     pub(super) async fn request_erasure(&self, keys: Vec<(Bytes, i64)>, actor: Option<Actor>) -> Result<()> {
         let (ledger, rules) = (self.ledger().await?, rules(&self.record()?.file)?);
-        // An operator's request also covers all existing rows, whatever their timestamps, so a tombstone must not replace it.
+        // An operator's request also covers all existing rows, whatever their timestamps, so a tombstone must
+        // not replace it.
         let (state, suffix) = match actor {
             Some(_) => (self.committed_state().await?, ""),
             None => (None, "/tombstone"),
@@ -64,7 +65,8 @@ impl ManagedTable {
         if keys.is_empty() || file.erase.column == KEY {
             return Ok(keys);
         }
-        // A request is recorded even while the catalog is down. The search then reports a key of another form.
+        // A request is recorded even while the catalog is down. The search then reports a key of another
+        // form.
         match self.load().await {
             Ok(table) => erasure::fit_to_column(&table, &rules(&file)?, keys).await,
             Err(_) => Ok(keys),

@@ -1,5 +1,5 @@
-//! Topics as Iceberg tables. `towpath_tables` writes a table; this module decides when, and connects it to the clusters, the
-//! journal and the evidence.
+//! Topics as Iceberg tables. `towpath_tables` writes a table; this module decides when, and connects it to
+//! the clusters, the journal and the evidence.
 
 mod apply;
 mod batches;
@@ -87,7 +87,8 @@ impl Tables {
         Arc::new(Tables { context: Arc::new(context), permits, tasks, metrics, by_name: Mutex::default() })
     }
 
-    /// Cancelled work runs on until its next await, and would panic if the runtime of its timers had shut down.
+    /// Cancelled work runs on until its next await, and would panic if the runtime of its timers had shut
+    /// down.
     pub(crate) async fn await_stopped(&self) {
         self.context.offloaded.close();
         tokio::select! {
@@ -169,7 +170,8 @@ impl Tables {
 }
 
 impl Context {
-    /// Runs `work` at a low priority. A panic fails only that work, so that one table's records cannot stop the mirrors.
+    /// Runs `work` at a low priority. A panic fails only that work, so that one table's records cannot stop
+    /// the mirrors.
     async fn isolated<T: Send + 'static>(
         &self,
         work: BoxFuture<'static, Result<T, Error>>,

@@ -1,4 +1,5 @@
-//! Moves a table between the clusters of a family. One snapshot replaces the offsets, so a crash leaves the table on one side.
+//! Moves a table between the clusters of a family. One snapshot replaces the offsets, so a crash leaves the
+//! table on one side.
 
 use std::time::Duration;
 
@@ -107,7 +108,8 @@ impl ManagedTable {
         })
     }
 
-    /// The family that mirrors the topic between the table's cluster and `to`, and the side that the table leaves.
+    /// The family that mirrors the topic between the table's cluster and `to`, and the side that the table
+    /// leaves.
     pub fn family_towards(&self, to: &str) -> Result<(Linked, Side)> {
         let record = self.record()?;
         let TableFile { topic, cluster, .. } = &*record.file;
@@ -131,7 +133,8 @@ impl ManagedTable {
         })
     }
 
-    /// Returns `None` if the table reads `to` already. A dry run may write new records, as the table's task would.
+    /// Returns `None` if the table reads `to` already. A dry run may write new records, as the table's task
+    /// would.
     pub(super) fn move_to<'a>(
         &'a self,
         to: &'a str,
@@ -172,7 +175,8 @@ impl ManagedTable {
                 })
                 .await;
             failpoint::reach(|| "table-move-committed".into());
-            // Opening the table again decides an unknown outcome and writes the evidence, as it does after a crash.
+            // Opening the table again decides an unknown outcome and writes the evidence, as it does after a
+            // crash.
             if turn.writer().await?.status().state.cluster != to {
                 committed?;
             }

@@ -52,7 +52,8 @@ impl Connections {
     }
 
     /// # Errors
-    /// The topic cannot be read, a rule matches no field, or the catalog has a table that the file cannot continue.
+    /// The topic cannot be read, a rule matches no field, or the catalog has a table that the file cannot
+    /// continue.
     pub async fn preview(&self, file: &TableFile, applied: Option<&TableFile>) -> Result<TablePreview> {
         self.check_mask_secret(file)?;
         let (rules, mut cluster, mut notes) = (rules(file)?, file.cluster.clone(), Vec::new());

@@ -99,7 +99,8 @@ impl ManagedTable {
                     }
                 }
                 let next = Job::ALL.into_iter().filter_map(|job| self.due(job, started)).min();
-                // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown notifies nobody.
+                // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown
+                // notifies nobody.
                 let wait = next.map_or(MINUTE, |at| at.saturating_sub(env.elapsed()).min(MINUTE));
                 tokio::select! {
                     () = env.sleep(wait) => {}

@@ -59,7 +59,8 @@ impl Observed {
         }
     }
 
-    /// The estimate uses the rate at which the backlog shrinks, so it accounts for new records and for the wait for a worker.
+    /// The estimate uses the rate at which the backlog shrinks, so it accounts for new records and for the
+    /// wait for a worker.
     pub fn reading(&mut self, behind: u64, now_ms: i64) {
         let (since_ms, first) = *self.catching_up.get_or_insert((now_ms, behind));
         self.eta_ms = (first > behind)

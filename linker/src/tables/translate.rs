@@ -73,7 +73,8 @@ impl Route {
 }
 
 /// # Errors
-/// [`ErrorKind::Conflict`] if the table has to read further first, and [`ErrorKind::Unavailable`] if the link has to.
+/// [`ErrorKind::Conflict`] if the table has to read further first, and [`ErrorKind::Unavailable`] if the link
+/// has to.
 pub(super) async fn exactly(
     link: &Link,
     route: &Route,
@@ -181,8 +182,8 @@ fn check_direct_writes(
     ))
 }
 
-/// For a table whose cluster is lost, or whose link has ended. Where it is in doubt, the table repeats records.
-/// Also returns the offsets that no map confirms: the destination's own records may precede them.
+/// For a table whose cluster is lost, or whose link has ended. Where it is in doubt, the table repeats
+/// records. Also returns the offsets that no map confirms: the destination's own records may precede them.
 pub(super) async fn by_saved_maps(
     context: &Context,
     route: &Route,
@@ -223,7 +224,8 @@ pub(super) async fn by_saved_maps(
                 let known = mapping.end();
                 let uncopied = mapping.strays(side).map_or(0, |strays| strays.end.min(offset) - strays.start);
                 planned.unmirrored += u64::try_from(uncopied).unwrap_or(0);
-                // After the end of the map, the destination's records may be copies or records of its own producers.
+                // After the end of the map, the destination's records may be copies or records of its own
+                // producers.
                 match offset > known[side] && end > known[side.other()] {
                     true => (mapping.position(side, known[side]), true),
                     false => (mapping.position(side, offset), mapping.repeated(side, offset).is_some()),

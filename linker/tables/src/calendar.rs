@@ -1,4 +1,5 @@
-//! The Gregorian calendar for every date and timestamp that a column can hold. The calendars of `time` and Arrow end earlier.
+//! The Gregorian calendar for every date and timestamp that a column can hold. The calendars of `time` and
+//! Arrow end earlier.
 
 use std::fmt;
 

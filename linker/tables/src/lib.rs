@@ -1,7 +1,7 @@
 //! Topics as Apache Iceberg tables that contain each committed record exactly once.
 //!
-//! The service opens a [`Writer`] in a [`Catalog`], and runs its rounds over a [`Topic`]. Public futures are boxed, so
-//! that no other crate compiles the generic code of Arrow, Parquet and Iceberg.
+//! The service opens a [`Writer`] in a [`Catalog`], and runs its rounds over a [`Topic`]. Public futures are
+//! boxed, so that no other crate compiles the generic code of Arrow, Parquet and Iceberg.
 
 #![forbid(unsafe_code)]
 

@@ -40,7 +40,8 @@ pub struct State {
     /// The keys have had a further ID since an operator last acknowledged them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_key_schema: bool,
-    /// When the writer last knew that it had every committed record, or else when the table was created; 0 if unknown.
+    /// When the writer last knew that it had every committed record, or else when the table was created; 0 if
+    /// unknown.
     pub current_ms: i64,
     /// Lets the service write the evidence of a move after a crash.
     pub last_move: Option<Moved>,
@@ -58,7 +59,8 @@ pub struct State {
     pub(crate) snapshot: i64,
     /// How many rows a query of that snapshot returns.
     pub(crate) rows: u64,
-    /// The partition and ordinal of the last row that was written. Every rollback that loses rows loses this row.
+    /// The partition and ordinal of the last row that was written. Every rollback that loses rows loses this
+    /// row.
     pub(crate) newest_row: Option<(usize, i64)>,
     /// The partitions that have lost rows from before their `first_offset`, which cannot be read again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -89,7 +91,8 @@ pub struct Position {
     pub(crate) last: Option<LastRecord>,
 }
 
-/// Recognizes the last record that was read. A hash of its content could outlive an erasure, so there is none.
+/// Recognizes the last record that was read. A hash of its content could outlive an erasure, so there is
+/// none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastRecord {
     pub offset: i64,
@@ -103,8 +106,8 @@ impl LastRecord {
     }
 }
 
-/// The metadata repeats each partition in each snapshot, so positions are stored without field names. The sixth
-/// number is unused.
+/// The metadata repeats each partition in each snapshot, so positions are stored without field names. The
+/// sixth number is unused.
 type StoredPosition = ([i64; 6], Option<(i64, u32)>);
 
 impl From<Position> for StoredPosition {
@@ -185,7 +188,8 @@ impl State {
         }
     }
 
-    /// Whether the table's history shows that the current snapshot descends from the snapshot with this state.
+    /// Whether the table's history shows that the current snapshot descends from the snapshot with this
+    /// state.
     pub(crate) fn is_in_history(&self, metadata: &TableMetadata) -> bool {
         self.partitions.is_empty()
             || ancestors(metadata).any(|snapshot| {

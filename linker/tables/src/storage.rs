@@ -22,7 +22,8 @@ use crate::{Error, Result};
 const RENEW_AFTER: Duration = Duration::from_secs(5 * 60);
 const CLIENTS_MAX: usize = 64;
 const PART_BYTES: u64 = 16 << 20;
-/// An empty object with this suffix exists while an upload has parts, because not every store or role can list uploads.
+/// An empty object with this suffix exists while an upload has parts, because not every store or role can
+/// list uploads.
 pub(crate) const UPLOAD_MARKER: &str = ".uploading";
 
 type Variables = Vec<(String, String)>;
@@ -137,7 +138,8 @@ impl Storage {
         Storage { clients, lease: Some(Arc::new(lease.into())) }
     }
 
-    /// The client of the URL's bucket, and the path in that bucket. Do not keep the client: its credentials may expire.
+    /// The client of the URL's bucket, and the path in that bucket. Do not keep the client: its credentials
+    /// may expire.
     pub async fn resolve(&self, url: &str) -> Result<(Arc<dyn ObjectStore>, Path)> {
         let (root, path) = split(url)?;
         let vended = self.vended_for(url, &root).await?;
@@ -273,8 +275,8 @@ fn is_azure(url: &str) -> bool {
     url.starts_with("az:") || url.starts_with("abfs")
 }
 
-/// Splits a location into the bucket's URL, which ends in a slash, and the path. Equivalent spellings give the same
-/// result. Iceberg does not percent-encode locations.
+/// Splits a location into the bucket's URL, which ends in a slash, and the path. Equivalent spellings give
+/// the same result. Iceberg does not percent-encode locations.
 pub(crate) fn split(url: &str) -> Result<(String, Path)> {
     let invalid = || {
         let fix = "use file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";

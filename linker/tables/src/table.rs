@@ -85,7 +85,8 @@ impl Table {
         Ok(serde_json::from_slice(&serde_json::to_vec(self.metadata())?)?)
     }
 
-    /// The earlier and current paths of renamed fields, which a mask may list even if no record has them any more.
+    /// The earlier and current paths of renamed fields, which a mask may list even if no record has them any
+    /// more.
     pub(crate) fn renamed_fields(&self) -> Vec<String> {
         rows::renamed_fields(self.schema())
     }
@@ -155,7 +156,8 @@ impl Table {
         snapshot.summary().additional_properties.get(key)?.parse().ok()
     }
 
-    /// A URL that no other attempt or writer uses. It contains no partition values, which could be personal data.
+    /// A URL that no other attempt or writer uses. It contains no partition values, which could be personal
+    /// data.
     pub(crate) fn new_url(&self, prefix: &str, suffix: &str) -> String {
         format!(
             "{}/{prefix}towpath-{}{suffix}",

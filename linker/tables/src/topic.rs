@@ -11,8 +11,8 @@ use crate::rows::{Header, Record};
 pub trait Topic: Send + Sync {
     fn describe(&self) -> BoxFuture<'_, Result<TopicInfo>>;
 
-    /// One `read_committed` fetch of a few megabytes at most, which does not wait for new records. Returns `None` if
-    /// the offset is out of range.
+    /// One `read_committed` fetch of a few megabytes at most, which does not wait for new records. Returns
+    /// `None` if the offset is out of range.
     fn fetch(&self, partition: i32, offset: i64) -> BoxFuture<'_, Result<Option<Fetched>>>;
 }
 
@@ -57,8 +57,8 @@ pub struct TopicRecord {
 }
 
 impl TopicRecord {
-    /// The value is empty and not null, because it must not act as a tombstone. The batch's bytes are not kept, because an
-    /// erasure could not search them.
+    /// The value is empty and not null, because it must not act as a tombstone. The batch's bytes are not
+    /// kept, because an erasure could not search them.
     pub fn unreadable(offset: i64, cause: &'static str) -> TopicRecord {
         TopicRecord {
             offset,

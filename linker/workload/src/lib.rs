@@ -1,8 +1,8 @@
 //! A shop's events, generated from a seed: the same seed gives the same events on every machine.
 //!
-//! Calibrated by figures measured on public data sets (see [`figures`]): sessions and the gaps inside them are
-//! lognormal, items have a flat-headed popularity, starts follow a daily curve with sudden batches, sizes are
-//! uneven with a tail to 1 MB, and one client in very many is a robot with tens of thousands of events.
+//! Calibrated by figures measured on public data sets (see [`figures`]): sessions and the gaps inside them
+//! are lognormal, items have a flat-headed popularity, starts follow a daily curve with sudden batches, sizes
+//! are uneven with a tail to 1 MB, and one client in very many is a robot with tens of thousands of events.
 //!
 //! The demo and the tests produce them.
 
@@ -218,7 +218,8 @@ impl Workload {
         );
         let end = bytes.max(value.len() + 2) - 2;
         while value.len() < end {
-            // Hexadecimal digits compress to about half, as real features do. Writing to a string never fails.
+            // Hexadecimal digits compress to about half, as real features do. Writing to a string never
+            // fails.
             let _ = write!(value, "{:016x}", self.dice.env.random_u64());
         }
         value.truncate(end);

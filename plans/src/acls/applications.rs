@@ -22,7 +22,8 @@ pub struct Applications {
     pub principals: BTreeSet<String>,
     /// The principals in whose place the target allows others. They may have another name there.
     pub replaced: BTreeSet<String>,
-    /// The producers with a transactional ID that only the source allows. ACLs do not show which family uses the ID.
+    /// The producers with a transactional ID that only the source allows. ACLs do not show which family uses
+    /// the ID.
     pub without_transactions: BTreeSet<String>,
     /// Each missing permission in words, with the command that grants it.
     pub denied: BTreeSet<(String, String)>,
@@ -83,8 +84,8 @@ impl ClusterAcls<'_> {
         })
     }
 
-    /// The applications that may use a resource. An ACL on `*` usually belongs to an operator or a tool, so it counts only if
-    /// no other ACL names an application.
+    /// The applications that may use a resource. An ACL on `*` usually belongs to an operator or a tool, so
+    /// it counts only if no other ACL names an application.
     fn clients(&self, acls: &[Acl], operation: Operation, resource: Resource<'_>) -> BTreeSet<Client> {
         let acls = covering(acls, resource);
         let mut by_name = BTreeSet::new();
@@ -138,7 +139,8 @@ impl ClusterAcls<'_> {
         }
     }
 
-    /// The source does not name the group's consumers, but some application must be able to join the group on the target.
+    /// The source does not name the group's consumers, but some application must be able to join the group on
+    /// the target.
     fn closed_group(&self, group: &str) -> Option<(String, String)> {
         let members = allowed(self.target?, Operation::Read, (ResourceType::Group, group));
         members.iter().all(|member| self.own.contains(member)).then(|| {

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use super::{Acl, EVERYBODY, ResourceType};
 
-/// How the ACLs of some topics and groups differ between the sides. Each is about one of them by its name: an ACL for all
-/// topics, or for those that begin alike, would let clients at topics of others, so that only what it means here is compared.
+/// How the ACLs of some topics and groups differ between the sides. Each is about one of them by its name: an
+/// ACL for all topics, or for those that begin alike, would let clients at topics of others, so that only
+/// what it means here is compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Differences {
-    /// Only the source has them. Denials come first: added in this order, nobody may do for a moment what is denied later.
+    /// Only the source has them. Denials come first: added in this order, nobody may do for a moment what is
+    /// denied later.
     pub missing: Vec<Acl>,
     /// Only the target has them.
     pub extra: Vec<Acl>,
@@ -22,8 +24,8 @@ impl Differences {
     }
 }
 
-/// Compares the ACLs of these topics and groups. Those of `service`, the linking service's principal, are left out: it has
-/// rights of its own on each side.
+/// Compares the ACLs of these topics and groups. Those of `service`, the linking service's principal, are
+/// left out: it has rights of its own on each side.
 pub fn compare(
     source: &[Acl],
     target: &[Acl],

@@ -38,8 +38,9 @@ impl Acl {
             .collect()
     }
 
-    /// The part of this ACL that applies to resources which already have an ACL. With `allow.everyone.if.no.acl.found`, the other
-    /// resources need no grant, and their first ACL would deny all other clients.
+    /// The part of this ACL that applies to resources which already have an ACL. With
+    /// `allow.everyone.if.no.acl.found`, the other resources need no grant, and their first ACL would deny
+    /// all other clients.
     pub fn within(&self, existing: &[Acl]) -> Vec<Acl> {
         if existing.iter().any(|acl| acl.includes(self)) {
             return vec![self.clone()];
@@ -48,7 +49,8 @@ impl Acl {
         parts.map(|part| Acl { name: part.name.clone(), is_prefix: part.is_prefix, ..self.clone() }).collect()
     }
 
-    /// The same grant before Kafka 2.0. Transactional IDs cannot be listed in advance, so their prefix becomes a wildcard.
+    /// The same grant before Kafka 2.0. Transactional IDs cannot be listed in advance, so their prefix
+    /// becomes a wildcard.
     pub fn without_prefix(&self, topics: &[String]) -> Vec<Acl> {
         let named = |name: &str| Acl { name: name.into(), is_prefix: false, ..self.clone() };
         match self.kind {
@@ -71,7 +73,8 @@ pub fn is_without_acl(acls: &[Acl], (kind, name): (ResourceType, &str)) -> bool 
     !acls.iter().any(|acl| acl.covers(kind, name))
 }
 
-/// The transactional IDs that the writers of these topics may use, other than Towpath's `own` principals. A prefix ends with `*`.
+/// The transactional IDs that the writers of these topics may use, other than Towpath's `own` principals. A
+/// prefix ends with `*`.
 pub fn transactional_ids_of_writers(acls: &[Acl], topics: &[String], own: &[String]) -> BTreeSet<String> {
     let writers: BTreeSet<String> = topics.iter().flat_map(|topic| writers(acls, topic)).collect();
     let of_writers = acls.iter().filter(|acl| {

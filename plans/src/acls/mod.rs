@@ -1,7 +1,8 @@
-//! ACLs of topics and groups, by the rules of Apache Kafka's `StandardAuthorizer`, and which of them are copied with a family.
+//! ACLs of topics and groups, by the rules of Apache Kafka's `StandardAuthorizer`, and which of them are
+//! copied with a family.
 //!
-//! [`compare`] finds the ACLs that the target lacks, and [`rehearse`] the source's consumers that the target would deny. The
-//! linker reads the ACLs of both clusters and writes those that are missing.
+//! [`compare`] finds the ACLs that the target lacks, and [`rehearse`] the source's consumers that the target
+//! would deny. The linker reads the ACLs of both clusters and writes those that are missing.
 
 mod applications;
 mod compare;

@@ -1,4 +1,5 @@
-//! Which topics the ACLs allow a group's application to write. Only those can be output topics that its plan omits.
+//! Which topics the ACLs allow a group's application to write. Only those can be output topics that its plan
+//! omits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +16,8 @@ pub struct Writable<'a> {
 }
 
 impl<'a> Writable<'a> {
-    /// The application is among the principals that may read its group and write its listed output. `service` is one of them,
-    /// so it counts only beside another.
+    /// The application is among the principals that may read its group and write its listed output. `service`
+    /// is one of them, so it counts only beside another.
     pub fn by(group: &GroupPlan, acls: &'a [Acl], service: &str) -> Writable<'a> {
         let is_needed = |acl: &&Acl| {
             acl.covers(Group, &group.name) || group.writes.iter().any(|topic| acl.covers(Topic, topic))
@@ -39,7 +40,8 @@ impl<'a> Writable<'a> {
         Writable { by_name, clients }
     }
 
-    /// `is_readable`: the service may read the topic. If it may without any ACL, `allow.everyone.if.no.acl.found` may be set.
+    /// `is_readable`: the service may read the topic. If it may without any ACL,
+    /// `allow.everyone.if.no.acl.found` may be set.
     pub fn includes(&self, topic: &str, is_readable: bool) -> bool {
         let names = (1..=topic.len()).filter_map(|end| topic.get(..end)).chain([WILDCARD]);
         let named = names.filter_map(|name| self.by_name.get(name)).flatten();
@@ -49,7 +51,8 @@ impl<'a> Writable<'a> {
             || self.clients.iter().any(|client| permit(&acls, client, Operation::Write, (Topic, topic)))
     }
 
-    /// The names in any principal's ACLs that the application may write; a prefix ends with `*`. Access can differ only at these names.
+    /// The names in any principal's ACLs that the application may write; a prefix ends with `*`. Access can
+    /// differ only at these names.
     pub fn patterns(&self) -> BTreeSet<String> {
         let named = self
             .by_name

@@ -1,4 +1,5 @@
-//! The ACLs of the transactional IDs that a topic's producers use. No plan lists these IDs, so the producers' principals identify them.
+//! The ACLs of the transactional IDs that a topic's producers use. No plan lists these IDs, so the producers'
+//! principals identify them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +30,8 @@ impl<'a> ProducerIds<'a> {
         ProducerIds { source, grants }
     }
 
-    /// The grants that the target lacks, after the denials that limit them. A grant of every ID is left out, because its principal could
-    /// then fence any producer of the target.
+    /// The grants that the target lacks, after the denials that limit them. A grant of every ID is left out,
+    /// because its principal could then fence any producer of the target.
     pub fn to_copy(&self, target: &[Acl]) -> Vec<Acl> {
         let mut wanted = BTreeSet::new();
         for grant in self.grants.values().flatten().filter(|grant| grant.name != WILDCARD) {
@@ -51,8 +52,9 @@ impl<'a> ProducerIds<'a> {
         Differences::between(&wanted, &target.iter().cloned().collect()).missing
     }
 
-    /// For each principal that may write one of the topics on the target, but none of its IDs: a sentence, and the commands that fix it.
-    /// One ID is enough, because a principal's other IDs may belong to other families.
+    /// For each principal that may write one of the topics on the target, but none of its IDs: a sentence,
+    /// and the commands that fix it. One ID is enough, because a principal's other IDs may belong to other
+    /// families.
     pub fn denied(&self, target: &[Acl], topics: &[String], address: &str) -> Vec<(String, String)> {
         let mut denied = Vec::new();
         for (principal, grants) in &self.grants {

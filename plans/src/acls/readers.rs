@@ -1,11 +1,13 @@
-//! What ACLs show of consumers that join no group. A fetch needs only Read on the topic, so no group ACL stops them.
+//! What ACLs show of consumers that join no group. A fetch needs only Read on the topic, so no group ACL
+//! stops them.
 
 use std::collections::BTreeSet;
 
 use super::ResourceType::{Group, Topic};
 use super::{Acl, EVERYBODY, Operation, readers};
 
-/// The principals that ACLs grant Read on one of these groups. Deny ACLs are ignored, because `complete` itself requires them.
+/// The principals that ACLs grant Read on one of these groups. Deny ACLs are ignored, because `complete`
+/// itself requires them.
 pub fn group_principals(acls: &[Acl], groups: &BTreeSet<String>) -> BTreeSet<String> {
     let grants = acls.iter().filter(|acl| acl.allows && acl.operation.allows(Operation::Read));
     let of_groups = grants.filter(|acl| groups.iter().any(|group| acl.covers(Group, group)));

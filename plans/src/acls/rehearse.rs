@@ -1,4 +1,5 @@
-//! Determines from the ACLs which principals consume on a group's current cluster, and what the other cluster would deny them.
+//! Determines from the ACLs which principals consume on a group's current cluster, and what the other cluster
+//! would deny them.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +27,8 @@ pub struct Rehearsal {
     pub refused: Vec<(String, String)>,
 }
 
-/// Compares what each consumer may do where the group is (`here`) with what it may do on the other side (`there`), which has
-/// this address.
+/// Compares what each consumer may do where the group is (`here`) with what it may do on the other side
+/// (`there`), which has this address.
 pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: &str) -> Rehearsal {
     let group = (ResourceType::Group, consumers.group);
     let mut found = Rehearsal {
@@ -86,7 +87,8 @@ fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a
     consuming
 }
 
-/// What the client may not do, and the command that lets it: another permission does not help against a denial.
+/// What the client may not do, and the command that lets it: another permission does not help against a
+/// denial.
 pub(super) fn refusal(
     client: &Client,
     acls: &[Acl],

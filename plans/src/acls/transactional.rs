@@ -36,11 +36,12 @@ fn narrowed(acl: &Acl, group: &GroupPlan) -> Vec<Acl> {
     narrowed
 }
 
-/// What the target would deny a group's transactions: a sentence, and the command that fixes it. `has_threads`: the source has
-/// transactional IDs of the group's stream threads.
+/// What the target would deny a group's transactions: a sentence, and the command that fixes it.
+/// `has_threads`: the source has transactional IDs of the group's stream threads.
 ///
-/// A transaction commits offsets, so its principal is among those that may read the group. Each of them that may write a resource on
-/// the source must be able to on the target. If there is none, the clusters have different principals, and any one is enough.
+/// A transaction commits offsets, so its principal is among those that may read the group. Each of them that
+/// may write a resource on the source must be able to on the target. If there is none, the clusters have
+/// different principals, and any one is enough.
 pub fn denied_writes(
     group: &GroupPlan,
     has_threads: bool,

@@ -1,4 +1,5 @@
-//! The workload that is priced. Each input is assumed until a scan or the bundled broker's counters measure it.
+//! The workload that is priced. Each input is assumed until a scan or the bundled broker's counters measure
+//! it.
 
 use std::collections::BTreeMap;
 use std::ops::Index;
@@ -176,7 +177,8 @@ impl Inputs {
         self.values.insert(input, Value { number, origin: InputOrigin::Measured, note: note.into() });
     }
 
-    /// Takes the workload of the topics that `selects` accepts from a scan. What the scan could not see stays assumed.
+    /// Takes the workload of the topics that `selects` accepts from a scan. What the scan could not see stays
+    /// assumed.
     pub fn measure_topics(&mut self, inventory: &Inventory, selects: impl Fn(&str) -> bool) {
         let all = || inventory.topics.iter().filter(|topic| topic.role.is_data());
         let topics: Vec<&TopicFacts> = all().filter(|topic| selects(&topic.name)).collect();
@@ -238,14 +240,16 @@ impl Inputs {
         self.assume_requests();
     }
 
-    /// With the disk WAL, a quiet broker only uploads a segment and its metadata once a minute, and merges segments.
+    /// With the disk WAL, a quiet broker only uploads a segment and its metadata once a minute, and merges
+    /// segments.
     pub fn measure_disk_wal(&mut self) {
         self.has_disk_wal = true;
         let (number, note) = (0.1, "of the bundled broker with the disk WAL".into());
         self.values.insert(Input::PutsPerSecond, Value { number, origin: InputOrigin::Assumed, note });
     }
 
-    /// Under load, each broker writes to a separate WAL store once per round trip. Call this after `measure_target_brokers`.
+    /// Under load, each broker writes to a separate WAL store once per round trip. Call this after
+    /// `measure_target_brokers`.
     pub fn assume_wal_store(&mut self) {
         let number = 250.0 * self[Input::TargetBrokers] * self[Input::Share];
         let note = "share of one put every 4 ms by each broker".into();
@@ -258,7 +262,8 @@ impl Inputs {
         value.origin == InputOrigin::Assumed && value.note != SET_BY_USER
     }
 
-    /// Charges the workload its share of the broker's requests, by the bytes that it writes. Call this after `measure_topics`.
+    /// Charges the workload its share of the broker's requests, by the bytes that it writes. Call this after
+    /// `measure_topics`.
     pub fn measure_store(&mut self, brokers: &[StoreUse]) {
         /// The requests of the broker's startup would dominate a shorter time.
         const UPTIME_MS_MIN: u64 = 60_000;
@@ -286,7 +291,8 @@ impl Inputs {
         self.measure(Input::UnknownZone, used.unknown_zone_bytes as f64 / used.total_bytes as f64, &note);
     }
 
-    /// Each bundled broker has its own write-ahead log, so the default request rates follow the number of brokers.
+    /// Each bundled broker has its own write-ahead log, so the default request rates follow the number of
+    /// brokers.
     fn assume_requests(&mut self) {
         let brokers = self[Input::TargetBrokers];
         for (input, _, _, default, note) in INPUTS {

@@ -1,7 +1,7 @@
 //! The monthly cost of a workload on today's cluster, on a tuned Kafka cluster, and on the target.
 //!
-//! [`Prices`] is a file that users replace. [`Inputs`] describes the workload, and knows which values were measured.
-//! [`estimate`] applies the formulas that `docs/guides/scorecard.md#formulas` lists.
+//! [`Prices`] is a file that users replace. [`Inputs`] describes the workload, and knows which values were
+//! measured. [`estimate`] applies the formulas that `docs/guides/scorecard.md#formulas` lists.
 
 mod inputs;
 mod model;

@@ -73,7 +73,8 @@ pub struct CostEstimate {
     pub lines: Vec<CostLine>,
     /// The sum of the items.
     pub total: CostLine,
-    /// The one-time cost of the target and the linking service beside today's cluster, in hundredths of the currency.
+    /// The one-time cost of the target and the linking service beside today's cluster, in hundredths of the
+    /// currency.
     pub dual_run_cents: u64,
     /// Whether moving saves money, in sentences.
     pub conclusions: Vec<String>,
@@ -193,7 +194,8 @@ impl Model<'_> {
         if self.inputs.has_disk_wal { 1.0 } else { 2.0 }
     }
 
-    /// The instances whose network carries the outbound traffic: to consumers, to followers and to the object store.
+    /// The instances whose network carries the outbound traffic: to consumers, to followers and to the object
+    /// store.
     fn instances_needed(&self, design: Design) -> f64 {
         let inputs = self.inputs;
         let copies = match design {
@@ -223,8 +225,8 @@ impl Model<'_> {
         }
     }
 
-    /// The target, and a linking service that reads each byte from the source twice: to mirror it, and to compare it. The stored
-    /// records are read likewise. The service is taken to run in the target's zone.
+    /// The target, and a linking service that reads each byte from the source twice: to mirror it, and to
+    /// compare it. The stored records are read likewise. The service is taken to run in the target's zone.
     fn dual_run(&self) -> f64 {
         let (inputs, prices) = (self.inputs, self.prices);
         let (rate, seconds) = (inputs[Input::WriteRate], inputs[Input::DualRun]);

@@ -11,7 +11,8 @@ use super::CostError;
 /// The text of the price file that applies if the user names none.
 pub const DEFAULT_PRICES: &str = include_str!("../../prices/aws.yaml");
 
-/// Prices in one currency. No key defaults to a built-in price, so that no price of another cloud is used by accident.
+/// Prices in one currency. No key defaults to a built-in price, so that no price of another cloud is used by
+/// accident.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Prices {

@@ -1,5 +1,5 @@
-//! The account of a partition: on each side, every offset belongs to exactly one class. The class "not compared" is the remainder, so
-//! offsets that the diff overlooks cannot pass.
+//! The account of a partition: on each side, every offset belongs to exactly one class. The class "not
+//! compared" is the remainder, so offsets that the diff overlooks cannot pass.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -14,13 +14,16 @@ pub struct OffsetClasses {
     pub equal: u64,
     /// Offsets with a difference.
     pub different: u64,
-    /// Offsets at which a consumer receives nothing, in a topic without compaction: markers, padding and aborted records.
+    /// Offsets at which a consumer receives nothing, in a topic without compaction: markers, padding and
+    /// aborted records.
     pub marker_or_aborted: u64,
-    /// Offsets of a compacted topic whose record either side has removed. Includes the topic's markers and aborted records.
+    /// Offsets of a compacted topic whose record either side has removed. Includes the topic's markers and
+    /// aborted records.
     pub compacted: u64,
     /// Offsets that either side deleted before the diff read them.
     pub expired: u64,
-    /// Records that the link omits on purpose: those of forwarded requests that timed out, and that their producers retried.
+    /// Records that the link omits on purpose: those of forwarded requests that timed out, and that their
+    /// producers retried.
     pub omitted: u64,
     /// All other offsets.
     pub not_compared: u64,
@@ -68,7 +71,8 @@ pub struct SideAccount {
     pub to: i64,
     /// The classes, whose sum is `to - from`.
     pub classes: OffsetClasses,
-    /// The part of `not_compared` that follows the end offset which the diff had to reach. It does not affect the verdict.
+    /// The part of `not_compared` that follows the end offset which the diff had to reach. It does not affect
+    /// the verdict.
     pub arrived_later: u64,
 }
 
@@ -82,8 +86,8 @@ pub struct OffsetAccount {
 }
 
 impl OffsetAccount {
-    /// Counts the offsets without a class as not compared. Counts that contradict each other prove nothing, so then no offset counts as
-    /// compared.
+    /// Counts the offsets without a class as not compared. Counts that contradict each other prove nothing,
+    /// so then no offset counts as compared.
     pub fn balanced(source: SideAccount, target: SideAccount) -> OffsetAccount {
         let with_remainder = |mut side: SideAccount| {
             side.classes.not_compared += side.to.abs_diff(side.from).saturating_sub(side.classes.total());

@@ -21,15 +21,15 @@ impl OffsetRange {
     }
 }
 
-/// What can be compared at all: from the later of the two log starts to the earlier of the two ends. What lies
-/// before has expired on one side: it is reported, not counted as loss.
+/// What can be compared at all: from the later of the two log starts to the earlier of the two ends. What
+/// lies before has expired on one side: it is reported, not counted as loss.
 pub fn comparable(source: OffsetRange, target: OffsetRange) -> OffsetRange {
     let from = source.from.max(target.from);
     OffsetRange { from, to: source.to.min(target.to).max(from) }
 }
 
-/// The ranges in which the two sides differ, adjacent ones joined. Ranges that only one side has count as unequal;
-/// both sides must have been cut at the same offsets.
+/// The ranges in which the two sides differ, adjacent ones joined. Ranges that only one side has count as
+/// unequal; both sides must have been cut at the same offsets.
 pub fn unequal(source: &[RangeDigest], target: &[RangeDigest]) -> Vec<OffsetRange> {
     let mut found: Vec<OffsetRange> = Vec::new();
     let (mut s, mut t) = (source.iter().peekable(), target.iter().peekable());
@@ -66,8 +66,8 @@ pub fn unequal(source: &[RangeDigest], target: &[RangeDigest]) -> Vec<OffsetRang
     found
 }
 
-/// Narrows unequal ranges down by halves until each is small enough to be compared record by record. A work list:
-/// digest [`Bisection::next`] on both sides, answer with [`Bisection::answer`], until it is `None`.
+/// Narrows unequal ranges down by halves until each is small enough to be compared record by record. A work
+/// list: digest [`Bisection::next`] on both sides, answer with [`Bisection::answer`], until it is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bisection {
     offsets_max: u64,
@@ -99,7 +99,8 @@ impl Bisection {
         }
     }
 
-    /// The ranges to compare record by record, sorted and joined; complete once [`Bisection::next`] is `None`.
+    /// The ranges to compare record by record, sorted and joined; complete once [`Bisection::next`] is
+    /// `None`.
     pub fn small(&self) -> Vec<OffsetRange> {
         let mut small = self.small.clone();
         small.sort();

@@ -1,5 +1,5 @@
-//! Compacted topics: each cluster may have removed different old records, so only the latest record of each key must match, and
-//! the records that both clusters still have.
+//! Compacted topics: each cluster may have removed different old records, so only the latest record of each
+//! key must match, and the records that both clusters still have.
 
 use std::collections::HashMap;
 
@@ -15,8 +15,8 @@ struct Latest {
     content: ContentDigest,
 }
 
-/// Compares the latest record of each key. Feed all records of both sides within the comparable range, each side
-/// in order; memory is about 100 bytes for each key and side.
+/// Compares the latest record of each key. Feed all records of both sides within the comparable range, each
+/// side in order; memory is about 100 bytes for each key and side.
 ///
 /// A key that has a tombstone on one side and no record on the other is equal: tombstones are dropped after
 /// `delete.retention.ms`, on each side when its own cleaner runs.
@@ -29,8 +29,8 @@ pub struct CompactedDiff {
 }
 
 impl CompactedDiff {
-    /// Takes one record. A record without a key (which a compacted topic refuses, but may hold from before it was
-    /// compacted) has no latest; [`compare_common`] still sees it.
+    /// Takes one record. A record without a key (which a compacted topic refuses, but may hold from before it
+    /// was compacted) has no latest; [`compare_common`] still sees it.
     pub fn push(&mut self, side: Side, record: &Record) {
         let Some(key) = &record.key else { return };
         let latest =
@@ -45,8 +45,8 @@ impl CompactedDiff {
         }
     }
 
-    /// Takes a record of either side that is not compared, such as a direct write. A cleaner may remove the records of its key
-    /// below `offset` because of it.
+    /// Takes a record of either side that is not compared, such as a direct write. A cleaner may remove the
+    /// records of its key below `offset` because of it.
     pub fn push_uncompared(&mut self, key: &[u8], offset: i64) {
         self.overwrite(Self::key_name(key), offset);
     }
@@ -90,8 +90,8 @@ impl CompactedDiff {
         }
     }
 
-    /// The differences, by offset: a latest record that is missing or extra on the target. A latest record that
-    /// both have at one offset with other content is left to [`compare_common`], which names the fields.
+    /// The differences, by offset: a latest record that is missing or extra on the target. A latest record
+    /// that both have at one offset with other content is left to [`compare_common`], which names the fields.
     pub fn differences(&self) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (key, latest) in &self.source {
@@ -118,8 +118,9 @@ impl CompactedDiff {
     }
 }
 
-/// Compares, record for record, the offsets that both sides hold; offsets that one side holds alone are left to
-/// [`CompactedDiff`]. Each side sorted by offset. Returns the differences and how many records were compared.
+/// Compares, record for record, the offsets that both sides hold; offsets that one side holds alone are left
+/// to [`CompactedDiff`]. Each side sorted by offset. Returns the differences and how many records were
+/// compared.
 pub fn compare_common(source: &[Record], target: &[Record]) -> Result<(Vec<Difference>, u64), Unsorted> {
     let (mut s, mut t) = (0, 0);
     let (mut differences, mut compared) = (Vec::new(), 0);

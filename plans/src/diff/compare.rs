@@ -195,11 +195,11 @@ pub struct Unsorted {
     pub after: i64,
 }
 
-/// Compares the records of one window, each side sorted by offset. Sees only this window: a duplicate of a record
-/// outside it counts as extra. Differences come in the order of their offsets.
+/// Compares the records of one window, each side sorted by offset. Sees only this window: a duplicate of a
+/// record outside it counts as extra. Differences come in the order of their offsets.
 ///
-/// Records are matched by offset and content; what is left by content alone (reordered, or the offset altered,
-/// or duplicated); what is left then by offset alone (altered); the rest is missing or extra.
+/// Records are matched by offset and content; what is left by content alone (reordered, or the offset
+/// altered, or duplicated); what is left then by offset alone (altered); the rest is missing or extra.
 pub fn compare(source: &[Record], target: &[Record]) -> Result<Vec<Difference>, Unsorted> {
     check_sorted(source)?;
     check_sorted(target)?;
@@ -271,8 +271,8 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Pairs under different offsets: reordered if any other pair overtakes or is overtaken, otherwise only the
-    /// number is another.
+    /// Pairs under different offsets: reordered if any other pair overtakes or is overtaken, otherwise only
+    /// the number is another.
     fn moved_differences(&self) -> Vec<Difference> {
         let pairs: Vec<(i64, i64)> = self.pairs.iter().map(|(from, to)| (*from, *to)).collect();
         let mut least_after = vec![i64::MAX; pairs.len() + 1];

@@ -1,6 +1,7 @@
 //! Digests of records and of ranges.
 //!
-//! The functions that run for every record are `#[inline]`, so that they are compiled with the diff, which a release build optimizes fully.
+//! The functions that run for every record are `#[inline]`, so that they are compiled with the diff, which a
+//! release build optimizes fully.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Record, TimestampType};
 
-/// Records are hashed in aligned blocks of this size. BLAKE3 then hashes many chunks at once with SIMD, which is several times
-/// as fast as hashing each record separately.
+/// Records are hashed in aligned blocks of this size. BLAKE3 then hashes many chunks at once with SIMD, which
+/// is several times as fast as hashing each record separately.
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// A batch's encoding begins with this where a record's has its offset, so that the two are never confused.
@@ -23,7 +24,8 @@ pub enum DigestKind {
     /// The decoded records.
     #[default]
     Records,
-    /// The stored bytes of batches that are the same on both sides, and the decoded records of the range's other batches.
+    /// The stored bytes of batches that are the same on both sides, and the decoded records of the range's
+    /// other batches.
     Batches,
 }
 
@@ -73,8 +75,8 @@ impl RecordRef<'_> {
         (self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len)) as u64
     }
 
-    /// Appends everything except the offset. Each variable part follows its length, and null has a length of its own, so
-    /// different sequences of records never have the same encoding.
+    /// Appends everything except the offset. Each variable part follows its length, and null has a length of
+    /// its own, so different sequences of records never have the same encoding.
     #[inline]
     fn encode_content(&self, out: &mut Vec<u8>) {
         #[inline]
@@ -136,7 +138,8 @@ pub struct RangeDigest {
     pub to: i64,
     /// Records in it; offsets without a record do not count.
     pub records: u64,
-    /// BLAKE3 over the records with their offsets, in order; for a combined range, over the digests of its parts.
+    /// BLAKE3 over the records with their offsets, in order; for a combined range, over the digests of its
+    /// parts.
     #[serde(with = "hex::serde")]
     pub digest: [u8; 32],
     #[serde(default)]
@@ -151,8 +154,8 @@ impl fmt::Debug for RangeDigest {
 }
 
 impl RangeDigest {
-    /// One digest over adjacent ranges; `None` when there are none or they are not adjacent in order. Both sides
-    /// have equal digests exactly when they were cut and combined in the same places, which is why
+    /// One digest over adjacent ranges; `None` when there are none or they are not adjacent in order. Both
+    /// sides have equal digests exactly when they were cut and combined in the same places, which is why
     /// [`RangeDigester`] cuts at fixed offsets.
     pub fn combine(parts: &[Self]) -> Option<Self> {
         let (first, last) = (parts.first()?, parts.last()?);
@@ -179,8 +182,9 @@ impl RangeDigest {
     }
 }
 
-/// Digests a stream of records, in order, into ranges cut at multiples of `range_offsets`. A range is given out
-/// as soon as a record, or [`RangeDigester::advance`], lies beyond it; memory does not grow with the stream.
+/// Digests a stream of records, in order, into ranges cut at multiples of `range_offsets`. A range is given
+/// out as soon as a record, or [`RangeDigester::advance`], lies beyond it; memory does not grow with the
+/// stream.
 pub struct RangeDigester {
     range_offsets: i64,
     from: i64,
@@ -212,8 +216,8 @@ impl RangeDigester {
         self.next
     }
 
-    /// Takes the next record; returns the ranges that it completes (empty ones too). A record that does not come
-    /// after the one before is a reader's bug: it is refused with the offset that was expected.
+    /// Takes the next record; returns the ranges that it completes (empty ones too). A record that does not
+    /// come after the one before is a reader's bug: it is refused with the offset that was expected.
     pub fn push(&mut self, record: &Record) -> Result<Vec<RangeDigest>, super::Unsorted> {
         record.borrowed(|record| self.push_ref(record))
     }
@@ -237,8 +241,9 @@ impl RangeDigester {
         Ok(done)
     }
 
-    /// Takes a batch that has a record at each of `offsets`, without decoding it. `header` has the fields that give `records` their
-    /// meaning. A range never ends inside such a batch: it is extended to the batch's end.
+    /// Takes a batch that has a record at each of `offsets`, without decoding it. `header` has the fields
+    /// that give `records` their meaning. A range never ends inside such a batch: it is extended to the
+    /// batch's end.
     ///
     /// # Errors
     /// As [`RangeDigester::push`].
@@ -276,8 +281,8 @@ impl RangeDigester {
         }
     }
 
-    /// Frees the digester's buffer, for a caller that has a digester for each of many partitions. The digests do not depend
-    /// on when this is called.
+    /// Frees the digester's buffer, for a caller that has a digester for each of many partitions. The digests
+    /// do not depend on when this is called.
     pub fn release_buffer(&mut self) {
         self.hasher.update(&std::mem::take(&mut self.staged));
     }
@@ -294,7 +299,8 @@ impl RangeDigester {
         done
     }
 
-    /// Ends at `end` (exclusive): returns the ranges that this completes and the last one, shorter than the others.
+    /// Ends at `end` (exclusive): returns the ranges that this completes and the last one, shorter than the
+    /// others.
     pub fn finish(mut self, end: i64) -> Vec<RangeDigest> {
         let mut done = self.advance(end);
         if end > self.from {

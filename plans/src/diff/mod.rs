@@ -3,12 +3,13 @@
 //! Both sides are given in the **source's offset numbering** (an identity mirror has no other; elsewhere the
 //! reader translates with the offset map first). The steps for a partition:
 //!
-//! 1. each reader feeds a [`RangeDigester`], which cuts the partition at multiples of a fixed number of offsets;
+//! 1. each reader feeds a [`RangeDigester`], which cuts the partition at multiples of a fixed number of
+//!    offsets;
 //! 2. [`unequal`] names the ranges whose digests differ; [`Bisection`] narrows large ones down;
 //! 3. the records of what is left go to [`compare`], which classifies every difference.
 //!
-//! Compacted topics: [`CompactedDiff`] compares the latest record of each key, and [`compare_common`] what both sides still have,
-//! record by record.
+//! Compacted topics: [`CompactedDiff`] compares the latest record of each key, and [`compare_common`] what
+//! both sides still have, record by record.
 
 mod account;
 mod bisect;

@@ -54,8 +54,8 @@ impl PartitionProgress {
         }
     }
 
-    /// Adds the comparison of the next range: `records` of the source, and the differences found. A range that was
-    /// added already is ignored (a replay after a restart); returns whether it counted.
+    /// Adds the comparison of the next range: `records` of the source, and the differences found. A range
+    /// that was added already is ignored (a replay after a restart); returns whether it counted.
     pub fn compared(&mut self, range: OffsetRange, records: u64, found: &[Difference], at_ms: i64) -> bool {
         if range.from != self.through || range.to < range.from {
             return false;
@@ -82,7 +82,8 @@ impl PartitionProgress {
         let counted = self.compared(range, 0, &[], at_ms);
         if counted && range.offsets() > 0 {
             self.expired.push(range);
-            // Kafka Streams deletes the newest records of a repartition topic twice a minute. Joining ranges only understates what was compared.
+            // Kafka Streams deletes the newest records of a repartition topic twice a minute. Joining ranges
+            // only understates what was compared.
             const EXPIRED_RANGES_MAX: usize = 256;
             if self.expired.len() > EXPIRED_RANGES_MAX {
                 self.expired[0].to = self.expired.remove(1).to;
@@ -91,8 +92,8 @@ impl PartitionProgress {
         counted
     }
 
-    /// `fail` with any difference; `pass` when it reached `end` (the source's high watermark at the time) and its account agrees;
-    /// `inconclusive` until then.
+    /// `fail` with any difference; `pass` when it reached `end` (the source's high watermark at the time) and
+    /// its account agrees; `inconclusive` until then.
     pub fn verdict(&self, end: i64) -> Verdict {
         match self.counts.total() {
             0 if self.through >= end => self.offsets.map_or(Verdict::Pass, |account| account.verdict()),

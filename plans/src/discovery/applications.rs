@@ -1,4 +1,5 @@
-//! Evidence about whole applications: the topics that a group uses without committing offsets, and the groups of one process.
+//! Evidence about whole applications: the topics that a group uses without committing offsets, and the groups
+//! of one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -50,7 +51,8 @@ pub(super) fn implied_outputs(
     found
 }
 
-/// Each group with a topic that its application has requested from the target or may read, but does not consume in that group.
+/// Each group with a topic that its application has requested from the target or may read, but does not
+/// consume in that group.
 pub(super) fn lookups<'a>(
     inventory: &'a Inventory,
     target: &'a TargetFacts,
@@ -94,8 +96,9 @@ pub(super) fn lookups<'a>(
     found
 }
 
-/// The sets of groups that seem to run in one process, and therefore change their `bootstrap.servers` together. Their members are on
-/// exactly the same hosts, and either have the same chosen client ID, or share these hosts with no other group.
+/// The sets of groups that seem to run in one process, and therefore change their `bootstrap.servers`
+/// together. Their members are on exactly the same hosts, and either have the same chosen client ID, or share
+/// these hosts with no other group.
 pub(super) fn processes(inventory: &Inventory) -> Vec<Vec<&GroupFacts>> {
     let mut by_hosts: BTreeMap<BTreeSet<&str>, Vec<&GroupFacts>> = BTreeMap::new();
     let mut groups_on: BTreeMap<&str, usize> = BTreeMap::new();
@@ -120,7 +123,8 @@ pub(super) fn processes(inventory: &Inventory) -> Vec<Vec<&GroupFacts>> {
         }
         let mut by_stem: BTreeMap<&str, Vec<&GroupFacts>> = BTreeMap::new();
         for group in groups {
-            // `consumer-shard-1-1` and `consumer-shard-2-1` only repeat their group IDs, and SmallRye's default names a channel.
+            // `consumer-shard-1-1` and `consumer-shard-2-1` only repeat their group IDs, and SmallRye's
+            // default names a channel.
             let chosen = client_ids(group)
                 .filter(|id| !id.contains(&group.name) && !id.starts_with("kafka-consumer-"));
             if let Some(stem) = chosen.filter_map(client_stem).min() {

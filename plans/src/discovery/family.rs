@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 /// How the estate can be divided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Proposal {
-    /// The families in the proposed order: lowest risk first, and each after the families whose topics it uses.
+    /// The families in the proposed order: lowest risk first, and each after the families whose topics it
+    /// uses.
     pub families: Vec<ProposedFamily>,
     /// The topics and groups that are in no family.
     pub left_out: Vec<LeftOut>,
@@ -47,7 +48,8 @@ pub struct ProposedFamily {
     pub bytes_per_s: Option<u64>,
     /// The time to catch up at the default `link.bandwidth_max`; null as for `bytes`.
     pub mirror_ms: Option<u64>,
-    /// An estimate of the bytes to mirror with `start: needed`; null as for `bytes`, or if a group is not visible.
+    /// An estimate of the bytes to mirror with `start: needed`; null as for `bytes`, or if a group is not
+    /// visible.
     #[serde(default)]
     pub needed_bytes: Option<u64>,
     /// As `mirror_ms`, for `needed_bytes`.
@@ -101,7 +103,8 @@ impl fmt::Display for EstateNode {
     }
 }
 
-/// An observed relation between two parts of the estate. Every relation except `uses`, `requests`, `may_read` and `runs_beside` puts both into one family.
+/// An observed relation between two parts of the estate. Every relation except `uses`, `requests`, `may_read`
+/// and `runs_beside` puts both into one family.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct FamilyEdge {
     /// The part that acts; always in this family.

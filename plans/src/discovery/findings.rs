@@ -1,4 +1,5 @@
-//! What would block or complicate the move of a proposed family. The gates check the same conditions again before each move.
+//! What would block or complicate the move of a proposed family. The gates check the same conditions again
+//! before each move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +17,11 @@ use super::redeploy::held_because;
 use crate::gates;
 use crate::model::{Gates, format_duration};
 
-/// A group that has only ever committed offsets counts as abandoned after this time. Flink commits once per checkpoint.
+/// A group that has only ever committed offsets counts as abandoned after this time. Flink commits once per
+/// checkpoint.
 const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
-/// A group keeps its protocol type when its application changes to `assign()`. A commit within this time may be such a client's.
+/// A group keeps its protocol type when its application changes to `assign()`. A commit within this time may
+/// be such a client's.
 const RECENT_COMMIT_MS: i64 = 15 * 60_000;
 
 const APPLY_FIXES: &str = "apply the fixes that the scan lists for what is not visible, and scan again";
@@ -373,7 +376,8 @@ impl<'a> Findings<'a> {
             "groups that commit their offsets to ZooKeeper are not visible, and may consume these topics",
             ZOOKEEPER_GROUPS_FIX,
         );
-        // The binary formats of Kafka Streams' joins and buffers resemble schema IDs, so its internal topics alone prove nothing.
+        // The binary formats of Kafka Streams' joins and buffers resemble schema IDs, so its internal topics
+        // alone prove nothing.
         let has_ids = |topic: &TopicFacts| topic.schema_ids.as_ref().is_some_and(|ids| !ids.is_empty());
         let uses_schemas = topics.iter().any(|topic| topic.role != TopicRole::Streams && has_ids(topic));
         found.add( Schemas, if uses_schemas { Warning } else { Note }, having(&has_ids),

@@ -1,11 +1,12 @@
 //! Divides the estate into the connected components of its edges.
 //!
-//! Edges that no plan can cut come first: state, transactions and connectors. Consumers and principals follow from the narrowest to
-//! the widest, so each is evaluated against the families that exist without it. A group that would merge many of them is *shared*:
-//! it consumes their topics through `uses:`. A shared principal joins nothing.
+//! Edges that no plan can cut come first: state, transactions and connectors. Consumers and principals follow
+//! from the narrowest to the widest, so each is evaluated against the families that exist without it. A group
+//! that would merge many of them is *shared*: it consumes their topics through `uses:`. A shared principal
+//! joins nothing.
 //!
-//! Weak evidence must not collapse the estate into one family. A topic that an application only looks up is *used*, and groups that
-//! seem to share a process are joined only while their family stays small.
+//! Weak evidence must not collapse the estate into one family. A topic that an application only looks up is
+//! *used*, and groups that seem to share a process are joined only while their family stays small.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,7 +21,8 @@ use super::leftovers::is_of_tool;
 use super::naming::first_word;
 use crate::topics::is_cluster_topic;
 
-/// A group or principal that spans this many families with consumers serves the platform, not one application.
+/// A group or principal that spans this many families with consumers serves the platform, not one
+/// application.
 const SHARED_FAMILIES_MIN: usize = 3;
 /// A group with fewer topics is a join of a few streams, unless they are most of the estate.
 const SHARED_TOPICS_MIN: usize = 8;
@@ -93,7 +95,8 @@ pub(super) fn group(inventory: &Inventory, target: &TargetFacts, options: &Group
         graph.join(&group, OwnsByName, EstateNode::new(Topic, &topic));
     }
     let shared_principals = join_principals(&mut graph, inventory, options, data.len());
-    // A replication flow changes clusters with all its topics at once, and resumes from the offsets that it finds there.
+    // A replication flow changes clusters with all its topics at once, and resumes from the offsets that it
+    // finds there.
     for (offsets, remote) in inventory.mirror_maker.iter().flat_map(|facts| facts.by_offsets_topic()) {
         for topic in remote {
             graph.join(&EstateNode::new(Topic, &offsets), HasOffsetsFor, EstateNode::new(Topic, topic));
@@ -154,7 +157,8 @@ fn join_applications(graph: &mut Graph, inventory: &Inventory) {
     }
 }
 
-/// Returns the shared principals. An ACL shows only what a principal may do, so fewer topics make it shared than a group.
+/// Returns the shared principals. An ACL shows only what a principal may do, so fewer topics make it shared
+/// than a group.
 fn join_principals(
     graph: &mut Graph,
     inventory: &Inventory,
@@ -207,8 +211,8 @@ fn join_processes(graph: &mut Graph, inventory: &Inventory, shared: &[(EstateNod
     }
 }
 
-/// A family uses the topics that it looks up, unless the families would then depend on each other. The gate `topics` still
-/// requires both links.
+/// A family uses the topics that it looks up, unless the families would then depend on each other. The gate
+/// `topics` still requires both links.
 fn add_lookups(graph: &mut Graph, lookups: Vec<(&GroupFacts, EdgeRelation, &String)>) {
     let mut uses: BTreeMap<Option<usize>, BTreeSet<Option<usize>>> = BTreeMap::new();
     for edge in graph.edges.iter().filter(|edge| edge.relation == Uses) {
@@ -290,7 +294,8 @@ impl Span {
     }
 }
 
-/// Disjoint sets of nodes, with the edges that joined them. `sizes` and `groups` are valid at the root of a set.
+/// Disjoint sets of nodes, with the edges that joined them. `sizes` and `groups` are valid at the root of a
+/// set.
 #[derive(Default)]
 struct Graph {
     indexes: BTreeMap<EstateNode, usize>,

@@ -40,7 +40,8 @@ fn without_coordinator(inventory: &Inventory) -> impl Iterator<Item = InventoryG
     })
 }
 
-/// DescribeGroups does not describe share groups and streams groups, and a share group has no committed offsets.
+/// DescribeGroups does not describe share groups and streams groups, and a share group has no committed
+/// offsets.
 fn without_topics(inventory: &Inventory) -> impl Iterator<Item = InventoryGap> {
     inventory.groups.iter().filter(|group| group.consumed().is_empty()).filter_map(|group| {
         let tool = match UnsupportedGroup::of(&group.group_type)? {

@@ -1,4 +1,5 @@
-//! What a scan has observed on one cluster. A value that the scan could not observe is `None`, and a gap gives the cause.
+//! What a scan has observed on one cluster. A value that the scan could not observe is `None`, and a gap
+//! gives the cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +8,8 @@ use utoipa::ToSchema;
 
 use crate::topics::{TopicRequest, is_cluster_topic};
 
-/// The topics, groups and applications of a cluster. A null value was not observed; an empty list was observed to be empty,
-/// unless `gaps` has an entry for that section.
+/// The topics, groups and applications of a cluster. A null value was not observed; an empty list was
+/// observed to be empty, unless `gaps` has an entry for that section.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Inventory {
     /// The cluster's name in plans.
@@ -129,7 +130,8 @@ pub enum InventorySection {
 pub struct TopicFacts {
     /// Topic name.
     pub name: String,
-    /// The topic ID, which changes when the topic is deleted and created again; absent if the cluster has no topic IDs.
+    /// The topic ID, which changes when the topic is deleted and created again; absent if the cluster has no
+    /// topic IDs.
     #[serde(default)]
     pub id: Option<String>,
     /// What the topic is for.
@@ -142,7 +144,8 @@ pub struct TopicFacts {
     pub replication_factor: u64,
     /// The size of one replica of all partitions.
     pub bytes: Option<u64>,
-    /// The end offsets minus the start offsets. Compaction and transaction markers make the number of records smaller.
+    /// The end offsets minus the start offsets. Compaction and transaction markers make the number of records
+    /// smaller.
     pub offsets: Option<u64>,
     /// The sum of the log start offsets, which `offsets: identical` fills on a Kafka target.
     #[serde(default)]
@@ -155,7 +158,8 @@ pub struct TopicFacts {
     pub leaders: Vec<LeaderShare>,
     /// Retention, compaction and timestamp type.
     pub configs: Option<TopicConfigFacts>,
-    /// The number of idempotent and transactional producer IDs that the leaders remember. Kafka does not track other producers.
+    /// The number of idempotent and transactional producer IDs that the leaders remember. Kafka does not
+    /// track other producers.
     pub producers: Option<u64>,
     /// The schema IDs and GUIDs in the latest records of one partition. Binary data can resemble a schema ID.
     pub schema_ids: Option<Vec<String>>,
@@ -164,7 +168,8 @@ pub struct TopicFacts {
     pub has_kafkajs_batches: bool,
 }
 
-/// What a topic is for. Only `application` and `streams` topics belong to a family even if no group consumes them.
+/// What a topic is for. Only `application` and `streams` topics belong to a family even if no group consumes
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicRole {
@@ -253,13 +258,16 @@ pub struct GroupFacts {
     pub members: Option<Vec<MemberFacts>>,
     /// The topics that the group subscribes to, or has committed offsets for.
     pub topics: Option<Vec<String>>,
-    /// The topics that its members subscribe to, and that the principal may not describe. `topics` omits them.
+    /// The topics that its members subscribe to, and that the principal may not describe. `topics` omits
+    /// them.
     #[serde(default)]
     pub hidden_topics: Vec<String>,
-    /// Whether its members subscribe to such a topic. The coordinator of a KIP-848 group does not name the topic.
+    /// Whether its members subscribe to such a topic. The coordinator of a KIP-848 group does not name the
+    /// topic.
     #[serde(default)]
     pub has_hidden_topics: bool,
-    /// The topics that the group has committed offsets for, although it has members and none of them subscribes to these topics.
+    /// The topics that the group has committed offsets for, although it has members and none of them
+    /// subscribes to these topics.
     #[serde(default)]
     pub unsubscribed_topics: Vec<String>,
     /// The sum of the end offsets minus the committed offsets.
@@ -268,12 +276,15 @@ pub struct GroupFacts {
     pub uncommitted_partitions: u64,
     /// Whether the committed offsets advanced during the scan although the group had no members.
     pub commits_without_members: bool,
-    /// The time of the last commit of a group without members, in milliseconds since the epoch; null if it was not found.
+    /// The time of the last commit of a group without members, in milliseconds since the epoch; null if it
+    /// was not found.
     pub idle_since_ms: Option<i64>,
-    /// The upper quartile of the recent times between two commits of a partition, in milliseconds; null if it was not observed.
+    /// The upper quartile of the recent times between two commits of a partition, in milliseconds; null if it
+    /// was not observed.
     #[serde(default)]
     pub commit_interval_ms: Option<u64>,
-    /// Whether a move must wait until the members have stopped, because they cannot be held without partitions.
+    /// Whether a move must wait until the members have stopped, because they cannot be held without
+    /// partitions.
     pub must_stop: bool,
     /// Whether the assignor is cooperative (KIP-429).
     pub is_cooperative: bool,
@@ -291,7 +302,8 @@ impl GroupFacts {
         self.members.as_ref().map_or(0, Vec::len)
     }
 
-    /// Whether the group consumes topics. The groups of Connect workers and schema registries only elect a leader.
+    /// Whether the group consumes topics. The groups of Connect workers and schema registries only elect a
+    /// leader.
     pub fn is_consumer(&self) -> bool {
         matches!(self.protocol_type.as_str(), "" | "consumer" | "streams" | "share")
     }
@@ -417,12 +429,13 @@ pub struct ConnectorFacts {
     pub class: String,
     /// The state in the status topic, such as `RUNNING`.
     pub state: Option<String>,
-    /// The consumer group of a sink connector, or the group in which Debezium commits its signals; otherwise null.
+    /// The consumer group of a sink connector, or the group in which Debezium commits its signals; otherwise
+    /// null.
     pub group: Option<String>,
     /// The existing topics that a sink connector consumes.
     pub reads: Vec<String>,
-    /// The existing topics that the connector writes, and the others that its config names, such as a dead letter topic or a
-    /// schema history.
+    /// The existing topics that the connector writes, and the others that its config names, such as a dead
+    /// letter topic or a schema history.
     pub writes: Vec<String>,
 }
 
@@ -431,7 +444,8 @@ pub struct ConnectorFacts {
 pub struct MirrorMakerFacts {
     /// The aliases of the other clusters.
     pub aliases: Vec<String>,
-    /// The aliases of the clusters that it copies this cluster's topics to, if `offset-syncs.topic.location` has its default.
+    /// The aliases of the clusters that it copies this cluster's topics to, if `offset-syncs.topic.location`
+    /// has its default.
     #[serde(default)]
     pub destinations: Vec<String>,
     /// Its heartbeat, checkpoint, offset sync and Connect topics.
@@ -450,7 +464,8 @@ pub struct TargetFacts {
     pub name: String,
     /// Whether producers can run transactions there; null if the cluster was not queried.
     pub has_transactions: Option<bool>,
-    /// Whether transactions may write to a family's topics before its migration is completed; null if the cluster was not queried.
+    /// Whether transactions may write to a family's topics before its migration is completed; null if the
+    /// cluster was not queried.
     #[serde(default)]
     pub has_linked_transactions: Option<bool>,
     /// Whether it is known to support the filling and padding of `offsets: identical`.

@@ -5,8 +5,8 @@ use super::inventory::{GroupFacts, Inventory};
 use super::naming::listed;
 use crate::gates::shell_option;
 
-/// Whether one of Kafka's command-line tools has generated the group ID. Its next run has another ID, so no member would ever
-/// follow the group to the target.
+/// Whether one of Kafka's command-line tools has generated the group ID. Its next run has another ID, so no
+/// member would ever follow the group to the target.
 pub(super) fn is_of_tool(group: &GroupFacts) -> bool {
     let number =
         ["console-consumer-", "perf-consumer-"].iter().find_map(|prefix| group.name.strip_prefix(prefix));

@@ -1,5 +1,5 @@
-//! Recognises MirrorMaker 2 by the topic names of its `DefaultReplicationPolicy` (KIP-382), and by the keys of its offsets, which
-//! also reveal the topics of other policies.
+//! Recognises MirrorMaker 2 by the topic names of its `DefaultReplicationPolicy` (KIP-382), and by the keys
+//! of its offsets, which also reveal the topics of other policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,8 @@ impl CopiedPartition {
         Some(partition)
     }
 
-    /// The default policy adds the alias and `replication.policy.separator`, and `IdentityReplicationPolicy` adds nothing.
+    /// The default policy adds the alias and `replication.policy.separator`, and `IdentityReplicationPolicy`
+    /// adds nothing.
     fn local_topic(&self, topics: &BTreeSet<&str>) -> Option<String> {
         let CopiedPartition { cluster, topic } = self;
         let prefixed = [".", "_", "-", "__", ""].map(|separator| format!("{cluster}{separator}{topic}"));
@@ -48,7 +49,8 @@ impl CopiedPartition {
 }
 
 impl MirrorMakerFacts {
-    /// The remote topics, by the topic in which a dedicated MirrorMaker 2 cluster stores how far it has copied them.
+    /// The remote topics, by the topic in which a dedicated MirrorMaker 2 cluster stores how far it has
+    /// copied them.
     pub fn by_offsets_topic(&self) -> BTreeMap<String, Vec<&str>> {
         let mut flows: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for topic in &self.remote_topics {

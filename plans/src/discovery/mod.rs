@@ -1,4 +1,5 @@
-//! Turns the inventory of a cluster into proposed families: what must move together, in which order, and with which plan.
+//! Turns the inventory of a cluster into proposed families: what must move together, in which order, and with
+//! which plan.
 
 mod applications;
 mod changes;

@@ -1,4 +1,5 @@
-//! Names for families, and the forms in which a cluster's names appear in text. A group ID can contain any character.
+//! Names for families, and the forms in which a cluster's names appear in text. A group ID can contain any
+//! character.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ pub(super) fn common_words<'t>(topics: &[&'t str]) -> Option<&'t str> {
     prefixes.find(|prefix| !prefix.is_empty() && topics.iter().all(|topic| begins(topic, prefix)))
 }
 
-/// A name that is valid as a family, as a file name and as an unquoted word of a shell command. It is added to `taken`.
+/// A name that is valid as a family, as a file name and as an unquoted word of a shell command. It is added
+/// to `taken`.
 pub(super) fn family_name(wanted: &str, taken: &mut BTreeSet<String>) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || SEPARATORS.contains(&c);
     // Lower case, because some file systems do not distinguish cases.

@@ -1,4 +1,5 @@
-//! Writes the plan of a proposed family, with comments that say why it has each part and what its owners must decide.
+//! Writes the plan of a proposed family, with comments that say why it has each part and what its owners must
+//! decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ const COMMENT_COLUMNS: usize = 110;
 const EDGE_LINES_MAX: usize = 40;
 /// The shortest `pause_max` that a plan proposes.
 const PAUSE_MIN_S: u64 = 30;
-/// The default of `max.poll.interval.ms`. A longer time between two commits suggests an idle topic, not a slow batch.
+/// The default of `max.poll.interval.ms`. A longer time between two commits suggests an idle topic, not a
+/// slow batch.
 const BATCH_MAX_MS: u64 = 300_000;
 
 /// The YAML of the family's plan. It omits the groups that no plan can move, and says so.

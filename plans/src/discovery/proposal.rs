@@ -100,7 +100,8 @@ fn members(inventory: &Inventory, family: &ProposedFamily) -> usize {
     family.groups.iter().filter_map(|group| inventory.group(group)).map(|group| group.member_count()).sum()
 }
 
-/// Lowest risk first: by blockers, warnings, groups, members and size. A family follows the families whose topics it uses.
+/// Lowest risk first: by blockers, warnings, groups, members and size. A family follows the families whose
+/// topics it uses.
 fn in_order(inventory: &Inventory, mut families: Vec<ProposedFamily>) -> Vec<ProposedFamily> {
     families.sort_by_cached_key(|family| {
         let findings = (family.count(Blocker), family.count(Warning));

@@ -1,6 +1,7 @@
 //! Compares the quotas that apply to Towpath's own clients with the observed write rates.
 //!
-//! A quota applies to each broker separately. All families use the same user and client IDs, so the rates of all families count.
+//! A quota applies to each broker separately. All families use the same user and client IDs, so the rates of
+//! all families count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ const REQUEST: &str = "request_percentage";
 const DEFAULT: &str = "<default>";
 /// The bundled broker's client ID for the metadata and the transactions of forwarded producers.
 const FORWARDING_CLIENT_ID: &str = "towpath-forwarding";
-/// A scan measures for seconds, so a rate above this share of a quota leaves no room for a peak or for catching up.
+/// A scan measures for seconds, so a rate above this share of a quota leaves no room for a peak or for
+/// catching up.
 const USED_MAX: f64 = 0.8;
 /// A quota that makes the initial copy take longer is worth a warning.
 const INITIAL_COPY_MS_MAX: u64 = 3_600_000;
@@ -32,7 +34,8 @@ struct Applied<'a> {
     is_shared: bool,
 }
 
-/// Follows the precedence of Kafka's `ClientQuotaManager`. `client_id` is `None` for an ID that has no quota of its own.
+/// Follows the precedence of Kafka's `ClientQuotaManager`. `client_id` is `None` for an ID that has no quota
+/// of its own.
 fn applied<'a>(
     quotas: &'a [QuotaFacts],
     key: &'static str,

@@ -1,4 +1,5 @@
-//! Checks the accounts of the diff's verdicts, and keeps the latest account of each partition for `evidence verify` and the report.
+//! Checks the accounts of the diff's verdicts, and keeps the latest account of each partition for
+//! `evidence verify` and the report.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +123,8 @@ impl Accounts {
         sums
     }
 
-    /// The offsets of both sides that are not compared, and the records that expired before the latest diff read them.
+    /// The offsets of both sides that are not compared, and the records that expired before the latest diff
+    /// read them.
     pub fn unproven(&self) -> u64 {
         let partitions = self.topics.values().flat_map(|topic| topic.partitions.values());
         let counts = partitions.flat_map(|known| {

@@ -124,7 +124,8 @@ pub struct RangeCompared {
     pub source_digest: String,
     /// Digest of the target's records, hexadecimal.
     pub target_digest: String,
-    /// What both digests were computed from. It is absent in the entries of earlier versions, which always digested records.
+    /// What both digests were computed from. It is absent in the entries of earlier versions, which always
+    /// digested records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest_kind: Option<DigestKind>,
 }
@@ -186,8 +187,8 @@ pub enum PauseKind {
     Possible,
 }
 
-/// What an entry is about. Offsets are in the numbering of the side that the name says; without a side they are
-/// the source's.
+/// What an entry is about. Offsets are in the numbering of the side that the name says; without a side they
+/// are the source's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Body {
@@ -223,8 +224,8 @@ pub enum Body {
         /// Configs that differ between the sides, each as `name: source value, target value, why`.
         config_differences: Vec<String>,
     },
-    /// The family's topics and groups at the target got the rights that they have at the source (`security: copy`), or
-    /// these differ in another way than before.
+    /// The family's topics and groups at the target got the rights that they have at the source
+    /// (`security: copy`), or these differ in another way than before.
     AccessCopied {
         /// ACLs that were added at the target, each as `User:ann may Read topic views`.
         acls: Vec<String>,
@@ -237,7 +238,8 @@ pub enum Body {
     },
     /// Empty partitions of the target were advanced to the source's log start offsets (`offsets: identical`).
     OffsetsFilled { topic: String, ranges: Vec<FilledRange> },
-    /// The link has not copied these records, which precede the plan's `start`. Follows the topic's `TopicLinked`.
+    /// The link has not copied these records, which precede the plan's `start`. Follows the topic's
+    /// `TopicLinked`.
     HistoryOmitted(OmittedTopic),
     /// A topic's totals so far.
     KeysReordered(TopicKeyOrder),
@@ -292,7 +294,8 @@ pub enum Body {
     },
     /// The last comparison, by `complete`.
     ComparisonEnded {
-        /// When the target's end offsets were read, in milliseconds since the epoch. Later records are not compared.
+        /// When the target's end offsets were read, in milliseconds since the epoch. Later records are not
+        /// compared.
         ends_ms: i64,
         /// The ranges before those end offsets that were not compared.
         uncompared: Vec<UncomparedRange>,
@@ -347,7 +350,8 @@ pub enum Body {
         to: GroupState,
         /// Why.
         because: String,
-        /// When, ms since the epoch, as the journal has it. During a pause entries wait: they are written later.
+        /// When, ms since the epoch, as the journal has it. During a pause entries wait: they are written
+        /// later.
         at_ms: i64,
     },
     /// The fence at the source stands.
@@ -502,9 +506,9 @@ pub enum Body {
         /// Why.
         reason: String,
     },
-    /// Another key signs from here on, and the one before did not sign for it: it was lost. Whoever pinned the
-    /// key before can not trust what follows; whoever pins the new one trusts that its holder took over an
-    /// honest chain.
+    /// Another key signs from here on, and the one before did not sign for it: it was lost. Whoever pinned
+    /// the key before can not trust what follows; whoever pins the new one trusts that its holder took over
+    /// an honest chain.
     KeyReplaced {
         /// The new key.
         key: PublicKey,

@@ -7,8 +7,8 @@
 //! ...
 //! ```
 //!
-//! Every line ends in a line feed, the last one too. The header states the number of entries and the head's hash
-//! and is itself signed, so that truncation is detected.
+//! Every line ends in a line feed, the last one too. The header states the number of entries and the head's
+//! hash and is itself signed, so that truncation is detected.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,8 @@ use super::body::Body;
 use super::entry::{Actor, Entry, EntryHash, format_utc};
 use super::sign::Signer;
 
-/// An entry in its canonical form: `HASH {json}`. What is stored and what a bundle holds are these very bytes.
+/// An entry in its canonical form: `HASH {json}`. What is stored and what a bundle holds are these very
+/// bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     /// The hash of `json`.
@@ -95,8 +96,8 @@ impl Chain {
         self.head
     }
 
-    /// The next entry as a line; `at_ms` is milliseconds since the epoch. The chain moves on: a caller that could
-    /// not store the line goes back with [`Chain::from_head`].
+    /// The next entry as a line; `at_ms` is milliseconds since the epoch. The chain moves on: a caller that
+    /// could not store the line goes back with [`Chain::from_head`].
     pub fn append(&mut self, at_ms: i64, actor: Option<Actor>, body: Body) -> Line {
         let entry = Entry {
             sequence: self.head.entries,

@@ -1,4 +1,5 @@
-//! The envelope of an entry: its sequence number, time, actor, software version, and the hash of the previous entry.
+//! The envelope of an entry: its sequence number, time, actor, software version, and the hash of the previous
+//! entry.
 
 use std::fmt;
 use std::str::FromStr;

@@ -5,7 +5,8 @@ use utoipa::ToSchema;
 
 use crate::model::format_count;
 
-/// The keys of a topic that were written on both clusters at almost the same time. A key counts again if that happens again.
+/// The keys of a topic that were written on both clusters at almost the same time. A key counts again if that
+/// happens again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct TopicKeyOrder {
     /// Topic name.
@@ -14,8 +15,8 @@ pub struct TopicKeyOrder {
     pub reordered_keys: u64,
     /// The keys whose newest record the link has appended again on both clusters, if the topic is compacted.
     pub repaired_keys: u64,
-    /// The keys of a compacted topic that may end with an older value: a direct write counted as newer only by its timestamp, or
-    /// compaction ran before the link had checked its copy.
+    /// The keys of a compacted topic that may end with an older value: a direct write counted as newer only
+    /// by its timestamp, or compaction ran before the link had checked its copy.
     pub uncertain_keys: u64,
 }
 

@@ -1,9 +1,11 @@
 //! Evidence: what was observed and decided, in a signed hash chain, so that any change to it is detected.
 //!
-//! - [`Entry`] and [`Body`]: what is recorded. [`Chain`] numbers and links entries, [`Chain::checkpoint`] signs.
-//! - [`Line`]: the one canonical encoding, `HASH {json}`. The hash is BLAKE3 over the exact bytes of the JSON, and the JSON names
-//!   the hash of the previous entry, so that no byte can change undetected.
-//! - [`export`] writes a bundle, [`verify`] checks it with nothing else, [`Broken`] names the first entry that is invalid.
+//! - [`Entry`] and [`Body`]: what is recorded. [`Chain`] numbers and links entries, [`Chain::checkpoint`]
+//!   signs.
+//! - [`Line`]: the one canonical encoding, `HASH {json}`. The hash is BLAKE3 over the exact bytes of the
+//!   JSON, and the JSON names the hash of the previous entry, so that no byte can change undetected.
+//! - [`export`] writes a bundle, [`verify`] checks it with nothing else, [`Broken`] names the first entry
+//!   that is invalid.
 //! - [`Pseudonyms`]: keys and hosts appear under a secret that can be destroyed.
 
 mod accounts;

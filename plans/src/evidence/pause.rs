@@ -12,7 +12,8 @@ pub struct PauseBasis {
     pub from: PauseStart,
     /// The observation that shows that the group resumed consuming.
     pub until: PauseEnd,
-    /// The part of the pause in which Towpath blocked the group on both clusters, in milliseconds. `pause_max` limits this part.
+    /// The part of the pause in which Towpath blocked the group on both clusters, in milliseconds.
+    /// `pause_max` limits this part.
     pub blocked_ms: u64,
 }
 
@@ -26,7 +27,8 @@ pub enum PauseStart {
     LastCommit,
     /// The group had no lag for the last time.
     NoLag,
-    /// The group had lag and did not commit since this service first polled it. The pause may have begun earlier.
+    /// The group had lag and did not commit since this service first polled it. The pause may have begun
+    /// earlier.
     FirstPoll,
 }
 
@@ -43,7 +45,8 @@ pub enum PauseEnd {
 }
 
 impl PauseBasis {
-    /// Whether the pause was observed from Towpath's own stop to its end, so that the figure needs no explanation.
+    /// Whether the pause was observed from Towpath's own stop to its end, so that the figure needs no
+    /// explanation.
     pub fn is_ordinary(&self) -> bool {
         self.from == PauseStart::Stop && !self.is_lower_bound()
     }

@@ -1,4 +1,5 @@
-//! Pseudonyms for keys and hosts: the same value always gets the same pseudonym, which does not reveal the value.
+//! Pseudonyms for keys and hosts: the same value always gets the same pseudonym, which does not reveal the
+//! value.
 
 /// What is named. A key and a host with the same bytes get different names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use super::body::{Body, Translation};
 use crate::transition::{GroupMove, GroupState};
 
 impl Body {
-    /// What evidence says about a journaled change of a group: the change itself, and with `Recorded` the final
-    /// offsets. Nothing for a change that left the state as it was (a retry, an adopted fence).
+    /// What evidence says about a journaled change of a group: the change itself, and with `Recorded` the
+    /// final offsets. Nothing for a change that left the state as it was (a retry, an adopted fence).
     pub fn of_change(before: &GroupMove, after: &GroupMove) -> Vec<Self> {
         if before.state == after.state && before.finals == after.finals {
             return Vec::new();

@@ -7,16 +7,18 @@ use utoipa::ToSchema;
 
 use crate::model::format_count;
 
-/// The records that a group may have consumed without committing them before it moved. Kafka does not show how far a consumer has read.
+/// The records that a group may have consumed without committing them before it moved. Kafka does not show
+/// how far a consumer has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Redelivery {
-    /// The offsets between the final committed offsets and the high watermarks on the cluster that the group left, unless they
-    /// are reported as `committed_lag`. Also includes the offsets that the group repeats so that it skips no direct write.
+    /// The offsets between the final committed offsets and the high watermarks on the cluster that the group
+    /// left, unless they are reported as `committed_lag`. Also includes the offsets that the group repeats so
+    /// that it skips no direct write.
     pub records_max: u64,
     /// How the members stopped.
     pub basis: RedeliveryBasis,
-    /// The lag at the stop of the members that committed during the move and stopped in order. Only a client that does not commit when its
-    /// partitions are revoked has consumed any of these records.
+    /// The lag at the stop of the members that committed during the move and stopped in order. Only a client
+    /// that does not commit when its partitions are revoked has consumed any of these records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed_lag: Option<u64>,
 }
@@ -31,7 +33,8 @@ pub enum RedeliveryBasis {
     InOrder,
     /// Some members were removed before they could commit, and were seen to stop.
     Removed,
-    /// Some members were not seen to stop. `records_max` counts until the end of the move, and they may have consumed for longer.
+    /// Some members were not seen to stop. `records_max` counts until the end of the move, and they may have
+    /// consumed for longer.
     NotObserved,
 }
 

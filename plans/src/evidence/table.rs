@@ -18,7 +18,8 @@ pub enum TableEvent {
         file: Box<TableFile>,
         location: String,
     },
-    /// The existing files were rewritten for a stricter mask. Copies of the earlier values remain while there are obstacles.
+    /// The existing files were rewritten for a stricter mask. Copies of the earlier values remain while there
+    /// are obstacles.
     Masked {
         dropped: Vec<String>,
         hashed: Vec<String>,
@@ -105,7 +106,8 @@ pub struct TableDiff {
     pub altered: u64,
     /// The kind, the partition and the offset of some differences.
     pub examples: Vec<String>,
-    /// The accepted gaps and inexact moves, newest first. The verdict does not cover the records that they lost or repeated.
+    /// The accepted gaps and inexact moves, newest first. The verdict does not cover the records that they
+    /// lost or repeated.
     #[serde(default)]
     pub gaps: Vec<String>,
     /// Why the verdict is not `pass`.
@@ -144,7 +146,8 @@ pub struct TableErasure {
     /// Which spellings of the keys were searched, and where.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub searched: Vec<String>,
-    /// Number of decoded rows that have no value in `erase.column`. Absent if an earlier version did not count them.
+    /// Number of decoded rows that have no value in `erase.column`. Absent if an earlier version did not
+    /// count them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_without_column: Option<u64>,
     /// What the store may hold beyond the reach of the search. The verdict does not cover it.

@@ -89,8 +89,9 @@ impl std::fmt::Display for Broken {
     }
 }
 
-/// Checks a bundle: every byte, every link, every signature, every account. With `trust`, signatures of other keys that the
-/// pinned one did not hand over to do not count, and a bundle without any that counts is broken.
+/// Checks a bundle: every byte, every link, every signature, every account. With `trust`, signatures of other
+/// keys that the pinned one did not hand over to do not count, and a bundle without any that counts is
+/// broken.
 pub fn verify(bundle: &str, trust: Option<PublicKey>) -> Result<Verified, Broken> {
     verify_entries(bundle.split_inclusive('\n'), trust, drop)
 }

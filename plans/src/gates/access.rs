@@ -1,4 +1,5 @@
-//! The gate that checks whether the current consumers could authenticate, fetch and commit on the other cluster.
+//! The gate that checks whether the current consumers could authenticate, fetch and commit on the other
+//! cluster.
 
 use super::evaluate::{Evaluator, Finding};
 use super::observe::{AccessObserved, Observations};

@@ -15,7 +15,8 @@ pub struct ApplicationObserved {
     pub transactions: Option<String>,
     /// Topics that its producers have written to. Producers that are not idempotent cannot be traced.
     pub outputs: Vec<String>,
-    /// Topics that it is allowed to write, and in which its producers could not be searched for. A prefix ends with `*`.
+    /// Topics that it is allowed to write, and in which its producers could not be searched for. A prefix
+    /// ends with `*`.
     #[serde(default)]
     pub unsearched: Vec<String>,
     /// Whether producers can run transactions on the target.
@@ -50,8 +51,8 @@ pub struct StreamsObserved {
     pub may_have_hidden_topics: bool,
 }
 
-/// Input topics that producers may write on both sides. Direct writes are copied in batches, and a committed offset inside such a
-/// batch translates to the start of the batch.
+/// Input topics that producers may write on both sides. Direct writes are copied in batches, and a committed
+/// offset inside such a batch translates to the start of the batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TwoWayInputs {
     pub topics: Vec<String>,

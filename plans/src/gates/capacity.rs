@@ -1,10 +1,12 @@
-//! Compares what a family's producers need with what the bundled broker gives them after the producer cutover.
+//! Compares what a family's producers need with what the bundled broker gives them after the producer
+//! cutover.
 
 use super::evaluate::Finding;
 use super::{Gate, GateName};
 use crate::model::format_size;
 
-/// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a partition.
+/// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a
+/// partition.
 const IN_FLIGHT: u64 = 5;
 /// The client IDs of Kafka Connect's source tasks, which have one request in flight.
 const CONNECT_PREFIX: &str = "connector-producer-";
@@ -18,7 +20,8 @@ const LISTED_MAX: usize = 3;
 /// The observations for a target with the object WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapacityObserved {
-    /// The duration of a put on the slowest broker, because a partition can move to any broker. `None` before the first put.
+    /// The duration of a put on the slowest broker, because a partition can move to any broker. `None` before
+    /// the first put.
     pub put_us: Option<u64>,
     pub batching_delay_ms: u64,
     /// Whether a blocked producer waits for the batching delay once the reserve is used up.
@@ -26,7 +29,8 @@ pub struct CapacityObserved {
     pub source_ack_us: Option<u64>,
     /// The busiest partition of each client that produces through the target.
     pub producers: Vec<ProducerLoad>,
-    /// The highest write rate in bytes per second, with its partition. It includes the direct writes to the source.
+    /// The highest write rate in bytes per second, with its partition. It includes the direct writes to the
+    /// source.
     pub busiest_partition: Option<(u64, String)>,
 }
 
@@ -44,7 +48,8 @@ pub struct ProducerLoad {
 }
 
 impl ProducerLoad {
-    /// The requests in flight and the size of a batch. The protocol reports neither, so these are the client's likely defaults.
+    /// The requests in flight and the size of a batch. The protocol reports neither, so these are the
+    /// client's likely defaults.
     fn assumed_window(&self) -> (u64, u64) {
         let requests = if self.client.starts_with(CONNECT_PREFIX) { 1 } else { IN_FLIGHT };
         let default = if self.is_java { JAVA_BATCH_BYTES } else { OTHER_BATCH_BYTES };
@@ -53,7 +58,8 @@ impl ProducerLoad {
 }
 
 impl CapacityObserved {
-    /// How long a put budget delays the producer once the reserve is used up. Transactions never wait for a budget.
+    /// How long a put budget delays the producer once the reserve is used up. Transactions never wait for a
+    /// budget.
     fn budget_delay_ms(&self, load: &ProducerLoad) -> u64 {
         let of_wal = self.has_budget.then_some(self.batching_delay_ms);
         of_wal.max(load.staging_delay_ms).filter(|_| !load.is_transactional).unwrap_or(0)
@@ -103,7 +109,8 @@ impl CapacityObserved {
         let ms = |us: u64| format!("{:.1} ms", us as f64 / 1e3);
         let mut target = ms(self.target_ack_us()?);
         if self.batching_delay_ms > 0 {
-            // With five requests in flight, a record may wait one delay in the producer and another one in the broker.
+            // With five requests in flight, a record may wait one delay in the producer and another one in
+            // the broker.
             target += &format!(" to {}", ms(self.put_us? + 2_000 * self.batching_delay_ms));
         }
         let source = self.source_ack_us.map_or("an unknown time".to_owned(), ms);

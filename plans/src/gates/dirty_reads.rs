@@ -1,4 +1,5 @@
-//! A group that has consumed records of an open transaction (`read_uncommitted`). It is part of the gate `open-transactions`.
+//! A group that has consumed records of an open transaction (`read_uncommitted`). It is part of the gate
+//! `open-transactions`.
 //!
 //! A Kafka target receives a transaction only after its end, so the stopped group would wait for that end.
 
@@ -8,7 +9,8 @@ use super::evaluate::{Evaluator, Finding};
 use super::observe::Observations;
 use crate::model::{format_duration, format_rounded};
 
-/// A partition in which the group resumes inside a transaction that lasts too long for the group's `pause_max`.
+/// A partition in which the group resumes inside a transaction that lasts too long for the group's
+/// `pause_max`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirtyReadObserved {
     /// As TOPIC-PARTITION.
@@ -35,7 +37,8 @@ impl Evaluator<'_> {
             "set isolation.level=read_committed in the consumers, or raise groups[{name}].pause_max above the duration of the \
              longest transaction"
         );
-        // Members would continue into the producer's next transaction, so waiting helps only a group without members.
+        // Members would continue into the producer's next transaction, so waiting helps only a group without
+        // members.
         Some(match seen.live_members() {
             0 => Finding::catching_up(observed, reason, fix),
             _ => Finding::fail(observed, reason, fix),

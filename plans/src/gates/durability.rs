@@ -1,4 +1,5 @@
-//! The gate that keeps producers from moving onto topics that can lose records which the source would have kept.
+//! The gate that keeps producers from moving onto topics that can lose records which the source would have
+//! kept.
 
 use super::evaluate::Finding;
 use super::{Gate, GateName, Verdict, quoted};
@@ -7,7 +8,8 @@ use crate::model::format_count;
 /// The maximum number of topics that the gate lists.
 const LISTED_MAX: usize = 3;
 
-/// How one cluster protects the records of a topic. `None` stands for a config that the cluster does not report.
+/// How one cluster protects the records of a topic. `None` stands for a config that the cluster does not
+/// report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Durability {
     /// Of the partition that has the fewest.

@@ -22,8 +22,8 @@ pub struct GateContext<'a> {
     pub is_share: bool,
 }
 
-/// Evaluates every gate of a move. Members, the rollback window, the diff and the lag never block a rollback. It requires only
-/// what its steps need, and that the source is not known to deny the consumers.
+/// Evaluates every gate of a move. Members, the rollback window, the diff and the lag never block a rollback.
+/// It requires only what its steps need, and that the source is not known to deny the consumers.
 pub fn evaluate(context: &GateContext<'_>, seen: &Observations) -> GateReport {
     let judge = Evaluator { context: *context, limits: &context.plan.gates };
     let mut gates = vec![
@@ -144,7 +144,8 @@ impl Finding {
 }
 
 impl Evaluator<'_> {
-    /// Evaluates an observation. The gate is inconclusive if the observation is missing, too old, or from the future.
+    /// Evaluates an observation. The gate is inconclusive if the observation is missing, too old, or from the
+    /// future.
     pub(super) fn gate<T>(
         &self,
         name: GateName,
@@ -200,7 +201,8 @@ impl Evaluator<'_> {
                 |open: &TransactionObserved| open.transactional_id.iter().any(|id| self.context.group.owns_transactional_id(id));
             let (offsets, records): (Vec<_>, Vec<_>) =
                 open.iter().partition(|transaction| transaction.topic == "__consumer_offsets");
-            // No API shows which transaction commits this group's offsets, because many groups share the partition.
+            // No API shows which transaction commits this group's offsets, because many groups share the
+            // partition.
             let unnamed: Vec<_> = offsets.into_iter().filter(|open| !is_named(open)).collect();
             if let Some(first) = unnamed.first() {
                 let who: Vec<String> = unnamed.iter().map(|open| described(open)).collect();
@@ -248,8 +250,8 @@ impl Evaluator<'_> {
                     format!("add {missing} to a plan's `topics:`, or to `uses:` if another plan mirrors it");
                 return Finding::fail(observed, format!("no link mirrors {missing}"), fix);
             }
-            // Towpath adds the holder and the rebalance trigger. Without the trigger, it can neither stop eager members nor
-            // release members immediately.
+            // Towpath adds the holder and the rebalance trigger. Without the trigger, it can neither stop
+            // eager members nor release members immediately.
             let places = u64::from(members.live) + 2;
             let is_held = self.holds(members) && seen.seats.is_none();
             if let Some(size_max) = seen.group_size_max.filter(|size_max| is_held && *size_max < places) {
@@ -437,7 +439,8 @@ impl Evaluator<'_> {
         })
     }
 
-    /// The fence joins an empty group, and the source delays that join: if `pause_max` ends first, the move is undone.
+    /// The fence joins an empty group, and the source delays that join: if `pause_max` ends first, the move
+    /// is undone.
     fn pause(&self, seen: &Observations) -> Gate {
         let group = self.context.group;
         let now = Observed { value: (), at_ms: self.context.now_ms };

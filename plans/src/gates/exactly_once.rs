@@ -1,4 +1,5 @@
-//! The gate `exactly-once`: a transactional application moves only if it can run on the other side, and processes no record twice.
+//! The gate `exactly-once`: a transactional application moves only if it can run on the other side, and
+//! processes no record twice.
 
 use super::application::{ApplicationObserved, HeldProducers, TwoWayInputs};
 use super::evaluate::{Evaluator, Finding, GateContext};

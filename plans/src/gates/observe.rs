@@ -128,14 +128,16 @@ impl Permission {
 pub struct ClockSkewObserved {
     /// Largest difference between any two of the clocks that can be seen, ms.
     pub largest_ms: u64,
-    /// The sides that do not report their time, such as a source with ZooKeeper. They are listed, but do not affect the verdict.
+    /// The sides that do not report their time, such as a source with ZooKeeper. They are listed, but do not
+    /// affect the verdict.
     pub unseen: Vec<String>,
 }
 
 /// The length of the rollback window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackWindowObserved {
-    /// The time from the observation until retention deletes a record that a rollback needs; `None` if retention is unlimited.
+    /// The time from the observation until retention deletes a record that a rollback needs; `None` if
+    /// retention is unlimited.
     pub reaches_ms: Option<u64>,
     /// The partition that limits it, as TOPIC-PARTITION.
     pub limited_by: Option<String>,
@@ -174,7 +176,8 @@ pub struct PositionsObserved {
     pub outside: Vec<OutsideObserved>,
     /// Committed offsets without a counterpart on the other side.
     pub untranslated: Vec<Untranslated>,
-    /// Before a cutover: by partition, the source offsets that the group has yet to consume and that the target has deleted.
+    /// Before a cutover: by partition, the source offsets that the group has yet to consume and that the
+    /// target has deleted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted_on_target: BTreeMap<String, std::ops::Range<i64>>,
     /// The same for the offsets that precede the plan's `start`, which the target has never had.
@@ -185,13 +188,16 @@ pub struct PositionsObserved {
 /// Whether the consumers of the source could consume at the target, by the ACLs and SCRAM users of both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessObserved {
-    /// Principals that may read the group's topics and commit its offsets on the side that it leaves; `User:*`: all principals.
+    /// Principals that may read the group's topics and commit its offsets on the side that it leaves;
+    /// `User:*`: all principals.
     pub leaving: Vec<String>,
     /// Principals that may do so on the other side.
     pub arriving: Vec<String>,
-    /// The users that authenticate with SCRAM on the group's current side, and have no password on the other side.
+    /// The users that authenticate with SCRAM on the group's current side, and have no password on the other
+    /// side.
     pub without_password: Vec<String>,
-    /// The users whose credentials neither cluster lists, such as certificates, tokens, or passwords in a broker's file.
+    /// The users whose credentials neither cluster lists, such as certificates, tokens, or passwords in a
+    /// broker's file.
     pub other_logins: Vec<String>,
     /// The permissions that the current consumers lack on the other side.
     pub refused: Vec<Permission>,
@@ -257,7 +263,8 @@ pub struct Observations {
     pub mirrored: BTreeMap<String, String>,
     /// The permissions that the command needs.
     pub permissions: Option<Observed<Vec<Permission>>>,
-    /// Whether the permissions of the application's transactions are unknown, because the target does not list its ACLs.
+    /// Whether the permissions of the application's transactions are unknown, because the target does not
+    /// list its ACLs.
     #[serde(default)]
     pub target_hides_acls: bool,
     /// The clocks of service, source and target.
@@ -313,7 +320,8 @@ pub enum OutputObserved {
 }
 
 impl OutputObserved {
-    /// The bundled broker cannot forward a transaction that commits offsets. Earlier releases cannot write one back either.
+    /// The bundled broker cannot forward a transaction that commits offsets. Earlier releases cannot write
+    /// one back either.
     pub(super) fn rejects_transactions(self, has_linked_transactions: bool) -> bool {
         match self {
             OutputObserved::NotForwarded | OutputObserved::Forwarded => true,

@@ -20,8 +20,9 @@ pub struct StopObserved {
 }
 
 impl StopObserved {
-    /// Faust writes a table's changelog at once, and discards its uncommitted offsets when it revokes. It notices a rebalance with its
-    /// next heartbeat, whose time Kafka does not show, so a stop cannot be timed to follow a commit.
+    /// Faust writes a table's changelog at once, and discards its uncommitted offsets when it revokes. It
+    /// notices a rebalance with its next heartbeat, whose time Kafka does not show, so a stop cannot be timed
+    /// to follow a commit.
     fn faust_changelogs(&self) -> Vec<&str> {
         if self.opaque_assignor.as_deref() != Some("faust") {
             return Vec::new();
@@ -72,7 +73,8 @@ pub fn evaluate_rebalancing() -> Gate {
     finding.gate(GateName::OrderlyStop, LIMIT.into())
 }
 
-/// The gate `members-ready` of such a group's rollback. An instance that has given up looks healthy to its owner.
+/// The gate `members-ready` of such a group's rollback. An instance that has given up looks healthy to its
+/// owner.
 pub fn evaluate_waiting(waiting_on_source: usize) -> Gate {
     let observed = format!("{} waiting on the source", format_count(waiting_on_source, "member"));
     let finding = match waiting_on_source {

@@ -1,5 +1,6 @@
-//! The permissions that a plan needs, with the exact command that grants each. From the authorization checks of Apache
-//! Kafka's `KafkaApis` for the requests that Towpath sends (KIP-11, KIP-664 for the listing of transactions).
+//! The permissions that a plan needs, with the exact command that grants each. From the authorization checks
+//! of Apache Kafka's `KafkaApis` for the requests that Towpath sends (KIP-11, KIP-664 for the listing of
+//! transactions).
 //!
 //! `towpath plan permissions` prints these lists, and every command checks its part of them.
 
@@ -117,8 +118,8 @@ impl Right {
             || (self.side, self.condition) == (Side::Source, Condition::TopicChanges)
     }
 
-    /// The command that grants it, for `kafka-acls.sh`. `bootstrap` is the cluster's address, `principal` is as
-    /// Kafka writes it (`User:towpath`).
+    /// The command that grants it, for `kafka-acls.sh`. `bootstrap` is the cluster's address, `principal` is
+    /// as Kafka writes it (`User:towpath`).
     pub fn grant(&self, bootstrap: &str, principal: &str) -> String {
         grant_all(&[self], bootstrap, principal)
     }
@@ -178,15 +179,18 @@ pub fn grant_all(rights: &[&Right], bootstrap: &str, principal: &str) -> String 
     )
 }
 
-/// Quotes `text` as one argument of a shell command, on one line, so that the command can also be part of a comment.
+/// Quotes `text` as one argument of a shell command, on one line, so that the command can also be part of a
+/// comment.
 ///
-/// Line breaks and other hidden characters become octal escapes in `$'…'`. A shell without that syntax reads them as plain text.
+/// Line breaks and other hidden characters become octal escapes in `$'…'`. A shell without that syntax reads
+/// them as plain text.
 pub fn quoted(text: &str) -> String {
     let mut word = String::from("'");
     for c in text.chars() {
         match c {
             '\'' => word.push_str(r"'\''"),
-            // An argument cannot contain NUL. The shell would drop it, and the command would apply to another name.
+            // An argument cannot contain NUL. The shell would drop it, and the command would apply to another
+            // name.
             '\0' => word.push_str(r"\0"),
             c if is_hidden(c) => {
                 for byte in c.encode_utf8(&mut [0; 4]).bytes() {
@@ -199,7 +203,8 @@ pub fn quoted(text: &str) -> String {
     word + "'"
 }
 
-/// Every permission that the linking service needs on both clusters, sorted by stage. `is_kafka`: the target is a Kafka cluster.
+/// Every permission that the linking service needs on both clusters, sorted by stage. `is_kafka`: the target
+/// is a Kafka cluster.
 ///
 /// No ACL allows the service's private requests to the bundled broker: the broker's `link_principals` does.
 pub fn rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
@@ -233,7 +238,8 @@ fn source_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
         ]);
     }
     rights.push(Right::new(Stage::Link, Resource::Cluster, &[Describe], "find brokers, list groups"));
-    // Kafka omits the committed offsets and the KIP-848 subscriptions of topics that the caller may not describe.
+    // Kafka omits the committed offsets and the KIP-848 subscriptions of topics that the caller may not
+    // describe.
     for all in [Resource::Topic(WILDCARD.into()), Resource::Group(WILDCARD.into())] {
         let purpose = "find groups outside the plan (optional with `complete --accept unlisted`)";
         rights.push(Right::new(Stage::Link, all, &[Describe], purpose).when(Condition::UnplannedGroups));
@@ -391,8 +397,8 @@ pub fn padding_right(family: &str) -> Right {
     .when(Condition::Transactions)
 }
 
-/// What lets the service read the configs that limit the hold of a KIP-848 group. It assumes the defaults otherwise, so no gate
-/// checks these.
+/// What lets the service read the configs that limit the hold of a KIP-848 group. It assumes the defaults
+/// otherwise, so no gate checks these.
 pub fn seat_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     let groups = || plan.groups.iter().map(|group| Resource::Group(group.name.clone()));
     let at_target =
@@ -406,8 +412,8 @@ pub fn seat_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     .collect()
 }
 
-/// For a transactional ID, or a prefix that ends with `*`: what its producer needs on the target, and what the user in the bundled
-/// broker's `sources:` needs on the source, where `infix` and a number follow the ID.
+/// For a transactional ID, or a prefix that ends with `*`: what its producer needs on the target, and what
+/// the user in the bundled broker's `sources:` needs on the source, where `infix` and a number follow the ID.
 pub fn transactional_producer_rights(id: &str, infix: &str, is_kafka: bool) -> (Right, Option<Right>) {
     let (own, forwarded) = match id.strip_suffix('*') {
         Some("") => (Resource::TransactionalId(WILDCARD.into()), Resource::TransactionalId(WILDCARD.into())),
@@ -430,7 +436,8 @@ pub fn transactional_producer_rights(id: &str, infix: &str, is_kafka: bool) -> (
 /// The names of the scratch topics of a burst drill begin with this.
 pub const SCRATCH_PREFIX: &str = "towpath-drill-";
 
-/// What the scorecard and the burst drill need on the target. No move depends on these, so no gate checks them.
+/// What the scorecard and the burst drill need on the target. No move depends on these, so no gate checks
+/// them.
 pub fn readiness_rights() -> Vec<Right> {
     let optional = |resource, operations: &[Operation], purpose| Right {
         side: Side::Target,
@@ -460,7 +467,8 @@ pub fn forwarding_rights(topics: &[TopicSelector]) -> Vec<Right> {
         .collect()
 }
 
-/// What the user in the bundled broker's `sources:` needs at the source for the groups with `redeploy: rolling`.
+/// What the user in the bundled broker's `sources:` needs at the source for the groups with
+/// `redeploy: rolling`.
 pub fn rolling_rights(plan: &Plan) -> Vec<Right> {
     let rolling = plan.groups.iter().filter(|group| group.is_rolling());
     let mut resources: Vec<Resource> = rolling.map(|group| Resource::Group(group.name.clone())).collect();
@@ -514,8 +522,8 @@ fn topic_resource(selector: &TopicSelector) -> Resource {
     }
 }
 
-/// A prefix of every name that the pattern matches: the characters before the first metacharacter. A quantifier removes the
-/// preceding character, and an alternation makes the prefix empty.
+/// A prefix of every name that the pattern matches: the characters before the first metacharacter. A
+/// quantifier removes the preceding character, and an alternation makes the prefix empty.
 fn literal_prefix(pattern: &str) -> String {
     // The alternatives of a plain group at the end do not affect what precedes it.
     let last_group = pattern.strip_suffix(')').and_then(|rest| rest.rsplit_once('('));

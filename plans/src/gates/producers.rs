@@ -22,15 +22,19 @@ const MISSING_PADDING_MAX: u64 = 500;
 /// The observations before a producer move.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducersObserved {
-    /// Whether the target is a Kafka cluster: producers change clusters by themselves there, transactional ones too.
+    /// Whether the target is a Kafka cluster: producers change clusters by themselves there, transactional
+    /// ones too.
     pub is_kafka: bool,
-    /// The producers that recently wrote transactions directly to the source, and that this move does not take along.
+    /// The producers that recently wrote transactions directly to the source, and that this move does not
+    /// take along.
     pub transactional: Vec<String>,
-    /// The transactional IDs that are not among them, because their names are those of a stopped connector's tasks.
+    /// The transactional IDs that are not among them, because their names are those of a stopped connector's
+    /// tasks.
     pub stopped_tasks: Vec<String>,
     /// Whether the topics have recent transactions.
     pub has_transactions: bool,
-    /// Whether a group may have members on both clusters. They share their offsets, which a first transaction without padding would shift.
+    /// Whether a group may have members on both clusters. They share their offsets, which a first transaction
+    /// without padding would shift.
     pub has_rolling_groups: bool,
     /// Before a cutover: the permission that its rollback will need after transactions.
     pub padding: Option<Permission>,
@@ -109,8 +113,8 @@ impl ShortDeleteRetention {
     }
 }
 
-/// Evaluates the gates of moving the producers of `plan`. `accept_direct`: a person accepts that somebody may still write to the
-/// source.
+/// Evaluates the gates of moving the producers of `plan`. `accept_direct`: a person accepts that somebody may
+/// still write to the source.
 pub fn evaluate_producers(
     plan: &Plan,
     verb: MoveKind,

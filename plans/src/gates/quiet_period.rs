@@ -4,8 +4,8 @@ use super::DIRECT_WRITES_MS;
 
 /// The shortest quiet period, in milliseconds.
 pub const QUIET_MS_MIN: i64 = 60_000;
-/// A busy producer hides a rare one that has no producer ID. So the period is at least this part of the topic's history, which is
-/// more than an hour after a day.
+/// A busy producer hides a rare one that has no producer ID. So the period is at least this part of the
+/// topic's history, which is more than an hour after a day.
 const HISTORY_PART: i64 = 20;
 
 /// What the source shows about the direct writes to one topic. Times are milliseconds since the epoch.
@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn the_quiet_period_outlasts_the_interval_of_the_rarest_known_producer() {
         const HOUR: i64 = 60;
-        // All values are minutes. The history and the producers' last writes count back from the last direct write.
+        // All values are minutes. The history and the producers' last writes count back from the last direct
+        // write.
         for (case, history, silence, producers, expected) in [
             ("a trial with an initial load", 10, 0, vec![10, 0], 1),
             ("a busy topic", 50 * HOUR, 0, vec![0], 75),

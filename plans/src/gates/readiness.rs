@@ -4,7 +4,8 @@ use super::evaluate::Finding;
 use super::{Gate, GateName, Verdict};
 use crate::readiness::{DomainScore, Readiness, Scorecard};
 
-/// `None` if the plan requires no domain. With attested domains the gate stays inconclusive, and counts as accepted.
+/// `None` if the plan requires no domain. With attested domains the gate stays inconclusive, and counts as
+/// accepted.
 pub fn evaluate_readiness(scorecard: &Scorecard) -> Option<Gate> {
     let required: Vec<&DomainScore> = scorecard.domains.iter().filter(|domain| domain.is_required).collect();
     let worst = required.iter().map(|domain| domain.result).max()?;

@@ -1,4 +1,5 @@
-//! What `--accept GATE` can override. Each name has one meaning: a whole gate, or one finding of a gate or of a command.
+//! What `--accept GATE` can override. Each name has one meaning: a whole gate, or one finding of a gate or of
+//! a command.
 
 use std::fmt;
 use std::str::FromStr;
@@ -183,7 +184,8 @@ impl GatedCommand {
     }
 
     /// # Errors
-    /// One of the risks does not apply to this command. The evidence must not record an override that had no meaning.
+    /// One of the risks does not apply to this command. The evidence must not record an override that had no
+    /// meaning.
     pub fn check(self, accepted: &[Acceptance]) -> Result<(), String> {
         let Some(other) = accepted.iter().find(|it| !it.risk.spec().commands.contains(&self)) else {
             return Ok(());

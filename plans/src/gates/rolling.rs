@@ -6,7 +6,8 @@ use super::{Gate, GateName, Obstacle, Risk, Verdict};
 use crate::model::format_count;
 
 impl Evaluator<'_> {
-    /// A cutover holds the instances that connect to the source directly. As in a held group, each needs a replacement on the target.
+    /// A cutover holds the instances that connect to the source directly. As in a held group, each needs a
+    /// replacement on the target.
     pub(super) fn members_redeployed(&self, seen: &Observations) -> Gate {
         let limit = if self.limits.members_ready { "at least half of the instances" } else { "not required" };
         let mut gate = self.gate(GateName::MembersReady, limit.into(), seen.members.as_ref(), |members| {

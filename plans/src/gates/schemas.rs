@@ -1,4 +1,5 @@
-//! The gate that checks whether the schema IDs in a family's records mean the same on the destination cluster.
+//! The gate that checks whether the schema IDs in a family's records mean the same on the destination
+//! cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Whether a KIP-848 group can be held on a Kafka cluster. If not, the group is fenced. This is part of the gate `members`.
+//! Whether a KIP-848 group can be held on a Kafka cluster. If not, the group is fenced. This is part of the
+//! gate `members`.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,8 @@ use crate::model::{GroupPlan, StopMode, format_duration};
 /// The default of `group.consumer.heartbeat.interval.ms`.
 const HEARTBEAT_INTERVAL_MS: u64 = 5_000;
 const RANGE_ASSIGNOR: [&str; 2] = ["range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"];
-/// Kafka downgrades a group in which only seats are left. Consumers can return only if it can be upgraded again.
+/// Kafka downgrades a group in which only seats are left. Consumers can return only if it can be upgraded
+/// again.
 const UPGRADING_POLICIES: [&str; 2] = ["bidirectional", "upgrade"];
 
 /// A KIP-848 group and the configs of its coordinator. A config is `None` if it cannot be read.

@@ -13,8 +13,8 @@ pub struct MovedObserved {
     pub alarms: Vec<String>,
     /// Members that read on the target.
     pub members: u32,
-    /// Whether the group should have members: it had members, has held members on the source, or is the canary, which proves
-    /// nothing without members.
+    /// Whether the group should have members: it had members, has held members on the source, or is the
+    /// canary, which proves nothing without members.
     pub expects_members: bool,
     /// The consumer lag, in offsets.
     pub unread: u64,

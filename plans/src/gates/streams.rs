@@ -15,7 +15,8 @@ pub fn is_changelog_topic(application_id: &str, topic: &str) -> bool {
     own_part(application_id, topic).is_some_and(|name| name.ends_with("-changelog"))
 }
 
-/// Whether Kafka Streams would give this name to an internal topic of the application. Kafka's reset tool infers the same topics.
+/// Whether Kafka Streams would give this name to an internal topic of the application. Kafka's reset tool
+/// infers the same topics.
 pub fn is_internal_topic(application_id: &str, topic: &str) -> bool {
     own_part(application_id, topic).is_some_and(|name| {
         let is_of_unnamed_join = name.contains(UNNAMED_JOIN) && name.ends_with("-topic");
@@ -96,8 +97,8 @@ impl Evaluator<'_> {
                  groups[{name}].no_outputs to true"
             ));
         }
-        // An evicted instance has written changelog records for input that it can no longer commit. That also holds in the rollback of an
-        // application that is stopped now.
+        // An evicted instance has written changelog records for input that it can no longer commit. That also
+        // holds in the rollback of an application that is stopped now.
         if (group.fence == FenceMode::Evict || group.stop == StopMode::AtOnce)
             && internal.iter().any(|topic| is_changelog_topic(name, topic))
         {

@@ -26,7 +26,8 @@ pub struct NeededTopic {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NeededState {
     NotMirrored,
-    /// Another linking service seems to have linked it, and the clusters do not show that the application can use it.
+    /// Another linking service seems to have linked it, and the clusters do not show that the application can
+    /// use it.
     OtherService,
     /// The application writes to it, and would lose records unless the move knows that.
     UndeclaredOutput,

@@ -1,4 +1,5 @@
-//! Rules that span plans: one link for a topic, one plan for a group, no cycle of groups that wait for each other.
+//! Rules that span plans: one link for a topic, one plan for a group, no cycle of groups that wait for each
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,8 +112,8 @@ fn check_connectors(plan: &PlanFile, earlier: &PlanFile, problems: &mut Vec<Prob
     }
 }
 
-/// The order in which plans can be linked, by their index: those that others depend on, by `uses:` or `after:`, come
-/// first. Plans that depend on each other stay in the order given.
+/// The order in which plans can be linked, by their index: those that others depend on, by `uses:` or
+/// `after:`, come first. Plans that depend on each other stay in the order given.
 pub fn link_order(plans: &[PlanFile]) -> Vec<usize> {
     let leans = |plan: &Plan, other: &Plan| {
         plan.uses.iter().any(|topic| other.mirrors(topic))

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One thing that is wrong, at one position of one file. Lines and columns count from 1; 0 means the whole file.
+/// One thing that is wrong, at one position of one file. Lines and columns count from 1; 0 means the whole
+/// file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// The file's name, as it was given.

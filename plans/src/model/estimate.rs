@@ -18,13 +18,14 @@ pub struct BrokerLoad {
 /// What catching up will take.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estimate {
-    /// Bytes that the sources hold: what is read and stored until the mirror has caught up, growth not counted.
+    /// Bytes that the sources hold: what is read and stored until the mirror has caught up, growth not
+    /// counted.
     pub held_bytes: u64,
-    /// How long until the slowest broker's partitions have caught up, ms; `None` when producers add more than the
-    /// link may read.
+    /// How long until the slowest broker's partitions have caught up, ms; `None` when producers add more than
+    /// the link may read.
     pub catch_up_ms: Option<u64>,
-    /// Bytes that leave the source's network until then, growth included: what egress is paid for. The diff reads
-    /// them once more.
+    /// Bytes that leave the source's network until then, growth included: what egress is paid for. The diff
+    /// reads them once more.
     pub egress_bytes: Option<u64>,
     /// The broker that takes longest.
     pub slowest_broker_id: Option<i32>,

@@ -1,7 +1,8 @@
 //! Finds the plans that may concern a topic, a group or another plan, without visiting the rest of an estate.
 //!
-//! Each result may contain too many plans, but never too few. The index ignores clusters, knows only the literal prefix of a pattern,
-//! and keeps every version of a plan. Callers apply their own condition to the result.
+//! Each result may contain too many plans, but never too few. The index ignores clusters, knows only the
+//! literal prefix of a pattern, and keeps every version of a plan. Callers apply their own condition to the
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +94,8 @@ impl<K: Clone + Ord> PlanIndex<K> {
         found
     }
 
-    /// Adds the plans that `keys` need, directly or not. A check of these plans then misses no cycle, and finds every owner.
+    /// Adds the plans that `keys` need, directly or not. A check of these plans then misses no cycle, and
+    /// finds every owner.
     pub fn with_dependencies<'a>(
         &self,
         mut keys: BTreeSet<K>,

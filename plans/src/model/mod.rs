@@ -1,8 +1,8 @@
 //! The plan: one signal family, its topics, groups, gates and options.
 //!
-//! [`Plan::from_yaml`] reads a file and returns either the complete plan, with every default filled in, or every
-//! problem it found, each with line, column and fix. [`Plan::explain`] prints each setting with where its value
-//! comes from. [`Plan::hash`] names a plan in journal and evidence.
+//! [`Plan::from_yaml`] reads a file and returns either the complete plan, with every default filled in, or
+//! every problem it found, each with line, column and fix. [`Plan::explain`] prints each setting with where
+//! its value comes from. [`Plan::hash`] names a plan in journal and evidence.
 
 mod cross_plan;
 mod defaults;

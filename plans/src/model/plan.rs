@@ -1,4 +1,5 @@
-//! The plan as data. Durations are milliseconds and sizes are bytes in every field; the file writes `5s`, `100MB`.
+//! The plan as data. Durations are milliseconds and sizes are bytes in every field; the file writes `5s`,
+//! `100MB`.
 
 use std::collections::BTreeSet;
 
@@ -12,28 +13,29 @@ use crate::start::Start;
 
 /// A family's topics and consumer groups, the order in which the groups move, and the limits of the gates.
 ///
-/// The first paragraph of each field's comment is published in `docs/reference/plan.md`. Where the file spells a key or a
-/// value differently, `doc(alias)` has that spelling.
+/// The first paragraph of each field's comment is published in `docs/reference/plan.md`. Where the file
+/// spells a key or a value differently, `doc(alias)` has that spelling.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The family's name, which identifies its link and its evidence: up to 249 letters, digits, `.`, `_` and `-`.
+    /// The family's name, which identifies its link and its evidence: up to 249 letters, digits, `.`, `_` and
+    /// `-`.
     pub family: String,
     /// The cluster that the family leaves: a name under `clusters` in the service configuration.
     pub source: String,
     /// The cluster that the family moves to: a name under `clusters` in the service configuration.
     pub target: String,
-    /// The topics to mirror. An entry is a topic name, or `{ pattern: "REGEX" }`, which must match the whole name. A topic
-    /// belongs to only one plan.
+    /// The topics to mirror. An entry is a topic name, or `{ pattern: "REGEX" }`, which must match the whole
+    /// name. A topic belongs to only one plan.
     pub topics: Vec<TopicSelector>,
     /// Topics that this family's applications read or write, and that another plan mirrors.
     pub uses: Vec<String>,
-    /// Topics of the source whose records this family's applications do not need. The gate `topics` and its alarms ignore them, and
-    /// clients may create topics with these names on the target.
+    /// Topics of the source whose records this family's applications do not need. The gate `topics` and its
+    /// alarms ignore them, and clients may create topics with these names on the target.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored_topics: Vec<String>,
-    /// The consumer groups to move, in order. An entry is a group ID, or a mapping with the keys of a group. A group
-    /// belongs to only one of the plans that have a cluster in common.
+    /// The consumer groups to move, in order. An entry is a group ID, or a mapping with the keys of a group.
+    /// A group belongs to only one of the plans that have a cluster in common.
     pub groups: Vec<GroupPlan>,
     /// The limits that a move must meet.
     pub gates: Gates,
@@ -43,30 +45,31 @@ pub struct Plan {
     pub diff: DiffOptions,
     /// What the evidence may contain.
     pub evidence: EvidenceOptions,
-    /// `own`: the target has its own ACLs and users, and the link does not change them. `copy`: the link copies the ACLs of
-    /// the family's topics and groups to the target, with the quotas of the users that these ACLs name, and creates the SCRAM
-    /// users whose passwords are in the service configuration.
+    /// `own`: the target has its own ACLs and users, and the link does not change them. `copy`: the link
+    /// copies the ACLs of the family's topics and groups to the target, with the quotas of the users that
+    /// these ACLs name, and creates the SCRAM users whose passwords are in the service configuration.
     ///
     /// The default is omitted from the canonical form, so that plans written before this key keep their hash.
     #[serde(default, skip_serializing_if = "Security::is_own")]
     pub security: Security,
-    /// The order and pace of a cutover of the whole family. By default, groups move one at a time in the plan's order.
+    /// The order and pace of a cutover of the whole family. By default, groups move one at a time in the
+    /// plan's order.
     ///
     /// The default is omitted from the canonical form, as for `security`.
     #[serde(default, skip_serializing_if = "Waves::is_default")]
     pub waves: Waves,
-    /// `own`: the link does not change the target's schema registry. `copy`: the link imports the family's subjects into it,
-    /// with their IDs. Both clusters need a `schema_registry` in the service configuration.
+    /// `own`: the link does not change the target's schema registry. `copy`: the link imports the family's
+    /// subjects into it, with their IDs. Both clusters need a `schema_registry` in the service configuration.
     ///
     /// The default is omitted from the canonical form, as for `security`.
     #[serde(default, skip_serializing_if = "Schemas::is_own")]
     pub schemas: Schemas,
-    /// The connectors of Kafka Connect that `towpath connectors cutover` moves, in order. Both clusters need `connect` in the
-    /// service configuration. A connector belongs to only one plan.
+    /// The connectors of Kafka Connect that `towpath connectors cutover` moves, in order. Both clusters need
+    /// `connect` in the service configuration. A connector belongs to only one plan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connectors: Vec<String>,
-    /// The regions in which the family's records may be stored and processed. The link is blocked if a cluster, a store or
-    /// the linking service is in another region, or in an unknown one.
+    /// The regions in which the family's records may be stored and processed. The link is blocked if a
+    /// cluster, a store or the linking service is in another region, or in an unknown one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<String>,
     /// How the service samples the time from an event to each group's commit, feature store and ranker.
@@ -75,14 +78,15 @@ pub struct Plan {
     /// The budgets of the scorecard, and the domains that must pass before the family moves for good.
     #[serde(default, skip_serializing_if = "is_default")]
     pub readiness: ReadinessOptions,
-    /// `translated`: a Kafka target assigns its own offsets, and the link translates committed offsets. `identical`: the link also
-    /// gives each record the offset that it has on the source, for applications that store offsets outside Kafka. The bundled broker
-    /// always has identical offsets.
+    /// `translated`: a Kafka target assigns its own offsets, and the link translates committed offsets.
+    /// `identical`: the link also gives each record the offset that it has on the source, for applications
+    /// that store offsets outside Kafka. The bundled broker always has identical offsets.
     #[serde(default, skip_serializing_if = "is_default")]
     pub offsets: Offsets,
-    /// Where the link begins in each partition. `earliest`: at the first record. `needed`: an hour before the lowest committed offset
-    /// of any group. An age such as `7d`, or a time such as `2026-01-31T00:00:00Z`: at the first record since then. Compacted topics
-    /// and changelogs are always copied whole. The value cannot change after `link`.
+    /// Where the link begins in each partition. `earliest`: at the first record. `needed`: an hour before the
+    /// lowest committed offset of any group. An age such as `7d`, or a time such as `2026-01-31T00:00:00Z`:
+    /// at the first record since then. Compacted topics and changelogs are always copied whole. The value
+    /// cannot change after `link`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start: Start,
 }
@@ -96,7 +100,8 @@ pub enum Offsets {
     Identical,
 }
 
-/// Keys that were added after a release are omitted from the canonical form at their default, so that plans keep their hash.
+/// Keys that were added after a release are omitted from the canonical form at their default, so that plans
+/// keep their hash.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -105,11 +110,11 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FreshnessOptions {
-    /// Measures freshness. This is implied if a group has a probe or a `freshness_budget` other than the default, or if
-    /// `readiness.require` lists `freshness` or `recovery`.
+    /// Measures freshness. This is implied if a group has a probe or a `freshness_budget` other than the
+    /// default, or if `readiness.require` lists `freshness` or `recovery`.
     pub enabled: bool,
-    /// Where a record has its event time: `timestamp`, `header:NAME`, or a JSON pointer into the value. The time may be
-    /// RFC 3339 text, or seconds, milliseconds, microseconds or nanoseconds since the epoch.
+    /// Where a record has its event time: `timestamp`, `header:NAME`, or a JSON pointer into the value. The
+    /// time may be RFC 3339 text, or seconds, milliseconds, microseconds or nanoseconds since the epoch.
     pub event_time: String,
     /// The average time between two sampled records of the family.
     #[doc(alias = "interval")]
@@ -138,10 +143,11 @@ impl Default for FreshnessOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReadinessOptions {
-    /// The domains that must pass, or be attested, before `cutover --producers` and before `complete` of the family (gate
-    /// `readiness`).
+    /// The domains that must pass, or be attested, before `cutover --producers` and before `complete` of the
+    /// family (gate `readiness`).
     pub require: Vec<Domain>,
-    /// The maximum age of a measurement or an attestation. A check that would pass on an older one is unknown.
+    /// The maximum age of a measurement or an attestation. A check that would pass on an older one is
+    /// unknown.
     #[doc(alias = "age_max")]
     pub age_ms_max: u64,
     /// The maximum time to replay the topics' full retention.
@@ -150,15 +156,15 @@ pub struct ReadinessOptions {
     /// The maximum time from a failure until freshness is within its budget again.
     #[doc(alias = "recovery_max")]
     pub recovery_ms_max: u64,
-    /// The failures that need a recovery drill. If the list is empty, these are `broker` and `consumer`, with `connector`
-    /// if the plan has connectors, and `processor` if a group has `writes`.
+    /// The failures that need a recovery drill. If the list is empty, these are `broker` and `consumer`, with
+    /// `connector` if the plan has connectors, and `processor` if a group has `writes`.
     pub failures: Vec<FailureKind>,
-    /// The longest retention that a topic may have on the target; 0 sets no limit. A topic without a time limit, such as a
-    /// compacted topic, exceeds any limit.
+    /// The longest retention that a topic may have on the target; 0 sets no limit. A topic without a time
+    /// limit, such as a compacted topic, exceeds any limit.
     #[doc(alias = "retention_max")]
     pub retention_ms_max: u64,
-    /// The family's maximum cost per month on the target, in the currency of the price file. With 0, the domain `cost` is
-    /// unknown.
+    /// The family's maximum cost per month on the target, in the currency of the price file. With 0, the
+    /// domain `cost` is unknown.
     pub monthly_cost_max: u64,
 }
 
@@ -186,7 +192,8 @@ pub struct Waves {
     /// How long the groups that have moved must pass the soak gates before the next wave starts.
     #[doc(alias = "soak")]
     pub soak_ms: u64,
-    /// The maximum number of groups with members that move at the same time. Groups without members do not count.
+    /// The maximum number of groups with members that move at the same time. Groups without members do not
+    /// count.
     pub parallel: u64,
 }
 
@@ -243,80 +250,89 @@ impl Schemas {
 pub struct GroupPlan {
     /// The consumer group ID.
     pub name: String,
-    /// The `application.id` of a Kafka Streams application, in place of `name`. The link then also mirrors the application's
-    /// changelog and repartition topics, and they count as listed under `writes`. The default of `pause_max` becomes 15s.
+    /// The `application.id` of a Kafka Streams application, in place of `name`. The link then also mirrors
+    /// the application's changelog and repartition topics, and they count as listed under `writes`. The
+    /// default of `pause_max` becomes 15s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub streams: Option<String>,
-    /// What happens to an instance that connects to the target before the cutover. `rolling`: the bundled broker forwards its
-    /// group requests to the source, so it shares the partitions with the instances there. `held`: it waits without partitions.
-    /// `rolling` needs the source under `sources:` in the broker configuration, and excludes `streams`, `transactional_ids`,
-    /// `fence` and partial cutovers.
+    /// What happens to an instance that connects to the target before the cutover. `rolling`: the bundled
+    /// broker forwards its group requests to the source, so it shares the partitions with the instances
+    /// there. `held`: it waits without partitions. `rolling` needs the source under `sources:` in the broker
+    /// configuration, and excludes `streams`, `transactional_ids`, `fence` and partial cutovers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redeploy: Redeploy,
-    /// How a move stops the members. `in_order`: they process the records that they have polled, commit, and are then held
-    /// without partitions. `at_once`: they lose their partitions immediately and are held; uncommitted records are
-    /// redelivered. `fence`: they must leave the group, as the key `fence` specifies.
+    /// How a move stops the members. `in_order`: they process the records that they have polled, commit, and
+    /// are then held without partitions. `at_once`: they lose their partitions immediately and are held;
+    /// uncommitted records are redelivered. `fence`: they must leave the group, as the key `fence` specifies.
     ///
-    /// See [`GroupPlan::held`]. The default is omitted from the canonical form, so that plans written before this key keep
-    /// their hash.
+    /// See [`GroupPlan::held`]. The default is omitted from the canonical form, so that plans written before
+    /// this key keep their hash.
     #[serde(default, skip_serializing_if = "StopMode::is_in_order")]
     pub stop: StopMode,
-    /// How members leave the group if they are not held. `wait`: the move waits until their owners stop them. `evict`: the
-    /// move removes them from the group, and uncommitted records are redelivered. Setting this key implies `stop: fence`.
+    /// How members leave the group if they are not held. `wait`: the move waits until their owners stop them.
+    /// `evict`: the move removes them from the group, and uncommitted records are redelivered. Setting this
+    /// key implies `stop: fence`.
     pub fence: FenceMode,
-    /// The longest time that a move may keep the group from consuming. A move that exceeds the limit is reverted, unless it
-    /// has already recorded the switch. If the key is omitted, a held group gets 15s once it is seen to use Kafka Streams,
-    /// transactions or KIP-848, or three KIP-848 heartbeat intervals if that is longer. The default of every
-    /// group also grows with the round-trip time to distant clusters.
+    /// The longest time that a move may keep the group from consuming. A move that exceeds the limit is
+    /// reverted, unless it has already recorded the switch. If the key is omitted, a held group gets 15s once
+    /// it is seen to use Kafka Streams, transactions or KIP-848, or three KIP-848 heartbeat intervals if that
+    /// is longer. The default of every group also grows with the round-trip time to distant clusters.
     #[doc(alias = "pause_max")]
     pub pause_max_ms: u64,
-    /// Not a key: the file sets `pause_max` to the value of its default. This is journaled, but is not part of the hash.
+    /// Not a key: the file sets `pause_max` to the value of its default. This is journaled, but is not part
+    /// of the hash.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pins_pause_max: bool,
-    /// How long the group may stall after a move. The gate `reading` fails if its committed offsets do not advance for this
-    /// long, and an alarm is raised if it has had no members for this long.
+    /// How long the group may stall after a move. The gate `reading` fails if its committed offsets do not
+    /// advance for this long, and an alarm is raised if it has had no members for this long.
     #[doc(alias = "freshness_max")]
     pub freshness_max_ms: u64,
     /// Groups, of this plan or another plan, that must be on the target before this group moves.
     pub after: Vec<String>,
-    /// Where the group starts in a partition that has records but no committed offset. `ask`: the gate `positions` blocks
-    /// the cutover until you choose. `earliest`: at the log start offset, so records may be redelivered. `latest`: at the
-    /// high watermark before the move, so older records are skipped. `none`: no offset is committed, and each consumer's
-    /// `auto.offset.reset` applies.
+    /// Where the group starts in a partition that has records but no committed offset. `ask`: the gate
+    /// `positions` blocks the cutover until you choose. `earliest`: at the log start offset, so records may
+    /// be redelivered. `latest`: at the high watermark before the move, so older records are skipped. `none`:
+    /// no offset is committed, and each consumer's `auto.offset.reset` applies.
     pub uncommitted: Uncommitted,
-    /// Topics that the group's application also produces to. If the family mirrors one of them, the group also moves with a
-    /// producer cutover or producer rollback.
+    /// Topics that the group's application also produces to. If the family mirrors one of them, the group
+    /// also moves with a producer cutover or producer rollback.
     pub writes: Vec<String>,
     /// Confirms that the group's Kafka Streams application has no sink topic.
     // Left out of the canonical form unless it is set, so that existing plans keep their hash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_outputs: bool,
-    /// Confirms that `writes` lists every output topic, where the service cannot check that: it may not read the other topics that the
-    /// application may write, or the application's producers are idle or not idempotent.
+    /// Confirms that `writes` lists every output topic, where the service cannot check that: it may not read
+    /// the other topics that the application may write, or the application's producers are idle or not
+    /// idempotent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_other_outputs: bool,
-    /// The `transactional.id` values with which the application commits the group's offsets. A move waits for their open
-    /// transactions, and fences a producer (InitProducerId) if its transaction stays open or the group is not held.
+    /// The `transactional.id` values with which the application commits the group's offsets. A move waits for
+    /// their open transactions, and fences a producer (InitProducerId) if its transaction stays open or the
+    /// group is not held.
     pub transactional_ids: Vec<String>,
-    /// Confirms that a member cannot commit after it has lost its partitions: the application passes `groupMetadata()` to
-    /// `sendOffsetsToTransaction`, and each KIP-848 consumer has a rebalance listener. Without this key, all `transactional_ids` are
-    /// fenced when a KIP-848 group, or a group whose members were removed, leaves a Kafka cluster.
+    /// Confirms that a member cannot commit after it has lost its partitions: the application passes
+    /// `groupMetadata()` to `sendOffsetsToTransaction`, and each KIP-848 consumer has a rebalance listener.
+    /// Without this key, all `transactional_ids` are fenced when a KIP-848 group, or a group whose members
+    /// were removed, leaves a Kafka cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_idle_producers: bool,
-    /// How long a move waits after it evicts members, so that they stop before the other cluster delivers records. A longer
-    /// wait lengthens the pause and reduces duplicate processing. Must be less than `pause_max`.
+    /// How long a move waits after it evicts members, so that they stop before the other cluster delivers
+    /// records. A longer wait lengthens the pause and reduces duplicate processing. Must be less than
+    /// `pause_max`.
     #[doc(alias = "overlap_wait")]
     pub overlap_wait_ms: u64,
-    /// The limit for the 99th percentile of the time from an event to the group's last stage: its ranker, or else its feature
-    /// store, or else its commit. 0 exempts the group, for example a batch job.
+    /// The limit for the 99th percentile of the time from an event to the group's last stage: its ranker, or
+    /// else its feature store, or else its commit. 0 exempts the group, for example a batch job.
     #[doc(alias = "freshness_budget")]
     #[serde(default = "default_budget", skip_serializing_if = "is_default_budget")]
     pub freshness_budget_ms: u64,
-    /// The probe of the store that the group writes features to: a name under `probes` in the service configuration.
+    /// The probe of the store that the group writes features to: a name under `probes` in the service
+    /// configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_store: Option<String>,
-    /// The probe of the service that serves these features: the name of an HTTP probe in the service configuration.
+    /// The probe of the service that serves these features: the name of an HTTP probe in the service
+    /// configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ranker: Option<String>,
 }
@@ -373,7 +389,8 @@ impl GroupPlan {
         }
     }
 
-    /// Whether the plan describes a Kafka Streams application, with `streams` or with an internal topic under `writes`.
+    /// Whether the plan describes a Kafka Streams application, with `streams` or with an internal topic under
+    /// `writes`.
     pub fn is_streams(&self) -> bool {
         self.streams.is_some() || self.writes.iter().any(|topic| is_internal_topic(&self.name, topic))
     }
@@ -435,7 +452,8 @@ impl GroupPlan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Redeploy {
-    /// They wait without partitions. This is the default, so that an upgrade does not make a waiting deployment consume.
+    /// They wait without partitions. This is the default, so that an upgrade does not make a waiting
+    /// deployment consume.
     #[default]
     Held,
     /// They join the group on the source through the bundled broker.
@@ -475,8 +493,8 @@ pub enum FenceMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Uncommitted {
-    /// The plan does not say: preflight asks. The canonical form of such a plan has always had `earliest` here, and a
-    /// plan keeps its hash.
+    /// The plan does not say: preflight asks. The canonical form of such a plan has always had `earliest`
+    /// here, and a plan keeps its hash.
     #[serde(rename = "earliest")]
     Ask,
     /// The log start offset: nothing can be missed.
@@ -510,7 +528,8 @@ pub struct Gates {
     /// Whether a cutover requires as many members to be held on the target as are active on the source (gate
     /// `members-ready`).
     pub members_ready: bool,
-    /// The maximum difference between the clocks of the linking service, the source and the target (gate `clock-skew`).
+    /// The maximum difference between the clocks of the linking service, the source and the target (gate
+    /// `clock-skew`).
     #[doc(alias = "clock_skew_max")]
     pub clock_skew_ms_max: u64,
     /// The minimum length of the rollback window at the time of a cutover (gate `way-back`).
@@ -541,25 +560,30 @@ impl Default for Gates {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LinkOptions {
-    /// The maximum number of bytes per second that the link fetches from each source broker. The default limits only the backlog: the
-    /// link reads as much more as producers write. A value in the plan limits the total.
+    /// The maximum number of bytes per second that the link fetches from each source broker. The default
+    /// limits only the backlog: the link reads as much more as producers write. A value in the plan limits
+    /// the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
-    /// The link backs off when a fetch takes longer than this, and four times as long as usual for that broker.
+    /// The link backs off when a fetch takes longer than this, and four times as long as usual for that
+    /// broker.
     #[doc(alias = "backoff_fetch")]
     pub backoff_fetch_ms: u64,
-    /// The maximum size of one fetch from one broker. A value in the plan lowers `limits.fetch_bytes_max` of the
-    /// service configuration for this link. Without this key, a fetch from a distant broker grows up to the service's limit.
+    /// The maximum size of one fetch from one broker. A value in the plan lowers `limits.fetch_bytes_max` of
+    /// the service configuration for this link. Without this key, a fetch from a distant broker grows up to
+    /// the service's limit.
     #[doc(alias = "fetch_max")]
     pub fetch_bytes_max: u64,
     /// How often a group's committed offsets are copied to the cluster that it does not consume from.
     #[doc(alias = "sync_interval")]
     pub sync_interval_ms: u64,
-    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not part of the hash.
+    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not
+    /// part of the hash.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pins_bandwidth_max: bool,
-    /// Not a key: the file sets `fetch_max` to the value of its default. This is journaled, but is not part of the hash.
+    /// Not a key: the file sets `fetch_max` to the value of its default. This is journaled, but is not part
+    /// of the hash.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pins_fetch_max: bool,
@@ -598,16 +622,19 @@ impl Default for LinkOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiffOptions {
-    /// The maximum number of stored bytes per second that the diff reads from each cluster. The default limits only the backlog, and
-    /// rises to `link.bandwidth_max` for each source broker unless the plan lowers that key. A value in the plan limits the total.
+    /// The maximum number of stored bytes per second that the diff reads from each cluster. The default
+    /// limits only the backlog, and rises to `link.bandwidth_max` for each source broker unless the plan
+    /// lowers that key. A value in the plan limits the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
-    /// The number of offsets that one digest covers. A range whose digests differ is read again and compared record by
-    /// record.
+    /// The number of offsets that one digest covers. A range whose digests differ is read again and compared
+    /// record by record.
     pub range_offsets: u64,
-    /// The maximum number of differences per partition that are reported in detail. All differences are counted.
+    /// The maximum number of differences per partition that are reported in detail. All differences are
+    /// counted.
     pub samples_max: u64,
-    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not part of the hash.
+    /// Not a key: the file sets `bandwidth_max` to the value of its default. This is journaled, but is not
+    /// part of the hash.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pins_bandwidth_max: bool,
@@ -643,8 +670,8 @@ impl Default for DiffOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EvidenceOptions {
-    /// What the evidence records about a difference. `never`: only offsets, field names, lengths and digests. `samples`:
-    /// also the first 1,024 bytes of the sampled records' values. Keys appear only as pseudonyms.
+    /// What the evidence records about a difference. `never`: only offsets, field names, lengths and digests.
+    /// `samples`: also the first 1,024 bytes of the sampled records' values. Keys appear only as pseudonyms.
     pub contents: RecordContents,
 }
 
@@ -660,7 +687,8 @@ pub enum RecordContents {
 }
 
 impl Plan {
-    /// Whether the application of `group` writes one of the plan's own topics, and so moves with their producers.
+    /// Whether the application of `group` writes one of the plan's own topics, and so moves with their
+    /// producers.
     pub fn is_written_by(&self, group: &GroupPlan) -> bool {
         group.streams.is_some() || group.writes.iter().any(|topic| self.mirrors(topic))
     }

@@ -16,8 +16,8 @@ const SIZES: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
 ];
 
-/// Reads `250ms`, `5s`, `2m`, `36h` or `7d` as milliseconds. A bare `0` is zero; any other bare number is refused,
-/// because it does not say its unit. The error is a sentence that says what was expected.
+/// Reads `250ms`, `5s`, `2m`, `36h` or `7d` as milliseconds. A bare `0` is zero; any other bare number is
+/// refused, because it does not say its unit. The error is a sentence that says what was expected.
 pub fn parse_duration(text: &str) -> Result<u64, String> {
     let expected = || format!("{text:?} is not a duration; write a number with ms, s, m, h or d, like 5s");
     parse(text, &DURATIONS).ok_or_else(expected)

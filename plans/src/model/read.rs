@@ -77,8 +77,8 @@ impl Plan {
 }
 
 impl PlanFile {
-    /// Reads a plan file and keeps where each thing stands, for problems that only a cluster or another plan can
-    /// show (see [`PlanFile::problem_at`]).
+    /// Reads a plan file and keeps where each thing stands, for problems that only a cluster or another plan
+    /// can show (see [`PlanFile::problem_at`]).
     pub fn read(file: &str, yaml: &str) -> Result<Self, PlanError> {
         read_document(file, yaml, |reading, document| {
             let plan = reading.plan(document)?;
@@ -219,7 +219,8 @@ impl Reading {
         })
     }
 
-    /// Selects the internal topics of each application under `streams:`, including those that it creates later.
+    /// Selects the internal topics of each application under `streams:`, including those that it creates
+    /// later.
     fn add_internal_topics(&mut self, groups: &[At<GroupPlan>], topics: &mut Vec<At<TopicSelector>>) {
         for At { value: group, position } in groups {
             let Some(application_id) = &group.streams else { continue };

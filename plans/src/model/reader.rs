@@ -44,7 +44,8 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Opens a mapping that may hold only these fields. Unknown ones are reported with the nearest known name.
+    /// Opens a mapping that may hold only these fields. Unknown ones are reported with the nearest known
+    /// name.
     pub fn open(node: &'a Node, path: &str, known: &[&str], problems: &mut Problems) -> Option<Self> {
         let Value::Map(entries) = &node.value else {
             let wanted = format!("a mapping of {}", known.join(", "));
@@ -216,8 +217,8 @@ pub(crate) fn text(node: &Node, path: &str, problems: &mut Problems) -> At<Strin
     At { value, position: node.position }
 }
 
-/// The known name that a person most probably meant: at most a third of its letters differ, or it is the only one that
-/// holds what was written.
+/// The known name that a person most probably meant: at most a third of its letters differ, or it is the only
+/// one that holds what was written.
 pub fn near_miss<'a>(written: &str, known: &[&'a str]) -> Option<&'a str> {
     let plain = |name: &str| name.to_lowercase().replace('-', "_");
     let written = plain(written);

@@ -1,4 +1,5 @@
-//! The plans of one command: which others the check of each plan needs, and which plans can be linked concurrently.
+//! The plans of one command: which others the check of each plan needs, and which plans can be linked
+//! concurrently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ pub struct PlanSet<'a> {
     /// The linked plans, by family.
     replaced: BTreeMap<String, Plan>,
     index: PlanIndex<usize>,
-    /// The plans that may mirror the offsets of MirrorMaker 2, which the check of any other plan may look for.
+    /// The plans that may mirror the offsets of MirrorMaker 2, which the check of any other plan may look
+    /// for.
     with_offsets: BTreeSet<usize>,
 }
 
@@ -24,7 +26,8 @@ impl<'a> PlanSet<'a> {
     /// Half of the requests that a service accepts concurrently by default.
     pub const BATCH_MAX: usize = 32;
 
-    /// `linked` are the active plans. A plan can take over a topic or a group only if the new plan of its present family drops it.
+    /// `linked` are the active plans. A plan can take over a topic or a group only if the new plan of its
+    /// present family drops it.
     pub fn new(files: &'a [PlanFile], linked: impl IntoIterator<Item = Plan>) -> PlanSet<'a> {
         let replaced = BTreeMap::from_iter(linked.into_iter().map(|plan| (plan.family.clone(), plan)));
         let mut index = PlanIndex::of(files.iter().map(|file| &file.plan));
@@ -65,8 +68,8 @@ impl<'a> PlanSet<'a> {
         beside
     }
 
-    /// Splits `order` into batches of unrelated plans. A plan is checked against the journal, so it must not be checked while a
-    /// related plan is still being linked.
+    /// Splits `order` into batches of unrelated plans. A plan is checked against the journal, so it must not
+    /// be checked while a related plan is still being linked.
     pub fn batches(&self, order: impl IntoIterator<Item = usize>) -> Vec<Vec<usize>> {
         let mut batches: Vec<Vec<usize>> = Vec::new();
         let mut batch_of: BTreeMap<usize, usize> = BTreeMap::new();

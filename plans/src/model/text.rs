@@ -1,12 +1,12 @@
-//! Detects text problems in a plan file, each with its fix: an encoding other than UTF-8, and pasted characters that only look
-//! like a space or a quotation mark.
+//! Detects text problems in a plan file, each with its fix: an encoding other than UTF-8, and pasted
+//! characters that only look like a space or a quotation mark.
 
 use super::error::{PlanError, Problem};
 use super::reader::Problems;
 use super::tree::Position;
 
-/// Invisible characters that come with text from web pages and word processors, and are no spaces to Unicode either.
-/// Not among them: joiners, which are part of words and pictures in many scripts.
+/// Invisible characters that come with text from web pages and word processors, and are no spaces to Unicode
+/// either. Not among them: joiners, which are part of words and pictures in many scripts.
 const INVISIBLE: [char; 4] = ['\u{ad}', '\u{200b}', '\u{2060}', '\u{feff}'];
 /// Quotation marks that word processors put instead of `"` and `'`.
 const TYPOGRAPHIC: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
@@ -14,8 +14,8 @@ const TYPOGRAPHIC: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', 
 /// The text of a YAML file, without the byte-order mark that Windows puts before UTF-8.
 ///
 /// # Errors
-/// It is not UTF-8: the first position that shows it, what it seems to be, and how to save it. Or characters were pasted
-/// into it that only look like spaces or quotation marks.
+/// It is not UTF-8: the first position that shows it, what it seems to be, and how to save it. Or characters
+/// were pasted into it that only look like spaces or quotation marks.
 pub fn decode(file: &str, bytes: Vec<u8>) -> Result<String, PlanError> {
     let text = utf_8(file, bytes)?;
     let text = text.strip_prefix(BYTE_ORDER_MARK).map(str::to_owned).unwrap_or(text);
@@ -32,7 +32,8 @@ fn utf_8(file: &str, bytes: Vec<u8>) -> Result<String, PlanError> {
         problems.add(position, message, fix);
         Err(PlanError { problems: problems.found })
     };
-    // UTF-32 begins with the mark of UTF-16 in one byte order; plain text in UTF-16 has a zero in every other byte.
+    // UTF-32 begins with the mark of UTF-16 in one byte order; plain text in UTF-16 has a zero in every other
+    // byte.
     let wide = match bytes.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some("UTF-32"),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("UTF-16"),
@@ -68,13 +69,14 @@ fn end_of(text: &str) -> Position {
     Position { line: text.matches('\n').count() as u64 + 1, column: last.chars().count() as u64 + 1 }
 }
 
-/// Pasted characters that YAML takes for letters while people see a space, a quotation mark or nothing: the first of
-/// each line. In comments they do no harm, and within quotes they are meant.
+/// Pasted characters that YAML takes for letters while people see a space, a quotation mark or nothing: the
+/// first of each line. In comments they do no harm, and within quotes they are meant.
 pub(crate) fn pasted(file: &str, text: &str) -> Vec<Problem> {
     let mut problems = Problems { file: file.to_owned(), found: Vec::new() };
     let mut position = Position { line: 1, column: 0 };
     let mut chars = text.chars().peekable();
-    // The last character that is no blank, and whether a blank or the line's beginning is right before this one.
+    // The last character that is no blank, and whether a blank or the line's beginning is right before this
+    // one.
     let (mut last, mut apart) = ('\n', true);
     let (mut quote, mut comment) = (None, false);
     while let Some(c) = chars.next() {

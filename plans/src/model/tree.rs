@@ -1,5 +1,5 @@
-//! The YAML document as a tree that knows the line and column of every key and value, so that every rule can report the position
-//! of its error.
+//! The YAML document as a tree that knows the line and column of every key and value, so that every rule can
+//! report the position of its error.
 
 use std::fmt;
 
@@ -54,7 +54,8 @@ impl Value {
 
 /// Reads a document. A syntax error (a duplicate key too) comes with its position.
 pub(crate) fn parse(text: &str) -> Result<Node, (Position, String)> {
-    // A field or topic can be named `n` or `on`. `Fields::truth` accepts these booleans of YAML 1.1 where it expects one.
+    // A field or topic can be named `n` or `on`. `Fields::truth` accepts these booleans of YAML 1.1 where it
+    // expects one.
     let options = serde_saphyr::options! { strict_booleans: true };
     serde_saphyr::from_str_with_options::<Spanned<Raw>>(text, options).map(node).map_err(|error| {
         let position = error.location().map(Position::from).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Freshness: how long sampled records take from their event to each later stage, and the percentiles of these times.
+//! Freshness: how long sampled records take from their event to each later stage, and the percentiles of
+//! these times.
 
 use std::ops::RangeInclusive;
 
@@ -90,7 +91,8 @@ impl Trace {
         }
     }
 
-    /// The stages that have ended. Once the record is over the budget, a stage that still waits counts with its time so far.
+    /// The stages that have ended. Once the record is over the budget, a stage that still waits counts with
+    /// its time so far.
     pub fn stages(&self, budget_ms: u64, now_ms: i64) -> Vec<StageTime> {
         // A producer whose clock is ahead must not shorten the later stages.
         let event_ms = self.event_ms.min(self.appended_ms);
@@ -123,7 +125,8 @@ impl Trace {
         stages
     }
 
-    /// The time from the event to the last stage; `None` while that is unknown and may still be within the budget.
+    /// The time from the event to the last stage; `None` while that is unknown and may still be within the
+    /// budget.
     pub fn total_ms(&self, budget_ms: u64, now_ms: i64) -> Option<u64> {
         self.last_time(budget_ms, now_ms).map(|time| time.since_event_ms)
     }

@@ -1,8 +1,8 @@
 //! The readiness scorecard: whether a family may move for good, in six domains.
 //!
-//! The linking service takes [`Measurement`]s and records them in the evidence. [`Measurements`] keeps the latest of each, and
-//! [`Measurements::scorecard`] compares them with the plan's budgets. The scorecard therefore follows from the evidence alone, and
-//! an auditor's report shows the same result as the service.
+//! The linking service takes [`Measurement`]s and records them in the evidence. [`Measurements`] keeps the
+//! latest of each, and [`Measurements::scorecard`] compares them with the plan's budgets. The scorecard
+//! therefore follows from the evidence alone, and an auditor's report shows the same result as the service.
 
 mod freshness;
 mod measurement;

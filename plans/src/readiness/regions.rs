@@ -25,7 +25,8 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// The first place outside `regions`, or else the places whose region is unknown. Without `regions`, every region is allowed.
+/// The first place outside `regions`, or else the places whose region is unknown. Without `regions`, every
+/// region is allowed.
 pub fn region_shortfall(regions: &[String], places: &[Place]) -> Option<Shortfall> {
     let is_allowed =
         |region: &str| regions.is_empty() || regions.iter().any(|one| one.eq_ignore_ascii_case(region));

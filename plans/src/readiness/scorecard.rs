@@ -373,7 +373,8 @@ impl Scoring<'_> {
         }
     }
 
-    /// The target decides. The source is listed for comparison; it counts only if it fails where the family's groups run now.
+    /// The target decides. The source is listed for comparison; it counts only if it fails where the family's
+    /// groups run now.
     fn both_sides(&self, check: Check, subject: &str) -> Vec<CheckScore> {
         let target = self.score(check, subject, Some(Side::Target));
         let mut source = self.score(check, subject, Some(Side::Source));

@@ -1,8 +1,9 @@
-//! What the polls of a group show about a rolling redeploy: whether the group is ready to follow its members to the other side, and
-//! whether it has stopped because it has not followed them.
+//! What the polls of a group show about a rolling redeploy: whether the group is ready to follow its members
+//! to the other side, and whether it has stopped because it has not followed them.
 //!
-//! A coordinator lists a static member or a Kafka Streams thread until its session ends, even after a clean shutdown. It never lists a
-//! consumer that uses `assign()`. For these consumers, only the committed offsets show that they have stopped.
+//! A coordinator lists a static member or a Kafka Streams thread until its session ends, even after a clean
+//! shutdown. It never lists a consumer that uses `assign()`. For these consumers, only the committed offsets
+//! show that they have stopped.
 
 #[cfg(test)]
 mod tests;
@@ -14,9 +15,11 @@ use std::time::Duration;
 use crate::Side;
 use crate::transition::MoveKind;
 
-/// The active side may be empty for this long, because a member may be rejoining or an armed move may be about to begin.
+/// The active side may be empty for this long, because a member may be rejoining or an armed move may be
+/// about to begin.
 const EMPTY_MAX: Duration = Duration::from_secs(5);
-/// A group with lag may go without a commit for at least this long. The default of `auto.commit.interval.ms` is 5 s.
+/// A group with lag may go without a commit for at least this long. The default of `auto.commit.interval.ms`
+/// is 5 s.
 const STALL_MIN: Duration = Duration::from_secs(8);
 /// Added to the longest recent time between two commits, for the imprecision of the polls.
 const STALL_MARGIN: Duration = Duration::from_secs(2);
@@ -24,9 +27,11 @@ const STALL_MARGIN: Duration = Duration::from_secs(2);
 const STALLS_KEPT: usize = 4;
 /// A group may have no members on either side for this long, because its instances may be restarting.
 const ABSENT_MAX: Duration = Duration::from_secs(30);
-/// For this long, members that have left may be restarting, and a member that has arrived may have replaced one that was killed.
+/// For this long, members that have left may be restarting, and a member that has arrived may have replaced
+/// one that was killed.
 const RECENT: Duration = Duration::from_secs(60);
-/// A longer time between two polls means that a cluster did not respond, so the group may have been unable to commit.
+/// A longer time between two polls means that a cluster did not respond, so the group may have been unable to
+/// commit.
 const POLL_GAP_MAX: Duration = Duration::from_secs(15);
 
 /// A member of the group, other than Towpath's own.
@@ -37,8 +42,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// Kafka 2.3 has static members, but does not describe their instance IDs. A member ID is the instance ID, or else the client ID,
-    /// followed by a hyphen and a UUID.
+    /// Kafka 2.3 has static members, but does not describe their instance IDs. A member ID is the instance
+    /// ID, or else the client ID, followed by a hyphen and a UUID.
     pub fn from_member_id(member_id: &str, client_id: &str) -> Member {
         let prefix = member_id.rsplitn(6, '-').nth(5).filter(|prefix| *prefix != client_id);
         Member { member_id: member_id.to_owned(), instance_id: prefix.map(str::to_owned) }
@@ -82,8 +87,8 @@ pub struct Counts {
     pub forwarded: usize,
     /// The members that wait on the destination.
     pub waiting: usize,
-    /// The clients that request a stalled group's offsets on the destination. A lag monitor sends the same request as a consumer that
-    /// uses `assign()`, so these clients count for an alarm, but never for a move.
+    /// The clients that request a stalled group's offsets on the destination. A lag monitor sends the same
+    /// request as a consumer that uses `assign()`, so these clients count for an alarm, but never for a move.
     pub requesting: usize,
     /// The most members that were recently listed on the side that the move leaves.
     pub peak: usize,
@@ -92,7 +97,8 @@ pub struct Counts {
 /// What an armed move waits for, besides its gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quorum {
-    /// As many members wait as remain. An earlier or a later move would leave the group with less than half of its capacity.
+    /// As many members wait as remain. An earlier or a later move would leave the group with less than half
+    /// of its capacity.
     Half,
     /// One member waits.
     One,
@@ -202,7 +208,8 @@ impl Rollout {
         !members.is_empty() && members.iter().all(|member| member.instance_id.is_some())
     }
 
-    /// Whether a group with lag has lost all its members on both sides. A scheduled job, which is absent most of the time, has not.
+    /// Whether a group with lag has lost all its members on both sides. A scheduled job, which is absent most
+    /// of the time, has not.
     pub fn has_vanished(&self) -> bool {
         let Poll { at, source, target, .. } = &self.latest;
         source.is_empty()
@@ -218,7 +225,8 @@ impl Rollout {
         self.counts_at(verb, self.latest.at)
     }
 
-    /// Whether the group has stopped, so that only `verb` lets it continue. `is_fenced`: the destination rejects members.
+    /// Whether the group has stopped, so that only `verb` lets it continue. `is_fenced`: the destination
+    /// rejects members.
     pub fn stopped(&self, verb: MoveKind, is_fenced: bool) -> Option<Stopped> {
         self.stopped_at(verb, is_fenced, self.latest.at)
     }
@@ -239,10 +247,12 @@ impl Rollout {
         }
         let has_successors = counts.waiting >= counts.listed && stay.stalls.len() >= 2;
         let may_be_gone = if self.latest.is_streams {
-            // Kafka Streams commits every 30 s by default, and not at all while it restores. So its interval must have been observed.
+            // Kafka Streams commits every 30 s by default, and not at all while it restores. So its interval
+            // must have been observed.
             has_successors
         } else {
-            // Any other member stays listed only if it was killed. Long after the last arrival, it is more likely to be slow.
+            // Any other member stays listed only if it was killed. Long after the last arrival, it is more
+            // likely to be slow.
             counts.listed == 0
                 || self.are_all_static(verb.leaving())
                 || (has_successors && stay.arrival.is_some_and(|arrival| at < arrival + RECENT))
@@ -257,7 +267,8 @@ impl Rollout {
         counts.peak = self.stay.as_ref().filter(|stay| stay.side == from).map_or(0, |stay| stay.peak.0);
         for member in self.latest.members(to) {
             let joined = |side| Some(self.static_members.get(&(side, member.instance_id.clone()?))?.1);
-            // An instance that is listed on both sides runs where it joined last. If one poll found both, the order is unknown.
+            // An instance that is listed on both sides runs where it joined last. If one poll found both, the
+            // order is unknown.
             let has_replaced = joined(to).zip(joined(from)).map(|(new, old)| match new.cmp(&old) {
                 Ordering::Equal => is_stalled,
                 order => order == Ordering::Greater,

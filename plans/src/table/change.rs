@@ -84,7 +84,8 @@ impl TableFile {
         TableFile { mask: Some(mask), ..self.clone() }
     }
 
-    /// Removes the `columns` of which the mask stores nothing. The rows stay the same, and a name can be personal data.
+    /// Removes the `columns` of which the mask stores nothing. The rows stay the same, and a name can be
+    /// personal data.
     pub fn forget_dropped_columns(&mut self) {
         if self.mask.is_some() {
             let allowed = Vec::from_iter(self.allowed().map(|path| format!("{path}.")));

@@ -116,7 +116,8 @@ impl Transform {
 }
 
 impl PartitionField {
-    /// Accepts `COLUMN`, `day(COLUMN)` and `bucket(16, COLUMN)`, as Spark does, and Trino's `bucket(COLUMN, 16)`.
+    /// Accepts `COLUMN`, `day(COLUMN)` and `bucket(16, COLUMN)`, as Spark does, and Trino's
+    /// `bucket(COLUMN, 16)`.
     pub(super) fn parse(text: &str) -> Option<PartitionField> {
         let (name, arguments) = match text.split_once('(') {
             Some((name, rest)) => (name.trim(), rest.strip_suffix(')')?),

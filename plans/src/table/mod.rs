@@ -91,7 +91,8 @@ pub enum Maintenance {
     External,
 }
 
-/// An allow list. A path names a single value and never a whole struct, so that a new field is never allowed by accident.
+/// An allow list. A path names a single value and never a whole struct, so that a new field is never allowed
+/// by accident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mask {
     /// `env:NAME` or `file:PATH`. Present if `hash` is not empty.
@@ -130,7 +131,8 @@ impl Erase {
     }
 }
 
-/// A change event has a row's fields twice, and a deletion has them only in `before`. Any envelope can enclose the event.
+/// A change event has a row's fields twice, and a deletion has them only in `before`. Any envelope can
+/// enclose the event.
 pub fn other_images(path: &str) -> Vec<String> {
     let names = Vec::from_iter(path.split('.'));
     let images = (0..names.len() - 1).filter_map(|index| {

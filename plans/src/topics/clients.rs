@@ -18,7 +18,8 @@ const GENERIC: &str = "admin adminclient aiokafka app client confluent console c
 
 /// The part of a client ID that the application's owner has chosen; `None` for the default ID of a library.
 ///
-/// Kafka Streams gives `shop-StreamThread-1-consumer` and `shop-global-consumer` to the clients of `client.id=shop`.
+/// Kafka Streams gives `shop-StreamThread-1-consumer` and `shop-global-consumer` to the clients of
+/// `client.id=shop`.
 pub fn client_stem(client_id: &str) -> Option<&str> {
     let is_generic = |word: &str| {
         let is_number = word.contains(|c: char| c.is_ascii_digit()) || word.len() == 4 || word.len() >= 8;
@@ -41,7 +42,8 @@ pub fn is_same_application<'a>(client_id: &str, mut members: impl Iterator<Item 
     client_stem(client_id).is_some_and(|stem| members.any(|member| client_stem(member) == Some(stem)))
 }
 
-/// The group whose ID a library has put into this client ID: `consumer-GROUP-1` in Java, `GROUP-UUID-…` in Kafka Streams.
+/// The group whose ID a library has put into this client ID: `consumer-GROUP-1` in Java, `GROUP-UUID-…` in
+/// Kafka Streams.
 pub fn group_named_by(client_id: &str, is_group: impl Fn(&str) -> bool) -> Option<&str> {
     let id = client_id.strip_prefix("consumer-").unwrap_or(client_id);
     let shortest = client_stem(id).map_or(0, str::len);

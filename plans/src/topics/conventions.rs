@@ -12,7 +12,8 @@ const KSQL: &str = "_confluent-ksql-";
 /// A group, as far as the names of its other topics derive from it.
 pub struct Consumer<'a> {
     pub group: &'a str,
-    /// The topics that it consumes in its own family. An archiver of many families writes the dead letters of none.
+    /// The topics that it consumes in its own family. An archiver of many families writes the dead letters of
+    /// none.
     pub inputs: Vec<&'a str>,
     pub client_ids: Vec<&'a str>,
 }
@@ -36,7 +37,8 @@ pub struct Companion {
     pub role: &'static str,
 }
 
-/// The consumer's companions among the sorted `topics`. `consumers_of` returns the groups that consume a topic.
+/// The consumer's companions among the sorted `topics`. `consumers_of` returns the groups that consume a
+/// topic.
 pub fn companions(
     consumer: &Consumer<'_>,
     topics: &[&str],
@@ -68,7 +70,8 @@ pub fn companions(
         let longer = beginning_with(topics, base);
         let of_base: Vec<&str> =
             longer.iter().copied().filter(|topic| is_failure_suffix(&topic[base.len()..])).collect();
-        // Spring appends the topic's suffix to the group ID too, which identifies the application among the topic's consumers.
+        // Spring appends the topic's suffix to the group ID too, which identifies the application among the
+        // topic's consumers.
         let mut owners = Vec::new();
         for topic in &of_base {
             let consumers = consumers_of(topic);
@@ -85,7 +88,8 @@ pub fn companions(
         {
             of_base.iter().for_each(|topic| add(topic, Output, FAILURES));
         }
-        // Spring's custom suffixes, as in `orders-listener1-0` and `orders-listener1-dlt`, also show in the group IDs.
+        // Spring's custom suffixes, as in `orders-listener1-0` and `orders-listener1-dlt`, also show in the
+        // group IDs.
         let has_own_group =
             |topic: &str| consumers_of(topic).contains(&format!("{group}{}", &topic[base.len()..]));
         for topic in longer {
@@ -143,8 +147,8 @@ pub fn is_state_topic(group: &str, topic: &str) -> bool {
     is_changelog_topic(group, topic) || of_quix.is_some_and(|rest| rest.starts_with("--"))
 }
 
-/// Whether each cluster has a topic of its own under this name: the state of Kafka Connect, a schema registry, MirrorMaker 2 or a
-/// vendor's tools.
+/// Whether each cluster has a topic of its own under this name: the state of Kafka Connect, a schema
+/// registry, MirrorMaker 2 or a vendor's tools.
 pub fn is_per_cluster(topic: &str, exists: impl Fn(&str) -> bool) -> bool {
     const CONNECT: [[&str; 2]; 3] = [["configs", "config"], ["offsets", "offset"], ["statuses", "status"]];
     let is_of_connect = CONNECT.as_flattened().iter().any(|word| {

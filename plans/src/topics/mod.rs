@@ -1,5 +1,5 @@
-//! The topics that an application uses without committing offsets for them. `discover` and the gate `topics` share these rules, so
-//! that a proposed plan passes the gate.
+//! The topics that an application uses without committing offsets for them. `discover` and the gate `topics`
+//! share these rules, so that a proposed plan passes the gate.
 
 mod clients;
 mod conventions;
@@ -9,7 +9,8 @@ mod tests;
 pub use clients::{TopicRequest, client_stem, group_named_by, is_same_application};
 pub use conventions::{Companion, CompanionKind, Consumer, companions, is_per_cluster, is_state_topic};
 
-/// A principal that may use more topics beyond those of its groups has a team's permissions, which say little about one application.
+/// A principal that may use more topics beyond those of its groups has a team's permissions, which say little
+/// about one application.
 pub const PERMITTED_TOPICS_MAX: usize = 4;
 
 /// Whether Apache Kafka marks the topic as internal. Other names that begin with `__` belong to applications.

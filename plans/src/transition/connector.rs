@@ -1,14 +1,16 @@
 //! The state machine of a connector's move between two Kafka Connect clusters.
 //!
-//! `AtRest → Stopping → Starting → AtRest`. The entry `Starting` is the switch: the connector is started on the destination only
-//! after it, and is started on the origin again only after the entry `Undoing`. So it never runs on both sides.
+//! `AtRest → Stopping → Starting → AtRest`. The entry `Starting` is the switch: the connector is started on
+//! the destination only after it, and is started on the origin again only after the entry `Undoing`. So it
+//! never runs on both sides.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Side;
 
-/// What the journal records of a connector. It contains no config and no offsets, because both can contain secrets.
+/// What the journal records of a connector. It contains no config and no offsets, because both can contain
+/// secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectorMove {
     /// The family whose plan lists the connector.

@@ -228,7 +228,8 @@ impl FenceHold {
         }
     }
 
-    /// The watch that replaces this holder. An earlier version takes it for an expired holder, and holds the group again.
+    /// The watch that replaces this holder. An earlier version takes it for an expired holder, and holds the
+    /// group again.
     pub fn to_watch(&self, since_ms: i64) -> FenceHold {
         FenceHold {
             member_id: format!("{}{since_ms}", Self::WATCH_PREFIX),

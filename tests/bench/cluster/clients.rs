@@ -1,4 +1,5 @@
-//! The cluster as users deploy it: three brokers on S3 with default Java clients, beside three brokers of Apache Kafka.
+//! The cluster as users deploy it: three brokers on S3 with default Java clients, beside three brokers of
+//! Apache Kafka.
 
 use std::path::Path;
 use std::time::Duration;

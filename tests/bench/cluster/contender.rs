@@ -91,8 +91,8 @@ impl Contender {
         reassign(client, TOPIC, &replicas).await
     }
 
-    /// A counter of copied bytes: the logs of Kafka's new brokers, and all that the bundled brokers have read from the
-    /// store, which includes metadata and merges.
+    /// A counter of copied bytes: the logs of Kafka's new brokers, and all that the bundled brokers have read
+    /// from the store, which includes metadata and merges.
     pub async fn copied_bytes(&mut self) -> Result<f64> {
         match self {
             Contender::Towpath(..) => self.metric("object_bytes_total", "verb=\"get\"").await,

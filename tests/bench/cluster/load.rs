@@ -52,7 +52,8 @@ pub async fn fill(client: &Client, bytes: f64) -> Result<()> {
 #[derive(Default)]
 struct Tally {
     failed: usize,
-    /// Of partition 0: when the last acknowledged record was sent, and the longest wait for an acknowledgement.
+    /// Of partition 0: when the last acknowledged record was sent, and the longest wait for an
+    /// acknowledgement.
     last_sent: Duration,
     longest: Duration,
 }
@@ -110,7 +111,8 @@ impl Steady {
         Ok(steady)
     }
 
-    /// The longest wait for an acknowledgement of partition 0, among the records sent since the previous call.
+    /// The longest wait for an acknowledgement of partition 0, among the records sent since the previous
+    /// call.
     pub async fn longest_wait(&self) -> Result<Duration> {
         let Deliveries { env, tally } = &**self.producer.context();
         let now = env.elapsed();

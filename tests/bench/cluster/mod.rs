@@ -1,7 +1,8 @@
-//! Three bundled brokers beside three brokers of Apache Kafka: transfers, failures, growth, and requests at rest.
+//! Three bundled brokers beside three brokers of Apache Kafka: transfers, failures, growth, and requests at
+//! rest.
 //!
-//! Both have their default timeouts. Kafka has three replicas and `min.insync.replicas=2`. Its only controller is broker 1,
-//! which never fails. The bundled brokers rest while Kafka is measured.
+//! Both have their default timeouts. Kafka has three replicas and `min.insync.replicas=2`. Its only
+//! controller is broker 1, which never fails. The bundled brokers rest while Kafka is measured.
 
 pub mod clients;
 mod contender;
@@ -32,7 +33,8 @@ const PARTITIONS: i32 = 36;
 const TRANSFERS: usize = 9;
 const STEP_MAX: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(200);
-/// The bundled brokers are at rest when they have written nothing for longer than the intervals of maintenance and balancing.
+/// The bundled brokers are at rest when they have written nothing for longer than the intervals of
+/// maintenance and balancing.
 const QUIET: Duration = Duration::from_secs(32);
 const SETTLE: Duration = Duration::from_secs(8);
 const REST_MIN: Duration = Duration::from_secs(60);

@@ -17,7 +17,8 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Batches of records whose values are `record_bytes` long, as many as `batch_bytes` hold, but at least one.
+    /// Batches of records whose values are `record_bytes` long, as many as `batch_bytes` hold, but at least
+    /// one.
     pub fn new(record_bytes: usize, batch_bytes: usize) -> Result<Batches> {
         let env = Env::real();
         let records = (batch_bytes / record_bytes).max(1);

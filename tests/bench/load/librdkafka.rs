@@ -36,7 +36,8 @@ impl ProducerContext for Failures {
     }
 }
 
-/// Writes `bytes` in records of `record_bytes`, partitions in turn, as fast as it goes or until `limit`. Blocks.
+/// Writes `bytes` in records of `record_bytes`, partitions in turn, as fast as it goes or until `limit`.
+/// Blocks.
 pub fn write(
     address: &Address,
     (topic, partitions): (&str, i32),

@@ -1,8 +1,9 @@
 //! The clients: one set for all brokers, made so that the broker is what is measured.
 //!
-//! Batches are laid out once and sent again and again without a copy ([`batches`], [`produce`]); fetched bytes are
-//! only counted ([`fetch`]). Load comes closed ([`closed`]: as fast as answers come) or open ([`open`]: at a pace of
-//! its own, whatever the answers do). [`librdkafka`] shows what a client adds that makes its batches itself.
+//! Batches are laid out once and sent again and again without a copy ([`batches`], [`produce`]); fetched
+//! bytes are only counted ([`fetch`]). Load comes closed ([`closed`]: as fast as answers come) or open
+//! ([`open`]: at a pace of its own, whatever the answers do). [`librdkafka`] shows what a client adds that
+//! makes its batches itself.
 
 pub mod batches;
 pub mod closed;

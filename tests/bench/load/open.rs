@@ -1,5 +1,6 @@
-//! An open load: each write has a time at which it is meant to be sent, whatever became of those before it, and its
-//! latency runs from then. A broker that stalls for a second is seen by all writes of that second, not by one.
+//! An open load: each write has a time at which it is meant to be sent, whatever became of those before it,
+//! and its latency runs from then. A broker that stalls for a second is seen by all writes of that second,
+//! not by one.
 
 use std::thread;
 use std::time::Duration;
@@ -87,8 +88,8 @@ impl Open<'_> {
         Ok(Write { partition, base_offset, intended, begun, acked: self.env.elapsed() })
     }
 
-    /// Numbers of writes and when they are meant to be sent, each sent at its time. A thread of its own: tokio's timer
-    /// counts whole milliseconds, which would be part of every latency.
+    /// Numbers of writes and when they are meant to be sent, each sent at its time. A thread of its own:
+    /// tokio's timer counts whole milliseconds, which would be part of every latency.
     fn pace(&self) -> mpsc::UnboundedReceiver<(u64, Duration)> {
         let (due, queue) = mpsc::unbounded_channel();
         let interval = Duration::from_secs_f64(self.batches.value_bytes as f64 / 1e6 / self.mb_s);

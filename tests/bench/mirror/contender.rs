@@ -242,8 +242,8 @@ impl Contender {
         Ok(Contender { name: "Towpath", process_id, tool, target, topic: TOPIC.to_owned(), folder })
     }
 
-    /// MirrorMaker 2 with as many tasks as cores, and nothing but the topic to care for. With a codec it is tuned for throughput, with
-    /// batches of 128 KB; without, for latency.
+    /// MirrorMaker 2 with as many tasks as cores, and nothing but the topic to care for. With a codec it is
+    /// tuned for throughput, with batches of 128 KB; without, for latency.
     pub fn mirror_maker(
         source: &Kafka,
         target: Target,

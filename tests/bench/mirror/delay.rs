@@ -1,4 +1,5 @@
-//! A TCP proxy that adds a round-trip time. It acknowledges bytes at once, so it does not show the limits of TCP windows.
+//! A TCP proxy that adds a round-trip time. It acknowledges bytes at once, so it does not show the limits of
+//! TCP windows.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub const ROUND_TRIP: Duration = Duration::from_millis(80);
 const READ_BYTES: usize = 256 << 10;
-/// For each direction of a connection. Loopback delivers fewer reads within one delay, so the bound does not limit throughput.
+/// For each direction of a connection. Loopback delivers fewer reads within one delay, so the bound does not
+/// limit throughput.
 const QUEUED_READS_MAX: usize = 4_096;
 
 /// Forwards connections until the handle is dropped.

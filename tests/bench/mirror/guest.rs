@@ -1,5 +1,6 @@
-//! What a link costs its source where there is nearly nothing to mirror: many partitions, few records. Once with a source
-//! that has no slots for fetch sessions, so that every request names every partition, and once with Kafka's defaults.
+//! What a link costs its source where there is nearly nothing to mirror: many partitions, few records. Once
+//! with a source that has no slots for fetch sessions, so that every request names every partition, and once
+//! with Kafka's defaults.
 
 use std::process::Command;
 use std::time::Duration;

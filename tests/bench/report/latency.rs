@@ -1,5 +1,5 @@
-//! Latencies: for each scenario that has them a panel, in it p50, p99 and p99.9 of each contender on one logarithmic
-//! axis, the spread over the rounds as a line.
+//! Latencies: for each scenario that has them a panel, in it p50, p99 and p99.9 of each contender on one
+//! logarithmic axis, the spread over the rounds as a line.
 
 use super::super::results::Who;
 use super::super::results::{Measured, Run};

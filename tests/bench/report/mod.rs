@@ -1,5 +1,5 @@
-//! What people see of a run: lines and tables on the terminal ([`text`]), a page ([`page`]), and plots ([`ratios`],
-//! [`latency`], drawn with [`svg`]). All of it is made from the results alone.
+//! What people see of a run: lines and tables on the terminal ([`text`]), a page ([`page`]), and plots
+//! ([`ratios`], [`latency`], drawn with [`svg`]). All of it is made from the results alone.
 
 pub mod latency;
 pub mod page;

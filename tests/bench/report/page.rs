@@ -20,7 +20,8 @@ const REQUESTS: &str = "requests.json";
 const BLOCK_START: &str = "<!-- generated: ";
 const BLOCK_END: &str = "<!-- end -->";
 
-/// Writes page, plots, and the results they are made of. A table of requests that is not given stays what it was.
+/// Writes page, plots, and the results they are made of. A table of requests that is not given stays what it
+/// was.
 pub fn publish(run: &Run, requests: Option<&Table>, repository: &Path) -> Result<()> {
     let folder = repository.join(FOLDER);
     run.write(&folder.join(RESULTS))?;

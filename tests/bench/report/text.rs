@@ -67,8 +67,8 @@ pub fn summary(run: &Run) -> String {
     tables.collect::<Vec<_>>().join("\n")
 }
 
-/// A scenario's table, the heading first: a row for each figure, a column for each contender, and how many times
-/// better Towpath is.
+/// A scenario's table, the heading first: a row for each figure, a column for each contender, and how many
+/// times better Towpath is.
 pub fn cells(scenario: &Measured) -> Vec<Vec<String>> {
     let who = scenario.who();
     let others: Vec<Who> =

@@ -1,4 +1,5 @@
-//! From the moment a write is meant to be sent to its acknowledgement, at three paces, beside what the device takes.
+//! From the moment a write is meant to be sent to its acknowledgement, at three paces, beside what the device
+//! takes.
 
 use anyhow::{Context, Result};
 use futures::future::LocalBoxFuture;

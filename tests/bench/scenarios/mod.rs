@@ -1,5 +1,5 @@
-//! What is compared. A scenario is data (what it is called, who takes part, which figures it gives) and a function
-//! that measures one contender once; rounds, order and sums are not its business.
+//! What is compared. A scenario is data (what it is called, who takes part, which figures it gives) and a
+//! function that measures one contender once; rounds, order and sums are not its business.
 
 mod acks;
 mod bulk;

@@ -1,4 +1,5 @@
-//! The broker on S3: SeaweedFS behind a proxy that delays each request by 20 ms. The device is the store without a broker.
+//! The broker on S3: SeaweedFS behind a proxy that delays each request by 20 ms. The device is the store
+//! without a broker.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Starting with much in the store: a thousand topics, ten thousand partitions, a hundred thousand ranges of segments.
+//! Starting with much in the store: a thousand topics, ten thousand partitions, a hundred thousand ranges of
+//! segments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -63,8 +63,8 @@ async fn arrivals(
     Ok(seen)
 }
 
-/// Reads a topic from its beginning to its end, again and again, for this long; returns MB/s of values. Runs as a
-/// process of its own.
+/// Reads a topic from its beginning to its end, again and again, for this long; returns MB/s of values. Runs
+/// as a process of its own.
 pub async fn replay_until(
     address: &Address,
     topic: &str,

@@ -1,4 +1,5 @@
-//! Runs the target that `TOWPATH_FUZZ_TARGET` names under libFuzzer. `tests/fuzz/run` builds and starts this program.
+//! Runs the target that `TOWPATH_FUZZ_TARGET` names under libFuzzer. `tests/fuzz/run` builds and starts this
+//! program.
 #![no_main]
 
 mod targets;

@@ -1,4 +1,5 @@
-//! Runs every fuzz target in the ordinary build: on its seeds, on the files in `inputs/`, and on random changes of both.
+//! Runs every fuzz target in the ordinary build: on its seeds, on the files in `inputs/`, and on random
+//! changes of both.
 
 mod targets;
 

@@ -1,8 +1,8 @@
-//! Runs a throw-away Apache Kafka until Ctrl-C or SIGTERM: `cargo run -p towpath-tests --bin apache-kafka -- 3.9.1`,
-//! with server properties as `key=value` after the version. Prints its bootstrap address as the first line.
-//! `listener=NAME://HOST:PORT` adds a listener, which `listener.security.protocol.map` must name.
-//! With `--fetch VERSION` it only fills the cache.
-//! With `--tools FOLDER` it only writes scripts there that run Kafka's own tools: `kafka-topics.sh` and others.
+//! Runs a throw-away Apache Kafka until Ctrl-C or SIGTERM:
+//! `cargo run -p towpath-tests --bin apache-kafka -- 3.9.1`, with server properties as `key=value` after the
+//! version. Prints its bootstrap address as the first line. `listener=NAME://HOST:PORT` adds a listener,
+//! which `listener.security.protocol.map` must name. With `--fetch VERSION` it only fills the cache. With
+//! `--tools FOLDER` it only writes scripts there that run Kafka's own tools: `kafka-topics.sh` and others.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the address is this command's result")]

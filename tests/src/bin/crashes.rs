@@ -1,13 +1,14 @@
-//! Kills a broker under load at random moments and checks every acknowledgement against what is read afterwards:
+//! Kills a broker under load at random moments and checks every acknowledgement against what is read
+//! afterwards:
 //!
-//! `crashes [--transactions] [--wal disk|object] [--store file|minio|moto|seaweedfs] [--kills N] [--faults] [--seed N]
-//! [--rate N] [--partitions N] [--kafka VERSION] [--folder DIR] [--json]`
+//! `crashes [--transactions] [--wal disk|object] [--store file|minio|moto|seaweedfs] [--kills N] [--faults]
+//! [--seed N] [--rate N] [--partitions N] [--kafka VERSION] [--folder DIR] [--json]`
 //!
-//! `crashes --brokers N [--minutes N] [--wal-store]` checks a cluster instead, in network namespaces of its own. It always uses the object
-//! WAL, transactions and store faults.
+//! `crashes --brokers N [--minutes N] [--wal-store]` checks a cluster instead, in network namespaces of its
+//! own. It always uses the object WAL, transactions and store faults.
 //!
-//! With `--folder` everything is kept there: the broker's data and log, and its store's. `--kafka` kills Apache Kafka
-//! instead of Towpath's broker.
+//! With `--folder` everything is kept there: the broker's data and log, and its store's. `--kafka` kills
+//! Apache Kafka instead of Towpath's broker.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a table is what this command is for")]

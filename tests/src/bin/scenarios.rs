@@ -107,7 +107,8 @@ fn main() -> Result<ExitCode> {
         tally.skipped += 1;
         false
     });
-    // Before any case runs: compilers and class archiving saturate the cores, and would make cases miss their deadlines.
+    // Before any case runs: compilers and class archiving saturate the cores, and would make cases miss their
+    // deadlines.
     for case in &cases {
         runtime()?.block_on(case.prepare()).with_context(|| format!("prepare {}", case.name))?;
     }

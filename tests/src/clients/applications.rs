@@ -1,9 +1,11 @@
-//! The client matrix: consumer applications written as each library's documentation shows, with the library's default settings.
+//! The client matrix: consumer applications written as each library's documentation shows, with the library's
+//! default settings.
 //!
 //! Only the group, the assignor and the initial offset (earliest) are set. A program's arguments are
-//! `LIBRARY BOOTSTRAP TOPIC MEMBER,GROUP,ASSIGNOR...`. It prints `record MEMBER MARK` for each record, and `error MEMBER TEXT`
-//! for each error that the library's API returns to the application. Libraries log to standard error. After a line on standard input,
-//! the program closes its consumers as their documentation recommends, and exits.
+//! `LIBRARY BOOTSTRAP TOPIC MEMBER,GROUP,ASSIGNOR...`. It prints `record MEMBER MARK` for each record, and
+//! `error MEMBER TEXT` for each error that the library's API returns to the application. Libraries log to
+//! standard error. After a line on standard input, the program closes its consumers as their documentation
+//! recommends, and exits.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -38,13 +40,15 @@ const ALL: &[&str] = &["range", "roundrobin", "sticky", "cooperative-sticky"];
 const LIBRDKAFKA: &[&str] = &["range", "roundrobin", "cooperative-sticky"];
 const KAFKA_GO: &[&str] = &["range", "roundrobin", "rack-affinity"];
 
-/// For each library, the version that was current at the end of 2023, and the one at the end of 2026. For KafkaJS they are the same.
+/// For each library, the version that was current at the end of 2023, and the one at the end of 2026. For
+/// KafkaJS they are the same.
 static LIBRARIES: [Library; 15] = [
     Library { name: "java", version: "3.6.1", runtime: Runtime::Java, assignors: ALL },
     Library { name: "java", version: "4.4.0", runtime: Runtime::Java, assignors: ALL },
     Library { name: "confluent-kafka", version: "2.3.0", runtime: Runtime::Python, assignors: LIBRDKAFKA },
     Library { name: "confluent-kafka", version: "2.16.2", runtime: Runtime::Python, assignors: LIBRDKAFKA },
-    // The sticky assignor of this version raises a TypeError when a member joins for the second time, on any broker.
+    // The sticky assignor of this version raises a TypeError when a member joins for the second time, on any
+    // broker.
     Library {
         name: "kafka-python",
         version: "2.0.2",
@@ -78,8 +82,9 @@ pub struct Application {
     pub assignor: &'static str,
 }
 
-/// The applications whose group name begins with one of `prefixes`, or all if there are none. Those of one library are adjacent.
-/// An item may list several prefixes, separated by commas, so that one value of a matrix can select them.
+/// The applications whose group name begins with one of `prefixes`, or all if there are none. Those of one
+/// library are adjacent. An item may list several prefixes, separated by commas, so that one value of a
+/// matrix can select them.
 ///
 /// # Errors
 /// When a prefix matches no application.

@@ -66,8 +66,8 @@ fn set_all(config: &mut ClientConfig, properties: &std::collections::BTreeMap<St
     }
 }
 
-/// Reports the outcome of each message, and counts: librdkafka's flush returns when it has handed out the last
-/// outcome, which another thread may not have reported yet.
+/// Reports the outcome of each message, and counts: librdkafka's flush returns when it has handed out the
+/// last outcome, which another thread may not have reported yet.
 #[derive(Clone, Default)]
 struct Deliveries {
     said: Arc<(Mutex<u64>, Condvar)>,
@@ -364,7 +364,8 @@ impl Consuming {
                 self.reached_end(partition);
                 Ok(())
             }
-            // librdkafka chooses a bootstrap broker at random, reports it if that one is down, and tries the next.
+            // librdkafka chooses a bootstrap broker at random, reports it if that one is down, and tries the
+            // next.
             Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure)))
                 if self.settings.until_end =>
             {
@@ -396,8 +397,9 @@ fn commit(consumer: &BaseConsumer<Rebalances>) -> Result<()> {
     }
     let positions = consumer.position()?;
     let mut committed = consumer.commit(&positions, CommitMode::Sync);
-    // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new epoch. The application
-    // must repeat it, and each further step of the rebalance can raise the epoch again.
+    // In any KIP-848 rebalance, Kafka rejects a commit that crosses the heartbeat response with the new
+    // epoch. The application must repeat it, and each further step of the rebalance can raise the epoch
+    // again.
     let (env, is_stale) = (Env::real(), |error: &KafkaError| {
         error.rdkafka_error_code() == Some(RDKafkaErrorCode::StaleMemberEpoch)
     });

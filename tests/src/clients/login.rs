@@ -24,7 +24,8 @@ pub enum Credentials<'a> {
 }
 
 impl Credentials<'_> {
-    /// The native properties of a client of `kind`, with files of the [`crate::authority::Authority`] in `folder`.
+    /// The native properties of a client of `kind`, with files of the [`crate::authority::Authority`] in
+    /// `folder`.
     pub fn properties(self, kind: &ClientKind, folder: &Path) -> BTreeMap<String, Value> {
         use ClientKind::{FranzGo, Java, KafkaJs, KafkaPython, Rdkafka};
         use Credentials::{Certificate, Password};

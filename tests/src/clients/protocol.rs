@@ -1,5 +1,5 @@
-//! The protocol between harness and clients: settings as the client's one argument, then one JSON document per
-//! line both ways. Every client (Rust, Java, Python, Go) speaks the same.
+//! The protocol between harness and clients: settings as the client's one argument, then one JSON document
+//! per line both ways. Every client (Rust, Java, Python, Go) speaks the same.
 
 use std::collections::BTreeMap;
 
@@ -69,8 +69,8 @@ pub struct ConsumeSettings {
     pub instance_id: Option<String>,
     /// What to subscribe to or to assign.
     pub topics: Vec<String>,
-    /// Subscribes to every topic that this regular expression matches, instead of `topics`. It begins with `^`,
-    /// by which librdkafka knows it, and matches whole names, as the Java client wants it.
+    /// Subscribes to every topic that this regular expression matches, instead of `topics`. It begins with
+    /// `^`, by which librdkafka knows it, and matches whole names, as the Java client wants it.
     pub pattern: Option<String>,
     /// All partitions of the topics by `assign()`, without joining the group.
     pub assign: bool,

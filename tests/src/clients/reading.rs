@@ -39,7 +39,8 @@ impl WholeTopic {
         read.remove(topic).with_context(|| format!("{kind:?} did not read {topic}"))
     }
 
-    /// Reads several topics, with one client if its implementation can: starting a JVM takes longer than reading.
+    /// Reads several topics, with one client if its implementation can: starting a JVM takes longer than
+    /// reading.
     ///
     /// # Errors
     /// As [`WholeTopic::read`].

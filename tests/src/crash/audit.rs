@@ -10,8 +10,8 @@ use crate::clients::built;
 use crate::process::{Output, Process};
 use crate::stores::Store;
 
-/// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`]: a broker may be killed before that, and then the next one
-/// deletes what is left.
+/// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`]: a broker may be killed before that, and then the
+/// next one deletes what is left.
 pub const GRACE: Duration = Duration::from_secs(10);
 const AUDIT_MAX: Duration = Duration::from_secs(120);
 /// What `towpath broker audit` exits with when it found something.

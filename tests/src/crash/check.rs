@@ -1,5 +1,5 @@
-//! The outside checker: every acknowledgement against what is read back. Pure: it knows no client and no broker, only
-//! what producers noted and what a reader gave.
+//! The outside checker: every acknowledgement against what is read back. Pure: it knows no client and no
+//! broker, only what producers noted and what a reader gave.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -93,7 +93,8 @@ impl Findings {
     }
 }
 
-/// Checks the ledgers against what was read. Of a read that began after offset 0 only what it covers is checked.
+/// Checks the ledgers against what was read. Of a read that began after offset 0 only what it covers is
+/// checked.
 pub fn check(ledgers: &[Ledger], read: &BTreeMap<i32, ReadBack>) -> Findings {
     let mut findings = Findings::default();
     // Where each record was read, the first time.

@@ -3,7 +3,8 @@ use super::*;
 
 const SEED: u64 = 7;
 
-/// Two producers, one of them idempotent, 20 records each over two partitions, all acknowledged and read back.
+/// Two producers, one of them idempotent, 20 records each over two partitions, all acknowledged and read
+/// back.
 fn sound() -> (Vec<Ledger>, BTreeMap<i32, ReadBack>) {
     let mut ledgers: Vec<Ledger> =
         [true, false].map(|idempotent| Ledger { idempotent, ..Ledger::default() }).to_vec();

@@ -1,4 +1,5 @@
-//! The kill checker for a cluster: `faults` hit the brokers while `traffic` and transactions run and a `family` moves.
+//! The kill checker for a cluster: `faults` hit the brokers while `traffic` and transactions run and a
+//! `family` moves.
 //!
 //! Each round has one fault and one move. The next round begins when every client has made progress again.
 
@@ -38,7 +39,8 @@ use traffic::Traffic;
 
 /// The limit of every wait. It detects a hang, and tolerates an overloaded machine.
 const LIVENESS_MAX: Duration = Duration::from_secs(300);
-/// The clients' request timeout. With their defaults, they would spend most of a run waiting for unreachable brokers.
+/// The clients' request timeout. With their defaults, they would spend most of a run waiting for unreachable
+/// brokers.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// A move begins up to this long before or after its fault.
 const MOVE_SKEW_MAX_MS: u64 = 1_500;
@@ -51,7 +53,8 @@ const WEATHER: Weather = Weather {
     ..Weather::ROUGH
 };
 
-/// Downloads what a run needs, and then executes this program again in a network namespace. Returns only there.
+/// Downloads what a run needs, and then executes this program again in a network namespace. Returns only
+/// there.
 ///
 /// # Errors
 /// When the settings do not describe a run on a cluster, or a download fails.
@@ -75,8 +78,8 @@ pub(super) async fn connect(bootstrap: &str) -> Result<Client> {
 /// Injects faults for `length`, and at least one of each kind. Call [`isolate`] first.
 ///
 /// # Errors
-/// When something does not start or recover, a send fails, or a client observes an anomaly during the run. The
-/// findings of the final checks are in the outcome.
+/// When something does not start or recover, a send fails, or a client observes an anomaly during the run.
+/// The findings of the final checks are in the outcome.
 pub async fn run(
     settings: &CrashSettings,
     length: Duration,
@@ -86,7 +89,8 @@ pub async fn run(
     let network = Network::create(settings.brokers, folder).await?;
     let store = Store::start(settings.store, &folder.join("store-server")).await?;
     let upstream = store.address().context("the store has no server")?;
-    // The WAL store is another prefix of the same server. It has its own address, so that each store can fail alone.
+    // The WAL store is another prefix of the same server. It has its own address, so that each store can fail
+    // alone.
     let wal_proxy =
         Proxy::start_at(Port::reserve()?.on(network::WAL_STORE), upstream.clone(), !settings.seed).await?;
     let proxy = Proxy::start_at(Port::reserve()?.on(network::STORE), upstream, settings.seed).await?;
@@ -155,7 +159,8 @@ pub async fn run(
     let history = supervisor.during("the check of records", traffic.check(&source, &target, folder)).await?;
     kill_all(&mut supervisor).await?;
 
-    // Brokers are killed too often to have swept every unreferenced object, so the whole run is the grace period.
+    // Brokers are killed too often to have swept every unreferenced object, so the whole run is the grace
+    // period.
     let mut problems = Vec::from_iter(audited(&store, env.elapsed() + 2 * LIVENESS_MAX, folder).await?);
     for daemon in supervisor.brokers.all().iter().chain([&source_broker, &family.service]) {
         problems.extend(daemon.undeclared_problems(&[])?.into_iter().filter(|line| line.contains("panic")));

@@ -1,4 +1,5 @@
-//! The load of a kill run: producers of librdkafka in this process, each on a thread of its own, each with its ledger.
+//! The load of a kill run: producers of librdkafka in this process, each on a thread of its own, each with
+//! its ledger.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -225,7 +226,8 @@ impl Feeder {
                 allowed -= 1.0;
             }
         }
-        // librdkafka's flush returns when it has handed out the last outcome; the ledger has it a moment later.
+        // librdkafka's flush returns when it has handed out the last outcome; the ledger has it a moment
+        // later.
         self.client.flush(FLUSH_MAX).context("flush")?;
         while self.ledger.lock().pending() > 0 && env.elapsed() < since + FLUSH_MAX {
             std::thread::sleep(TICK);

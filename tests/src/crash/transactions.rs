@@ -1,8 +1,8 @@
 //! The transactional workload of the kill checker, in the style of Jepsen's tests of Kafka.
 //!
-//! [`workers`] run transactions through a [`proxy`] that delays and repeats their requests, while the broker is killed.
-//! They record what they did in a [`history`]. At the end, [`check`] compares the history with what [`readers`] saw
-//! with `read_committed`, and with the committed offsets.
+//! [`workers`] run transactions through a [`proxy`] that delays and repeats their requests, while the broker
+//! is killed. They record what they did in a [`history`]. At the end, [`check`] compares the history with
+//! what [`readers`] saw with `read_committed`, and with the committed offsets.
 
 pub mod check;
 mod history;
@@ -72,8 +72,8 @@ pub struct Outcome {
 /// Runs the workload with all data in `folder`. `progress` receives the numbers of kills and commits so far.
 ///
 /// # Errors
-/// When something does not start, commits do not resume in time, or a transaction stays open after its timeout.
-/// Findings of the checker are in the outcome.
+/// When something does not start, commits do not resume in time, or a transaction stays open after its
+/// timeout. Findings of the checker are in the outcome.
 pub async fn run(
     settings: &CrashSettings,
     folder: &Path,

@@ -92,7 +92,8 @@ impl Victim {
             Some(version) => {
                 let options = KafkaOptions { parent: folder.to_owned(), ..KafkaOptions::new(version) }
                     .property("transaction.abort.timed.out.transaction.cleanup.interval.ms", "200")
-                    // The controller rejects a restarted broker until the session of the killed one has ended.
+                    // The controller rejects a restarted broker until the session of the killed one has
+                    // ended.
                     .property("broker.session.timeout.ms", "3000")
                     .property("broker.heartbeat.interval.ms", "500");
                 Broker::Kafka(Box::new(Kafka::start_with(options).await?))

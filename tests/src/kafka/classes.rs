@@ -1,5 +1,5 @@
-//! Class archives: a JVM that maps the classes of Kafka starts at two thirds of the processor time of one that reads
-//! and verifies them.
+//! Class archives: a JVM that maps the classes of Kafka starts at two thirds of the processor time of one
+//! that reads and verifies them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -13,8 +13,8 @@ const BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// From Kafka 4.4 on, these records are the first snapshot of the metadata log.
 const FIRST_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
 
-/// Formats the data folder of node `index`. What Kafka's tool wrote once for the version is kept: beside it there
-/// are only ids.
+/// Formats the data folder of node `index`. What Kafka's tool wrote once for the version is kept: beside it
+/// there are only ids.
 pub(super) async fn format(kafka: &Kafka, index: usize) -> Result<()> {
     let (node, data) = (&kafka.nodes[index], kafka.data_path(index));
     let cluster_id = id(kafka, 0);
@@ -38,7 +38,8 @@ pub(super) async fn format(kafka: &Kafka, index: usize) -> Result<()> {
     Ok(std::fs::write(data.join("meta.properties"), meta)?)
 }
 
-/// Any 16 bytes in base64 do as an id, of the cluster (0) or of a node's folder; every cluster of a test has its own.
+/// Any 16 bytes in base64 do as an id, of the cluster (0) or of a node's folder; every cluster of a test has
+/// its own.
 fn id(kafka: &Kafka, number: u8) -> String {
     let mut bytes = [number; 16];
     // The temporary folder's name is unique on this machine.

@@ -42,9 +42,9 @@ impl Pool {
         Kafka::start_with(options).await
     }
 
-    /// Keeps a cluster for the next test with its options. Better dropped is one that ended badly, or has ACLs: the
-    /// next test would be denied what this one denied. On ZooKeeper a deleted topic's name is still taken when Metadata no
-    /// longer lists it.
+    /// Keeps a cluster for the next test with its options. Better dropped is one that ended badly, or has
+    /// ACLs: the next test would be denied what this one denied. On ZooKeeper a deleted topic's name is still
+    /// taken when Metadata no longer lists it.
     pub fn give_back(&self, kafka: Kafka) {
         if !kafka.options.has_acls() && !kafka.options.has_zookeeper() {
             let mut idle = self.idle.lock();

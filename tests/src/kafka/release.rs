@@ -41,7 +41,8 @@ impl Release {
         (self.needs_java_8() && std::env::var_os(JAVA_8_HOME).is_none()).then_some("micromamba")
     }
 
-    /// The `java` that runs the server. Java 8 is installed from conda-forge, because Debian no longer has it.
+    /// The `java` that runs the server. Java 8 is installed from conda-forge, because Debian no longer has
+    /// it.
     pub(super) async fn java(self) -> Result<PathBuf> {
         if !self.needs_java_8() {
             return Ok("java".into());

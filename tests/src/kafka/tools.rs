@@ -77,8 +77,8 @@ impl Tool {
         SCRIPTS.iter().find(|(known, _)| *known == name).map(|(_, tool)| *tool)
     }
 
-    /// The class that is the tool. Tools moved from the Scala core to the tools jar over the years; 3.9 and 4.1
-    /// are the versions that scenarios run them from, and 2.8 for those of a recovery sheet.
+    /// The class that is the tool. Tools moved from the Scala core to the tools jar over the years; 3.9 and
+    /// 4.1 are the versions that scenarios run them from, and 2.8 for those of a recovery sheet.
     fn class(self, version: &str) -> &'static str {
         let (before_3, before_4) =
             (Release::of(version) < Release(3, 0), Release::of(version) < Release(4, 0));

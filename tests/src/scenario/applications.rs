@@ -1,4 +1,5 @@
-//! Runs the applications of the client matrix ([`crate::clients::applications`]), and checks what each of their groups received.
+//! Runs the applications of the client matrix ([`crate::clients::applications`]), and checks what each of
+//! their groups received.
 //!
 //! A check that fails lists every group that it fails for, so that one run shows the whole matrix.
 
@@ -135,7 +136,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Starts one member of each of a library's applications, or of their control groups on the node `control`.
+    /// Starts one member of each of a library's applications, or of their control groups on the node
+    /// `control`.
     async fn start_program(
         &mut self,
         applications: &[Application],
@@ -220,7 +222,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Every group received every record of a load, few of them again, and no error but those that the step tolerates.
+    /// Every group received every record of a load, few of them again, and no error but those that the step
+    /// tolerates.
     pub(super) async fn expect_applications(&mut self, step: &ExpectApplications) -> Result<()> {
         let load = self.loads.get(&step.load).with_context(|| format!("no load {:?}", step.load))?;
         let expected: BTreeSet<String> = {

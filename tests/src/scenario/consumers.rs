@@ -227,7 +227,8 @@ impl World<'_> {
         let consumers: Result<Vec<&Consuming>> =
             step.consumers.iter().map(|name| self.consumer(name)).collect();
         let consumers = consumers?;
-        // Each event is read once: a consumer cannot report while its state is locked, so repeated scans would starve it.
+        // Each event is read once: a consumer cannot report while its state is locked, so repeated scans
+        // would starve it.
         let mut events_read = vec![0; consumers.len()];
         let all =
             wait::until("every record to be delivered", Duration::from_secs(step.within_s), async || {
@@ -340,8 +341,8 @@ fn by_marks<'a>(log: &[Reported<'a>]) -> Vec<Reported<'a>> {
     each.collect()
 }
 
-/// Replays what consumers of one group reported: a record that comes again must be allowed to. Returns the number of
-/// records, and of repeats.
+/// Replays what consumers of one group reported: a record that comes again must be allowed to. Returns the
+/// number of records, and of repeats.
 fn check_repeats(log: &[Reported], allowed: Repeats, evicted: &[String]) -> Result<(usize, usize)> {
     let mut repeats = 0;
     let mut delivered: BTreeMap<Place, (u64, &str)> = BTreeMap::new();

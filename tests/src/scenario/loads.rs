@@ -164,7 +164,8 @@ impl Feeder {
         state.sent.len() - state.acked - state.failed
     }
 
-    /// A slow load sends a few records at once. One by one, each would cost a produce, a mirror append, fetches and a commit.
+    /// A slow load sends a few records at once. One by one, each would cost a produce, a mirror append,
+    /// fetches and a commit.
     fn burst_every_ms(&self) -> u64 {
         match self.rate {
             Some(..=300.0) => 100,

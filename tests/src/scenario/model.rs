@@ -30,15 +30,15 @@ pub struct Scenario {
     /// The whole scenario's limit.
     #[serde(default = "four_minutes")]
     pub timeout_s: u64,
-    /// Programs that its shell commands need; without them the scenario is skipped. What nodes, clients and tools need
-    /// is derived from the steps.
+    /// Programs that its shell commands need; without them the scenario is skipped. What nodes, clients and
+    /// tools need is derived from the steps.
     #[serde(default)]
     pub needs: Vec<String>,
     /// What is started before the first step, clusters first.
     #[serde(deserialize_with = "nodes")]
     pub nodes: BTreeMap<String, Node>,
-    /// Clusters of one broker without users, between which the applications' bootstrap name can be switched. It leads to the first.
-    /// Steps use it with `on: name`, and its address is `${name.bootstrap}`.
+    /// Clusters of one broker without users, between which the applications' bootstrap name can be switched.
+    /// It leads to the first. Steps use it with `on: name`, and its address is `${name.bootstrap}`.
     #[serde(default)]
     pub name: Vec<String>,
     /// Warnings and errors that daemons may log.
@@ -58,7 +58,8 @@ fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, 
     for node in nodes.values_mut() {
         let Node::Cluster(kind) = node else { continue };
         *node = if kind == "towpath" {
-            // The target's producer ids must not collide with the source's, so the source assigns them as Kafka does.
+            // The target's producer ids must not collide with the source's, so the source assigns them as
+            // Kafka does.
             let config = Settings::from([("producer_ids_from_zero".to_owned(), Value::Bool(true))]);
             Node::Broker { brokers: None, arguments: Vec::new(), config, users: Vec::new() }
         } else if kind == "kfake" {
@@ -88,12 +89,12 @@ pub enum Node {
     Kafka {
         /// A version on Maven Central.
         version: String,
-        /// How many brokers. `kill: NODE/2` kills the second, and `NODE/controller` names the controller of a ZooKeeper cluster.
-        /// With KRaft, the first is the controller too.
+        /// How many brokers. `kill: NODE/2` kills the second, and `NODE/controller` names the controller of a
+        /// ZooKeeper cluster. With KRaft, the first is the controller too.
         #[serde(default = "one")]
         brokers: usize,
-        /// Server properties. Nodes with the same ones are used again, emptied, by later scenarios. `KafkaServer`, a JAAS
-        /// section, adds the listener `${NODE.sasl_plaintext}`.
+        /// Server properties. Nodes with the same ones are used again, emptied, by later scenarios.
+        /// `KafkaServer`, a JAAS section, adds the listener `${NODE.sasl_plaintext}`.
         #[serde(default)]
         properties: BTreeMap<String, String>,
         /// Who can log in. With any, ACLs say what they may do; clients without `login` are super users.
@@ -102,14 +103,15 @@ pub enum Node {
     },
     /// Towpath's broker.
     Broker {
-        /// Starts a cluster of this many brokers. Steps and values name the second as `NODE/2`; `kill`, `stop`, `pause`
-        /// and `resume` of `NODE` apply to all, and `start` to all that are not running.
+        /// Starts a cluster of this many brokers. Steps and values name the second as `NODE/2`; `kill`,
+        /// `stop`, `pause` and `resume` of `NODE` apply to all, and `start` to all that are not running.
         brokers: Option<usize>,
-        /// Arguments after the harness's own. With `users`, the configuration file is the harness's. In a cluster, `${id}` is
-        /// the broker's ID.
+        /// Arguments after the harness's own. With `users`, the configuration file is the harness's. In a
+        /// cluster, `${id}` is the broker's ID.
         #[serde(default)]
         arguments: Vec<String>,
-        /// Its configuration file. With `users`, clusters under `sources` are reached as the service reaches them.
+        /// Its configuration file. With `users`, clusters under `sources` are reached as the service reaches
+        /// them.
         #[serde(default)]
         config: Settings,
         /// As those of an Apache Kafka.
@@ -118,20 +120,24 @@ pub enum Node {
     },
     /// Three brokers of franz-go's kfake.
     Kfake,
-    /// A cluster that a matrix selects: `towpath` for Towpath's broker, `kfake`, or a version of Apache Kafka.
+    /// A cluster that a matrix selects: `towpath` for Towpath's broker, `kfake`, or a version of Apache
+    /// Kafka.
     Cluster(String),
-    /// An Apache Kafka that Towpath reaches through a proxy with this profile of `tests/profiles/`. The login is in
-    /// `${dir}/NODE.properties`. A broker that forwards to it must have a name that sorts after this node's.
+    /// An Apache Kafka that Towpath reaches through a proxy with this profile of `tests/profiles/`. The login
+    /// is in `${dir}/NODE.properties`. A broker that forwards to it must have a name that sorts after this
+    /// node's.
     Managed(String),
-    /// The linking service; knows every cluster of the scenario by its node's name. Where there are users it logs in as
-    /// `towpath`, and knows the passwords of all others.
+    /// The linking service; knows every cluster of the scenario by its node's name. Where there are users it
+    /// logs in as `towpath`, and knows the passwords of all others.
     Serve {
-        /// The broker whose store holds journal and evidence; for an Apache Kafka the store is a folder of the scenario.
+        /// The broker whose store holds journal and evidence; for an Apache Kafka the store is a folder of
+        /// the scenario.
         target: String,
         /// More of the service's file; wins over the harness's own.
         #[serde(default)]
         config: Settings,
-        /// How many files it may have open, soft and hard limit alike; without it as many as the harness. Needs `prlimit`.
+        /// How many files it may have open, soft and hard limit alike; without it as many as the harness.
+        /// Needs `prlimit`.
         open_files_max: Option<u64>,
         /// `serve --standby`: it has started once it stands by or serves.
         #[serde(default)]
@@ -183,7 +189,8 @@ pub enum Step {
     ExpectHeld(ExpectHeld),
     /// Every application received every acknowledged record of a load, and no error.
     ExpectApplications(ExpectApplications),
-    /// Starts two instances of the exactly-once application `ranker`, which reads `views` and writes `totals`.
+    /// Starts two instances of the exactly-once application `ranker`, which reads `views` and writes
+    /// `totals`.
     StartProcessors(StartProcessors),
     /// Waits until that application has processed more records on a node, and none on any other node.
     AwaitProcessors(AwaitProcessors),
@@ -197,9 +204,11 @@ pub enum Step {
     SameTopics(SameTopics),
     /// A group's committed offsets.
     ExpectOffsets(ExpectOffsets),
-    /// Both sides have the same committed records in the same order, and every offset translates to one at which the same is read.
+    /// Both sides have the same committed records in the same order, and every offset translates to one at
+    /// which the same is read.
     ExpectTranslated(ExpectTranslated),
-    /// Hands each partition of a topic with one replica to the next broker. Of `__consumer_offsets`, that moves all coordinators.
+    /// Hands each partition of a topic with one replica to the next broker. Of `__consumer_offsets`, that
+    /// moves all coordinators.
     MoveLeaders(OnTopic),
     /// Waits until exactly these brokers lead the partitions of a topic.
     AwaitLeaders(AwaitLeaders),
@@ -291,7 +300,8 @@ pub struct AwaitLeaders {
 pub struct ListTopics {
     /// The node.
     pub on: String,
-    /// Each lists them on its own: `rdkafka`, `kafka-python`, `franz-go`, `kafkajs`, `java` or `java-VERSION`.
+    /// Each lists them on its own: `rdkafka`, `kafka-python`, `franz-go`, `kafkajs`, `java` or
+    /// `java-VERSION`.
     pub clients: Vec<String>,
     /// What each must find, and nothing else but Kafka's own topics.
     pub topics: BTreeSet<String>,
@@ -641,7 +651,8 @@ pub struct ExpectDelivered {
     /// Which records may have been delivered again.
     #[serde(default)]
     pub repeats: Repeats,
-    /// Consumers that keep fetching until they notice their eviction. A successor may already have committed those records.
+    /// Consumers that keep fetching until they notice their eviction. A successor may already have committed
+    /// those records.
     #[serde(default)]
     pub evicted: Vec<String>,
     /// A file with what `rollback --target-lost --json` said: nothing was delivered again but what it names.
@@ -680,7 +691,8 @@ pub struct StartApplications {
     /// The members that each group gains; by default a leader and a follower.
     #[serde(default = "two")]
     pub instances: usize,
-    /// Starts as many members of a control group for each application on this node. Other steps find them `on: control`.
+    /// Starts as many members of a control group for each application on this node. Other steps find them
+    /// `on: control`.
     pub control: Option<String>,
 }
 
@@ -717,8 +729,8 @@ pub struct ExpectHeld {
 pub struct ExpectApplications {
     /// The load.
     pub load: String,
-    /// The most records that may have been redelivered to one group since the last `start_applications`. With control groups:
-    /// in the whole scenario, beyond those of the group's control group.
+    /// The most records that may have been redelivered to one group since the last `start_applications`. With
+    /// control groups: in the whole scenario, beyond those of the group's control group.
     pub repeats_max: usize,
     /// Other limits, by prefix of the group's name.
     #[serde(default)]
@@ -1007,10 +1019,11 @@ pub struct Measure {
     /// The figure's name.
     #[serde(rename = "as")]
     pub name: String,
-    /// Loads: the longest time between two acknowledgements of one. Or the consumers of a group: between two records of a partition.
-    /// A node stands for the processors on it.
+    /// Loads: the longest time between two acknowledgements of one. Or the consumers of a group: between two
+    /// records of a partition. A node stands for the processors on it.
     pub of: Vec<String>,
-    /// A file in which the steps leave the JSON of a move. Adds the time from its *record* step to the next record of any consumer.
+    /// A file in which the steps leave the JSON of a move. Adds the time from its *record* step to the next
+    /// record of any consumer.
     pub report: Option<String>,
     /// What; the last one waits until the clients work again.
     pub steps: Vec<Step>,
@@ -1022,10 +1035,11 @@ pub struct Measure {
 pub struct StartProcessors {
     pub on: String,
     pub login: Option<Login>,
-    /// `streams` counts with Kafka Streams; `loop` is a consume-transform-produce loop with the transactional IDs `ranker-0` and `ranker-1`.
-    /// The counting tasks of `streams` wait while the file `stall` exists. `loop-848` uses `group.protocol=consumer`.
-    /// `flink` is one Flink job, which stops with a savepoint when the file `stop` exists.
-    /// `global-table` is `Enricher.java`, and `spring` is `Billing.java`; a scenario checks their output itself.
+    /// `streams` counts with Kafka Streams; `loop` is a consume-transform-produce loop with the transactional
+    /// IDs `ranker-0` and `ranker-1`. The counting tasks of `streams` wait while the file `stall` exists.
+    /// `loop-848` uses `group.protocol=consumer`. `flink` is one Flink job, which stops with a savepoint when
+    /// the file `stop` exists. `global-table` is `Enricher.java`, and `spring` is `Billing.java`; a scenario
+    /// checks their output itself.
     pub kind: String,
     /// Of the libraries.
     #[serde(default = "newest")]
@@ -1043,8 +1057,9 @@ pub struct AwaitProcessors {
     pub partitions: usize,
     /// Records for each of them, counted from now.
     pub more: usize,
-    /// The most changelog records that active tasks may have restored since the previous step of this kind. With this limit, the
-    /// step also waits until the standby tasks on the other node follow every changelog partition.
+    /// The most changelog records that active tasks may have restored since the previous step of this kind.
+    /// With this limit, the step also waits until the standby tasks on the other node follow every changelog
+    /// partition.
     pub restored_max: Option<usize>,
 }
 
@@ -1055,7 +1070,8 @@ pub struct ExpectProcessed {
     pub on: String,
     /// The only load of `views`, which has finished.
     pub load: String,
-    /// Accepts repeated results and higher counts, and other loads: each record of `views` needs at least one result.
+    /// Accepts repeated results and higher counts, and other loads: each record of `views` needs at least one
+    /// result.
     #[serde(default)]
     pub at_least_once: bool,
 }

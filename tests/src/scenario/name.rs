@@ -1,5 +1,6 @@
-//! The applications' bootstrap name, which a scenario switches between clusters. Each of these clusters gets a second listener
-//! behind a firewall, so that a scenario can shut the applications out while Towpath keeps its connections.
+//! The applications' bootstrap name, which a scenario switches between clusters. Each of these clusters gets
+//! a second listener behind a firewall, so that a scenario can shut the applications out while Towpath keeps
+//! its connections.
 
 use std::collections::BTreeMap;
 

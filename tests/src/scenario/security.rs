@@ -1,7 +1,7 @@
 //! Nodes with users: their clients log in, and ACLs say what each may do.
 //!
-//! Such a node has a listener for each way to log in, with certificates of the case's own authority. It keeps its plaintext
-//! listener for the harness itself, which is a super user there.
+//! Such a node has a listener for each way to log in, with certificates of the case's own authority. It keeps
+//! its plaintext listener for the harness itself, which is a super user there.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -185,7 +185,8 @@ impl Security {
         })
     }
 
-    /// How the linking service reaches a node with users. It knows all passwords, for those that are missing there.
+    /// How the linking service reaches a node with users. It knows all passwords, for those that are missing
+    /// there.
     pub(super) fn of_service(&self, name: &str) -> Option<Value> {
         let Secured { sasl, .. } = self.nodes.get(name)?;
         let users = self.nodes.values().flat_map(|node| &node.users);
@@ -234,7 +235,8 @@ impl World<'_> {
         Ok(self.security.insert(security))
     }
 
-    /// The configuration of one broker of a cluster whose peers log in with SCRAM. Clients bootstrap from the first.
+    /// The configuration of one broker of a cluster whose peers log in with SCRAM. Clients bootstrap from the
+    /// first.
     pub(super) async fn secure_peer(
         &mut self,
         node: &str,

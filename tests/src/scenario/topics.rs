@@ -65,7 +65,8 @@ pub(super) async fn bounds(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64
     partitions.sort_unstable();
     let (bootstrap, topic) = (bootstrap.to_owned(), topic.to_owned());
     tokio::task::spawn_blocking(move || {
-        // With a link's client id, the end offset of a mirror topic excludes forwarded records that are not mirrored yet.
+        // With a link's client id, the end offset of a mirror topic excludes forwarded records that are not
+        // mirrored yet.
         let consumer: BaseConsumer = ClientConfig::new()
             .set("bootstrap.servers", &bootstrap)
             .set("client.id", "scenario-link")
@@ -79,7 +80,8 @@ pub(super) async fn bounds(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64
     .await?
 }
 
-/// Waits until a topic has so many partitions, each with a leader. The controller answers before its brokers know them.
+/// Waits until a topic has so many partitions, each with a leader. The controller answers before its brokers
+/// know them.
 async fn await_leaders(bootstrap: &str, topic: &str, partitions: i32) -> Result<()> {
     wait::until(&format!("the partitions of {topic}"), CALL_MAX, async || {
         // A partition without a leader answers with an error that passes.

@@ -159,8 +159,8 @@ impl<'a> World<'a> {
     /// Looks at what daemons logged, and hands shared clusters back.
     ///
     /// # Errors
-    /// When a daemon logged a problem that wasn't declared, a secret was written, or a background command was never waited
-    /// for.
+    /// When a daemon logged a problem that wasn't declared, a secret was written, or a background command was
+    /// never waited for.
     pub(super) async fn end(&mut self, scenario: &Scenario) -> Result<()> {
         "end".clone_into(&mut self.at);
         if let Some(name) = self.commands.keys().next() {
@@ -194,7 +194,8 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    /// Keeps the folder, with the logs of the clusters that the case used, for a look at it; returns its path.
+    /// Keeps the folder, with the logs of the clusters that the case used, for a look at it; returns its
+    /// path.
     pub(super) fn keep(&mut self) -> Result<PathBuf> {
         self.folder.disable_cleanup(true);
         for (name, node) in &self.nodes {

@@ -1,5 +1,6 @@
-//! A proxy between a broker and its store that does to requests what networks and busy stores do: by chance, from a
-//! seed, or by a script. It reads one request, decides its fate, and gives each answer on a connection of its own.
+//! A proxy between a broker and its store that does to requests what networks and busy stores do: by chance,
+//! from a seed, or by a script. It reads one request, decides its fate, and gives each answer on a connection
+//! of its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

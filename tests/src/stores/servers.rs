@@ -126,8 +126,9 @@ pub(super) async fn seaweedfs(folder: &Path) -> Result<Server> {
     let mut command = Command::new(program);
     command.args(["server", "-ip=127.0.0.1", "-filer", "-s3", "-s3.iam=false", "-master.telemetry=false"]);
     command.args(["-s3.port.iceberg=0", "-s3.port.lance=0", "-s3.autoCreateBucket=false"]);
-    // SeaweedFS adds seven volumes when the previous seven are full, which can stall a put for a second. A benchmark fits
-    // into the first seven. Volumes are not preallocated, and a fixed maximum does not depend on the free disk space.
+    // SeaweedFS adds seven volumes when the previous seven are full, which can stall a put for a second. A
+    // benchmark fits into the first seven. Volumes are not preallocated, and a fixed maximum does not depend
+    // on the free disk space.
     command.args(["-master.volumeSizeLimitMB=1024", "-volume.max=200"]);
     command.arg(format!("-dir={}", data.display())).arg(format!("-s3.config={}", users_file.display()));
     command.current_dir(&data);

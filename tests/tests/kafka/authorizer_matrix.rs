@@ -1,7 +1,8 @@
-//! Who may do what by ACLs: an Apache Kafka and Towpath get the same ACLs and the same requests, and must give the same refusals.
+//! Who may do what by ACLs: an Apache Kafka and Towpath get the same ACLs and the same requests, and must
+//! give the same refusals.
 //!
-//! One user asks. Each case has a resource of its own, or an address that the user connects from, so that the ACLs of all cases
-//! stand side by side and thousands of decisions take one request.
+//! One user asks. Each case has a resource of its own, or an address that the user connects from, so that the
+//! ACLs of all cases stand side by side and thousands of decisions take one request.
 
 mod apis;
 mod question;
@@ -227,8 +228,8 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Each operation, allowed, or denied while all are allowed, by each pattern, to each principal, from each host: names of resources
-/// with the ACLs on them.
+/// Each operation, allowed, or denied while all are allowed, by each pattern, to each principal, from each
+/// host: names of resources with the ACLs on them.
 fn grid() -> BTreeMap<String, Vec<Acl>> {
     let mut grid = BTreeMap::new();
     let patterns = [(LITERAL, "literal"), (PREFIXED, "prefixed")];

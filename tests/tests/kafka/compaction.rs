@@ -1,4 +1,5 @@
-//! A compacted topic, written by a client and read by others after compaction: on the broker as on Apache Kafka.
+//! A compacted topic, written by a client and read by others after compaction: on the broker as on Apache
+//! Kafka.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +58,8 @@ async fn create(bootstrap: &str) {
     create_topic(&connect(bootstrap).await.unwrap(), topic).await.unwrap();
 }
 
-/// Writes the records, then the last key until a reader finds one record of each other key; what it then finds.
+/// Writes the records, then the last key until a reader finds one record of each other key; what it then
+/// finds.
 async fn compacted(bootstrap: &str, folder: &Folder) -> Result<Vec<Record>> {
     let mut settings = ProduceSettings::new(bootstrap);
     settings.codec = "zstd".to_owned();

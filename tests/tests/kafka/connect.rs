@@ -1,4 +1,5 @@
-//! Kafka Connect on an empty broker. Its worker makes topics of its own, and by default asks for three replicas of each.
+//! Kafka Connect on an empty broker. Its worker makes topics of its own, and by default asks for three
+//! replicas of each.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What `security: copy` does between two clusters with authorizers: the consumers of the source can log in, read and
-//! commit at the target afterwards, and nobody else can.
+//! What `security: copy` does between two clusters with authorizers: the consumers of the source can log in,
+//! read and commit at the target afterwards, and nobody else can.
 
 use std::collections::BTreeMap;
 

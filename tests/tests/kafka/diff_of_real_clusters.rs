@@ -1,4 +1,5 @@
-//! The diff between a real Apache Kafka and a mirror of it: finds each change at its offset, and nothing else.
+//! The diff between a real Apache Kafka and a mirror of it: finds each change at its offset, and nothing
+//! else.
 
 use std::time::Duration;
 
@@ -195,7 +196,8 @@ fn a_compacted_topic_may_lack_what_was_overwritten_and_not_the_latest_of_a_key()
             .zip(0..)
             .map(|((key, value), offset)| keyed(offset, key, value))
             .collect();
-        // Compacted on the target: a@0 was overwritten, b was deleted. Wrong: the latest d is gone, e is another one.
+        // Compacted on the target: a@0 was overwritten, b was deleted. Wrong: the latest d is gone, e is
+        // another one.
         let mut target: Vec<Record> = [2, 3, 5, 6].map(|offset: usize| source[offset].clone()).to_vec();
         target[3].value = Some(b"9".to_vec());
         let topic = NewTopic::new("compacted-pair", 1).with_config("cleanup.policy", "compact");
@@ -264,8 +266,8 @@ fn an_untouched_family_gives_no_false_alarm() {
         assert_eq!(count(&outcomes), 5 * 5_000 + 300 + 4 * 50);
         assert_eq!(metrics.batch_reader_records.get(), 2 * (count(&outcomes) - 64), "all but the sample");
 
-        // librdkafka reads the first range of a job if it is this short, and the batch reader reads the second. The digests are
-        // comparable unless the range contains a whole batch.
+        // librdkafka reads the first range of a job if it is this short, and the batch reader reads the
+        // second. The digests are comparable unless the range contains a whole batch.
         for range in &partition_ranges {
             let short = PartitionRange { from: 30, to: 90, ..range.clone() };
             let other = partition_ranges.iter().find(|other| other.id != range.id).unwrap();

@@ -1,5 +1,5 @@
-//! An estate whose certificates were all made by the recipe of older Kafka documentation: those of the source, of the target, of
-//! the linking service and of an application.
+//! An estate whose certificates were all made by the recipe of older Kafka documentation: those of the
+//! source, of the target, of the linking service and of an application.
 
 use std::process::Command;
 
@@ -18,7 +18,8 @@ use towpath_wire::client::{Protocol, TopicPartition};
 
 use crate::estate::LIMIT;
 
-/// Signs without extensions, which gives X.509 version 1 up to OpenSSL 3.1, and version 3 without subjectAltName later.
+/// Signs without extensions, which gives X.509 version 1 up to OpenSSL 3.1, and version 3 without
+/// subjectAltName later.
 const RECIPE: &str = "
     openssl req -new -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.pem
     for name in localhost towpath ranker; do

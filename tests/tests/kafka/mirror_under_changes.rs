@@ -114,7 +114,8 @@ async fn a_compacted_topic_is_mirrored_with_its_gaps(sides: &Sides) {
         [("cleanup.policy", "compact"), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01")];
     sides.topic(topic, 1, &configs).await;
     for _ in 0..20 {
-        // The same ten keys each time. After offset 200 it is the first of them, again and again: a gap there stays.
+        // The same ten keys each time. After offset 200 it is the first of them, again and again: a gap there
+        // stays.
         produce(&sides.source, &id, 10).await.unwrap();
     }
     wait::until("the cleaner", CAUGHT_UP_MAX, async || {
@@ -214,7 +215,8 @@ async fn leader_epochs_of_the_source_are_kept(sides: &Sides, kafka: &mut Kafka) 
     link.stop().await.unwrap();
 }
 
-/// More than a fetch takes, in one partition before another: each gets its turn and nothing is taken for a gap.
+/// More than a fetch takes, in one partition before another: each gets its turn and nothing is taken for a
+/// gap.
 async fn a_busy_partition_does_not_starve_the_others(sides: &Sides) {
     let topic = "busy";
     sides.topic(topic, 8, &[]).await;
@@ -279,8 +281,8 @@ async fn a_topic_re_created_under_the_link_halts_with_the_reason(sides: &Sides) 
     link.stop().await.unwrap();
 }
 
-/// Created again as soon as it was deleted, with more records than before: nothing of the new topic is appended to what
-/// is mirrored of the old one.
+/// Created again as soon as it was deleted, with more records than before: nothing of the new topic is
+/// appended to what is mirrored of the old one.
 pub async fn a_topic_that_comes_back_at_once_is_another(sides: &Sides) {
     let topics: Vec<String> = (0..5).map(|number| format!("back-at-once-{number}")).collect();
     let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
@@ -302,7 +304,8 @@ pub async fn a_topic_that_comes_back_at_once_is_another(sides: &Sides) {
         })
         .await
         .unwrap();
-        // A broker serves the old topic until it has heard from the controller. One without topic ids cannot show that.
+        // A broker serves the old topic until it has heard from the controller. One without topic ids cannot
+        // show that.
         wait::until("the new topic", CAUGHT_UP_MAX, async || {
             Ok(shown_id().await.filter(|id| id.is_nil() || *id != old_id))
         })

@@ -1,4 +1,5 @@
-//! A mirror of a topic that had no id when the link was made: its cluster spoke a protocol of before Kafka 2.8.
+//! A mirror of a topic that had no id when the link was made: its cluster spoke a protocol of before Kafka
+//! 2.8.
 
 use towpath_linker::link::follow::MIRROR_SOURCE_TOPIC;
 use towpath_tests::kafka::{KafkaOptions, Pool};

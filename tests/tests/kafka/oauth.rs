@@ -100,8 +100,8 @@ impl Guarded {
         std::fs::write(self.path("token"), format!("{signed}.{signature}")).unwrap();
     }
 
-    /// Runs a command line in the folder, with Kafka's scripts on the path. `$LOGIN` has the settings of a client `name`, which
-    /// logs in with the token.
+    /// Runs a command line in the folder, with Kafka's scripts on the path. `$LOGIN` has the settings of a
+    /// client `name`, which logs in with the token.
     async fn shell(&self, name: &str, line: &str) -> Result<String> {
         let token = format!("file://{}", self.path("token").display());
         let settings = format!(

@@ -1,4 +1,5 @@
-//! A whole migration from Apache Kafka, with exactly the ACLs that `towpath plan permissions` prints and no super user.
+//! A whole migration from Apache Kafka, with exactly the ACLs that `towpath plan permissions` prints and no
+//! super user.
 
 #[path = "../links/permissions/estate.rs"]
 pub mod estate;

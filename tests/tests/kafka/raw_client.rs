@@ -1,5 +1,5 @@
-//! The raw client against a real Apache Kafka: routing, every admin verb, the group verbs that a fence is made
-//! of, TLS and SASL.
+//! The raw client against a real Apache Kafka: routing, every admin verb, the group verbs that a fence is
+//! made of, TLS and SASL.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,8 @@ const TOPIC: &str = "views";
 /// 2024-01-01, and an hour later.
 const FIRST_MS: i64 = 1_704_067_200_000;
 const SECOND_MS: i64 = FIRST_MS + 3_600_000;
-/// How long an authentication lasts. A session is renewed in its last 15 %, which a stall of Kafka's JVM must not exceed.
+/// How long an authentication lasts. A session is renewed in its last 15 %, which a stall of Kafka's JVM must
+/// not exceed.
 const SESSION: Duration = Duration::from_secs(6);
 
 fn text(value: &str) -> StrBytes {
@@ -157,8 +158,8 @@ async fn fetched_raw(client: &Client) {
     assert_eq!(timestamps, [SECOND_MS]);
 }
 
-/// A member of another protocol type keeps all other clients from committing and joining; evicting it opens the
-/// group again.
+/// A member of another protocol type keeps all other clients from committing and joining; evicting it opens
+/// the group again.
 async fn a_fence_of_group_verbs(client: &Client) {
     const GROUP: &str = "ranker";
     let outcome = offset_commit(client, GROUP, &CommitAs::NonMember, &position(1)).await.unwrap();

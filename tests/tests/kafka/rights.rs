@@ -1,6 +1,6 @@
-//! A family whose source authenticates the service and grants each right for itself. One cluster for all rights in
-//! turn: what is missing is named with the command that grants it, by `link`, `status` and a dry run alike, and once it
-//! is granted the mirror resumes by itself.
+//! A family whose source authenticates the service and grants each right for itself. One cluster for all
+//! rights in turn: what is missing is named with the command that grants it, by `link`, `status` and a dry
+//! run alike, and once it is granted the mirror resumes by itself.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ const USER: &str = "User:towpath";
 const PLAN: &str =
     "family: product-views\nsource: legacy\ntarget: towpath\ntopics: [views]\ngroups: [ranker]\n";
 
-/// A resource as `kafka-acls.sh` names it, its type on the wire, its name, and the operations that the service has there.
+/// A resource as `kafka-acls.sh` names it, its type on the wire, its name, and the operations that the
+/// service has there.
 const GRANTED: [(&str, i8, &str, &[&str]); 4] = [
     ("--topic", 2, TOPIC, &["Describe", "DescribeConfigs", "Read"]),
     ("--group", 3, GROUP, &["Describe", "Read", "Delete"]),
@@ -66,8 +67,8 @@ fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
 
-/// A Kafka that authenticates its clients and lets them do only what an ACL allows. Clients of its other listener may
-/// do everything.
+/// A Kafka that authenticates its clients and lets them do only what an ACL allows. Clients of its other
+/// listener may do everything.
 pub async fn secured(folder: &std::path::Path, port: &Port) -> Kafka {
     Authority::new(folder).unwrap().certify("server", false).unwrap();
     let keystore = folder.join("server.keystore");
@@ -188,7 +189,8 @@ impl Secured {
     }
 }
 
-/// What the source's brokers are configured with holds for the mirror, as far as clients notice; the rest is reported.
+/// What the source's brokers are configured with holds for the mirror, as far as clients notice; the rest is
+/// reported.
 async fn has_the_brokers_settings(secured: &Secured) {
     let described = describe_topic_configs(&secured.target, &[TOPIC]).await.unwrap().remove(TOPIC).unwrap();
     let described = described.unwrap();

@@ -1,5 +1,5 @@
-//! The linking service as it runs: it logs in to its source, its API speaks HTTPS, and no secret is in what it or the broker
-//! writes, whatever goes wrong.
+//! The linking service as it runs: it logs in to its source, its API speaks HTTPS, and no secret is in what
+//! it or the broker writes, whatever goes wrong.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

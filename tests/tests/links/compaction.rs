@@ -30,7 +30,8 @@ async fn record_count(client: &Client) -> anyhow::Result<i32> {
     Ok(RawLog::read(client, &first_partition()).await?.views().map(|batch| batch.record_count()).sum())
 }
 
-/// Waits until the target ends at `end` and has one record of each of the three keys; then the diff must pass.
+/// Waits until the target ends at `end` and has one record of each of the three keys; then the diff must
+/// pass.
 async fn expect_compacted(sides: &Sides, target: &Client, end: i64) {
     wait::until("the target to be compacted", LIMIT, async || {
         Ok((ends(target, "views").await? == [end] && record_count(target).await? == 3).then_some(()))
@@ -91,7 +92,8 @@ enum Entry {
 
 /// Writes a compacted mirror topic whose offsets are the indexes of `log`.
 async fn lay_out(cluster: &Cluster, topic: &str, log: &[Entry]) {
-    // Recent and the same on both sides: the broker's own cleaner leaves so few bytes alone until they are `segment.ms` old.
+    // Recent and the same on both sides: the broker's own cleaner leaves so few bytes alone until they are
+    // `segment.ms` old.
     static NOW_MS: std::sync::LazyLock<i64> = std::sync::LazyLock::new(|| Env::real().now_ms());
     let source_topic_id = uuid::Uuid::from_u128(7);
     let mirror = NewTopic::new(topic, 1)

@@ -315,7 +315,8 @@ async fn doctor_checks_the_name_against_the_targets_certificate_and_the_services
     let tls = json!({ "certificate": file("target.pem"), "key": file("target.key") });
     let listener = json!({ "name": "SSL", "address": "127.0.0.1:0", "protocol": "SSL", "tls": tls });
     let target = estate.bundled_target(json!({ "listeners": [listener] })).await;
-    // The service's own setting must not hide the fault from the check. The certificate covers only `localhost`.
+    // The service's own setting must not hide the fault from the check. The certificate covers only
+    // `localhost`.
     let tls = json!({ "ca": file("ca.pem"), "skip_hostname_verification": true });
     let secured = json!({ "bootstrap": target.address(), "security": { "protocol": "SSL", "tls": tls } });
     let (uncovered, broker) = (estate.name.address(), estate.source.address.to_string());

@@ -1,4 +1,5 @@
-//! Any client can choose the name of a group. That name stays text in the scripts and sheets that an administrator runs.
+//! Any client can choose the name of a group. That name stays text in the scripts and sheets that an
+//! administrator runs.
 
 use std::process::Command;
 

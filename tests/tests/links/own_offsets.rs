@@ -39,7 +39,8 @@ async fn a_fetch_beyond_the_mirror_waits_unless_the_source_lacks_the_offset_too(
     waits(1_050).await;
     waits(1_100).await;
 
-    // A consumer that stores leader epochs validates its offset first, and rewinds if the epoch ended before it (KIP-320).
+    // A consumer that stores leader epochs validates its offset first, and rewinds if the epoch ended before
+    // it (KIP-320).
     for epoch in [0, 1] {
         let end = epoch_ends(&target, &[(id.clone(), epoch)]).await.unwrap().remove(&id).unwrap().unwrap();
         assert!(end.leader_epoch == epoch && end.end_offset >= 1_100, "{end:?}");

@@ -1,4 +1,5 @@
-//! A client that produces through `sources:` reads its own writes, and its producer does not depend on the link.
+//! A client that produces through `sources:` reads its own writes, and its producer does not depend on the
+//! link.
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -19,7 +20,8 @@ pub(super) fn first_partition() -> TopicPartition {
     TopicPartition::new("views", 0)
 }
 
-/// A linked family with this topic, whose target forwards to its source. Returns a client of the source and one of the target.
+/// A linked family with this topic, whose target forwards to its source. Returns a client of the source and
+/// one of the target.
 pub(super) async fn forwarding(
     topic: NewTopic,
     configure_target: impl FnOnce(&mut BrokerConfig),

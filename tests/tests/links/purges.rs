@@ -1,4 +1,5 @@
-//! The diff of a topic whose records are deleted in many partitions at once, as Kafka Streams purges a repartition topic.
+//! The diff of a topic whose records are deleted in many partitions at once, as Kafka Streams purges a
+//! repartition topic.
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};

@@ -1,4 +1,5 @@
-//! The source's quotas: forwarded producers keep their own, `discover` compares Towpath's, and the status shows throttling.
+//! The source's quotas: forwarded producers keep their own, `discover` compares Towpath's, and the status
+//! shows throttling.
 
 use futures::future::join_all;
 use kafka_protocol::messages::ProduceResponse;

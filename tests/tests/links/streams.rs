@@ -1,4 +1,5 @@
-//! A stopped Kafka Streams application, as its topics and committed offsets show it. `tests/kafka/streams` runs a real one.
+//! A stopped Kafka Streams application, as its topics and committed offsets show it. `tests/kafka/streams`
+//! runs a real one.
 
 use towpath_api::{OperationView, Request, exit};
 use towpath_plans::transition::MoveKind;

@@ -1,5 +1,5 @@
-//! What the clients of cloud stores send, against mocks. Each test configures static credentials or the address of a mock that issues
-//! them, so no metadata service is contacted.
+//! What the clients of cloud stores send, against mocks. Each test configures static credentials or the
+//! address of a mock that issues them, so no metadata service is contacted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,7 +16,8 @@ fn environment(variables: &[(&str, &str)]) -> Vec<(String, String)> {
     variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
-/// The mock follows the documentation of the XML API: a write with generation 0 fails with 412 if the object exists.
+/// The mock follows the documentation of the XML API: a write with generation 0 fails with 412 if the object
+/// exists.
 #[tokio::test]
 async fn a_put_if_absent_on_google_cloud_storage_is_conditional() {
     let mut exists = false;

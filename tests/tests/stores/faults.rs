@@ -1,5 +1,5 @@
-//! The broker while requests to its store fail: nothing acknowledged is lost, producers are throttled within bounded
-//! memory, and acknowledgements resume when it is over.
+//! The broker while requests to its store fail: nothing acknowledged is lost, producers are throttled within
+//! bounded memory, and acknowledgements resume when it is over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,8 +70,8 @@ impl Stage {
         self.broker.metric(&format!("towpath_broker_{name}"), label).await.unwrap_or(0.0)
     }
 
-    /// Without faults again: acknowledgements resume, a killed and restarted broker has all of it, and warned of
-    /// nothing but what was tried again.
+    /// Without faults again: acknowledgements resume, a killed and restarted broker has all of it, and warned
+    /// of nothing but what was tried again.
     async fn ends_well(mut self) {
         self.proxy.set_weather(Weather::default());
         self.more_acked(500).await;

@@ -27,7 +27,8 @@ async fn librdkafka_sends_offsets_to_a_transaction_after_its_group_coordinator_h
     lose_coordinator(false).await
 }
 
-/// A crashed broker stays in librdkafka's metadata. After a stop, the transaction coordinator must wake the producer instead.
+/// A crashed broker stays in librdkafka's metadata. After a stop, the transaction coordinator must wake the
+/// producer instead.
 async fn lose_coordinator(is_killed: bool) -> Result<()> {
     let folder = Folder::new("towpath-lost-coordinator-")?;
     let config = json!({ "groups": { "offsets_partitions": 1 }, "transactions": { "state_partitions": 1 } });

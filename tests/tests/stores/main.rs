@@ -1,5 +1,5 @@
-//! The broker on stores that speak S3: which hold its data, which it refuses, what it says when one does not answer,
-//! and what it keeps when stores, networks, disks and the broker itself fail.
+//! The broker on stores that speak S3: which hold its data, which it refuses, what it says when one does not
+//! answer, and what it keeps when stores, networks, disks and the broker itself fail.
 
 mod cloud;
 mod conformance;

@@ -1,4 +1,5 @@
-//! Two brokers of one id on one store, on the object write-ahead log: the second takes over while the first is paused.
+//! Two brokers of one id on one store, on the object write-ahead log: the second takes over while the first
+//! is paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,8 +55,8 @@ async fn a_paused_broker_that_another_took_over_from_acknowledges_nothing_more_a
     let records = |read: &Read| read.values().map(|partition| partition.records.len()).sum::<usize>();
     assert_eq!(records(&again), records(&read), "nothing of the first came after the takeover");
 
-    // The producers know the first one's address alone. What it acknowledged at the very end, and should not have, would
-    // be at the offset of another record now.
+    // The producers know the first one's address alone. What it acknowledged at the very end, and should not
+    // have, would be at the offset of another record now.
     first.start().await.unwrap();
     load.finish().await.unwrap();
     let read = read_back(&first.bootstrap(), 2, BTreeMap::new()).await.unwrap();

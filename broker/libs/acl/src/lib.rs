@@ -1,5 +1,6 @@
-//! Apache Kafka's ACL vocabulary (`org.apache.kafka.common.acl` and `.resource`): wire codes, names, and the rules by
-//! which one operation implies another. The broker's authorizer, the plans and the linking service share this definition.
+//! Apache Kafka's ACL vocabulary (`org.apache.kafka.common.acl` and `.resource`): wire codes, names, and the
+//! rules by which one operation implies another. The broker's authorizer, the plans and the linking service
+//! share this definition.
 //!
 //! The broker stores the serde names in its metadata log, so these names must never change.
 
@@ -158,7 +159,8 @@ impl Operation {
         Operation::ALL.into_iter().find(|operation| operation.to_string() == name)
     }
 
-    /// The bits of the operations whose ALLOW ACLs allow this operation (Kafka's `StandardAuthorizerData.findResult`).
+    /// The bits of the operations whose ALLOW ACLs allow this operation (Kafka's
+    /// `StandardAuthorizerData.findResult`).
     pub fn allowed_by(self) -> i32 {
         use Operation::*;
         let implied_by = match self {
@@ -169,8 +171,8 @@ impl Operation {
         self.bit() | All.bit() | implied_by
     }
 
-    /// The bits of the operations whose DENY ACLs deny this operation. A DENY ACL implies no other operation: a client
-    /// that is denied Read may still be allowed Describe.
+    /// The bits of the operations whose DENY ACLs deny this operation. A DENY ACL implies no other operation:
+    /// a client that is denied Read may still be allowed Describe.
     pub fn denied_by(self) -> i32 {
         self.bit() | Operation::All.bit()
     }

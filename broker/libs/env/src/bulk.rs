@@ -1,6 +1,6 @@
-//! A thread pool of lower priority for bulk work: uploads, merging, compaction, and consumers that lag far behind. The
-//! operating system schedules its threads after those that serve clients, so that copying megabytes does not delay an
-//! acknowledgement.
+//! A thread pool of lower priority for bulk work: uploads, merging, compaction, and consumers that lag far
+//! behind. The operating system schedules its threads after those that serve clients, so that copying
+//! megabytes does not delay an acknowledgement.
 
 use std::future::poll_fn;
 use std::panic::resume_unwind;
@@ -20,8 +20,8 @@ use crate::simulation::spawn_blocking;
 /// processor.
 const NICE: i32 = 10;
 
-/// The pool for bulk work. Cheap to clone; its threads end when the last clone is dropped, including clones that its
-/// own tasks hold.
+/// The pool for bulk work. Cheap to clone; its threads end when the last clone is dropped, including clones
+/// that its own tasks hold.
 #[derive(Clone, Default)]
 pub struct Bulk {
     /// `None`: bulk work runs on the caller's runtime.
@@ -71,8 +71,9 @@ impl Bulk {
         .await
     }
 
-    /// Polls `work` in the pool, within the caller's runtime context: its computation runs at the pool's priority,
-    /// while the tasks and sockets that it creates, such as pooled HTTP connections, belong to the caller's runtime.
+    /// Polls `work` in the pool, within the caller's runtime context: its computation runs at the pool's
+    /// priority, while the tasks and sockets that it creates, such as pooled HTTP connections, belong to the
+    /// caller's runtime.
     pub async fn offload<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let (caller, mut work) = (Handle::current(), Box::pin(work));
         self.run(poll_fn(move |context| {

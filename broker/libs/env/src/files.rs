@@ -8,8 +8,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Where the system lists the open files of the calling process.
 const OPEN: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
 
-/// Raises the soft limit to the hard one, as the runtimes of Go and Java do. The usual soft limit of 1,024 protects
-/// callers of `select`, and nothing here calls it.
+/// Raises the soft limit to the hard one, as the runtimes of Go and Java do. The usual soft limit of 1,024
+/// protects callers of `select`, and nothing here calls it.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current == maximum {

@@ -1,8 +1,9 @@
-//! Clock, randomness, process signals, retries, panics, open files, the threads for bulk work, and error messages.
+//! Clock, randomness, process signals, retries, panics, open files, the threads for bulk work, and error
+//! messages.
 //!
-//! Every other crate gets the time, random bytes and delays from an [`Env`], so that a simulation can replay a run
-//! from a seed. Nothing else in the workspace may call `SystemTime::now`, `Instant::now` or a
-//! random source directly (`clippy.toml` bans them).
+//! Every other crate gets the time, random bytes and delays from an [`Env`], so that a simulation can replay
+//! a run from a seed. Nothing else in the workspace may call `SystemTime::now`, `Instant::now` or a random
+//! source directly (`clippy.toml` bans them).
 
 #![forbid(unsafe_code)]
 
@@ -62,8 +63,8 @@ impl Env {
         Env { inner: Arc::new(inner), bulk: Bulk::default() }
     }
 
-    /// With threads for bulk work, which otherwise runs where its caller does: for a process that serves, on the
-    /// system's clock.
+    /// With threads for bulk work, which otherwise runs where its caller does: for a process that serves, on
+    /// the system's clock.
     pub fn with_bulk_threads(self) -> std::io::Result<Env> {
         Ok(Env { bulk: Bulk::start()?, ..self })
     }
@@ -100,7 +101,8 @@ impl Env {
     pub fn fill(&self, bytes: &mut [u8]) {
         match &self.inner.seeded {
             Some(rng) => rng.lock().fill_bytes(bytes),
-            // Without the operating system's randomness no id or secret is safe: there is nothing to go on with.
+            // Without the operating system's randomness no id or secret is safe: there is nothing to go on
+            // with.
             #[allow(clippy::expect_used)]
             None => OsRng.try_fill_bytes(bytes).expect("the operating system gives randomness"),
         }

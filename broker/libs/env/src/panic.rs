@@ -6,7 +6,8 @@ use std::task::Poll;
 
 use tokio::sync::watch;
 
-/// Runs `task` and catches its panic. State that the task shared may be half changed then: the caller must discard it.
+/// Runs `task` and catches its panic. State that the task shared may be half changed then: the caller must
+/// discard it.
 ///
 /// # Errors
 /// The panic's message.

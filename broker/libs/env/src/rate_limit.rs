@@ -1,4 +1,5 @@
-//! Rate limits for log lines about repeated events: one line per interval, with the number of events since the last.
+//! Rate limits for log lines about repeated events: one line per interval, with the number of events since
+//! the last.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl RateLimit {
     }
 }
 
-/// As [`RateLimit`], for each kind of event by itself. Whoever causes events has a limited number of lines per interval, so that
-/// nobody can use up those of others.
+/// As [`RateLimit`], for each kind of event by itself. Whoever causes events has a limited number of lines
+/// per interval, so that nobody can use up those of others.
 pub struct RateLimits<C, K> {
     interval: Duration,
     causers_max: usize,
@@ -57,19 +58,21 @@ struct Lines<K> {
 pub enum Suppressed {
     /// Its kind had one in this interval; the next one counts it.
     Repeated,
-    /// There were too many in this interval. `Some`: a line that says so is due, with the number of those before it that had
-    /// none.
+    /// There were too many in this interval. `Some`: a line that says so is due, with the number of those
+    /// before it that had none.
     TooMany(Option<u64>),
 }
 
 impl<C: Ord, K: Ord> RateLimits<C, K> {
-    /// At most one line per `interval`, causer and kind, and `kinds_max` per causer, for `causers_max` of them.
+    /// At most one line per `interval`, causer and kind, and `kinds_max` per causer, for `causers_max` of
+    /// them.
     pub const fn every(interval: Duration, causers_max: usize, kinds_max: usize) -> RateLimits<C, K> {
         let causers = Mutex::new(BTreeMap::new());
         RateLimits { interval, causers_max, kinds_max, causers, others: RateLimit::every(interval) }
     }
 
-    /// Counts an event. `Ok` when it gets a line, with the number of events of its kind suppressed since the last one.
+    /// Counts an event. `Ok` when it gets a line, with the number of events of its kind suppressed since the
+    /// last one.
     pub fn due(&self, causer: C, kind: K) -> Result<u64, Suppressed> {
         let is_recent = |line: &Line| line.at.elapsed() < self.interval;
         let mut causers = self.causers.lock();

@@ -1,7 +1,7 @@
 //! Bounded retries with exponential delays.
 //!
-//! The only module that uses the `backoff` crate (unmaintained, RUSTSEC-2025-0012), and only for the sequence of
-//! delays. The loop and the clock are our own, so that a simulation can be replayed.
+//! The only module that uses the `backoff` crate (unmaintained, RUSTSEC-2025-0012), and only for the sequence
+//! of delays. The loop and the clock are our own, so that a simulation can be replayed.
 
 use std::future::Future;
 use std::time::Duration;
@@ -84,7 +84,8 @@ pub enum Failure<E> {
     Permanent(E),
 }
 
-/// Runs `attempt` until it succeeds, fails permanently, or the policy's total is used up. Returns the last error.
+/// Runs `attempt` until it succeeds, fails permanently, or the policy's total is used up. Returns the last
+/// error.
 pub async fn retry<T, E, F, Fut>(env: &Env, policy: RetryPolicy, mut attempt: F) -> Result<T, E>
 where
     F: FnMut() -> Fut,

@@ -2,7 +2,8 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Resolves when the process is asked to stop (SIGTERM or SIGINT). From this call on, not from the first poll, neither signal kills it.
+/// Resolves when the process is asked to stop (SIGTERM or SIGINT). From this call on, not from the first
+/// poll, neither signal kills it.
 pub fn shutdown() -> impl Future<Output = std::io::Result<()>> {
     let (terminate, interrupt) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
     async {

@@ -1,5 +1,6 @@
-//! A server's certificate, from PEM files that are reloaded when they change. HTTPS and the broker's listeners both renew their
-//! certificates with this code; each builds its own TLS configuration from the files.
+//! A server's certificate, from PEM files that are reloaded when they change. HTTPS and the broker's
+//! listeners both renew their certificates with this code; each builds its own TLS configuration from the
+//! files.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -75,8 +76,9 @@ impl Certificate {
         })
     }
 
-    /// Reads the files that `section` of the configuration names: with `client_ca`, also the authorities of clients' certificates.
-    /// `settings` makes the server's settings of them, now and whenever they have changed.
+    /// Reads the files that `section` of the configuration names: with `client_ca`, also the authorities of
+    /// clients' certificates. `settings` makes the server's settings of them, now and whenever they have
+    /// changed.
     ///
     /// # Errors
     /// Which of them cannot be used, and why.
@@ -120,7 +122,8 @@ impl Certificate {
                     tracing::warn!(%certificate, "the changed certificate cannot be used, so the previous certificate stays in use: {problem}");
                 }
             }
-            // Certificate and key may be written one after the other: the next check shows whether the error persists.
+            // Certificate and key may be written one after the other: the next check shows whether the error
+            // persists.
             (Err(problem), trouble) => {
                 *trouble = Some(Trouble { problem: problem.to_string(), is_logged: false });
             }
@@ -146,7 +149,8 @@ impl PemFiles {
         })
     }
 
-    /// The server's certificate chain with its key. `old_version_fix` is the fix for an X.509 version 1 certificate.
+    /// The server's certificate chain with its key. `old_version_fix` is the fix for an X.509 version 1
+    /// certificate.
     ///
     /// # Errors
     /// Why certificate and key cannot be used.
@@ -202,7 +206,8 @@ pub fn server_config(
     Ok(builder.with_client_cert_verifier(clients).with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
-/// A PEM file, and the key of the configuration that names it. It is written as both: `http_tls.key server.key`.
+/// A PEM file, and the key of the configuration that names it. It is written as both:
+/// `http_tls.key server.key`.
 #[derive(PartialEq, Eq)]
 pub struct PemFile {
     section: &'static str,

@@ -1,6 +1,7 @@
-//! Serves HTTP, or HTTPS with a certificate that is renewed without a restart. Limits the number of connections and the time to
-//! receive a request's headers. The routers of the broker's pages and of the linking service's API are built elsewhere. The
-//! broker's listeners renew their certificates with [`Certificate`] too.
+//! Serves HTTP, or HTTPS with a certificate that is renewed without a restart. Limits the number of
+//! connections and the time to receive a request's headers. The routers of the broker's pages and of the
+//! linking service's API are built elsewhere. The broker's listeners renew their certificates with
+//! [`Certificate`] too.
 #![forbid(unsafe_code)]
 
 mod certificate;

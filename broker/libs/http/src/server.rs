@@ -1,4 +1,5 @@
-//! Connections: limits their number and the time to receive a request's headers, encrypts them, and closes them gracefully.
+//! Connections: limits their number and the time to receive a request's headers, encrypts them, and closes
+//! them gracefully.
 
 use std::io;
 use std::sync::Arc;
@@ -35,8 +36,8 @@ const NOT_ENCRYPTED: &str = r#"{"schema":"towpath/error/v1","error":{"kind":"cal
 pub struct Bounds {
     /// Open connections; one more is closed at once.
     pub connections_max: usize,
-    /// How long a connection may take until its TLS handshake is done, and then until the head of its next request is
-    /// complete.
+    /// How long a connection may take until its TLS handshake is done, and then until the head of its next
+    /// request is complete.
     pub head_max: Duration,
     /// What to do when there are too many connections.
     pub fix: &'static str,
@@ -85,8 +86,8 @@ impl Server {
         }
     }
 
-    /// Serves `router` on `socket` until `stop`; then takes no connection, and waits until the requests under way
-    /// are answered.
+    /// Serves `router` on `socket` until `stop`; then takes no connection, and waits until the requests under
+    /// way are answered.
     pub async fn serve(&self, socket: TcpListener, router: Router, stop: CancellationToken) {
         let ending = GracefulShutdown::new();
         let mut builder = http1::Builder::new();

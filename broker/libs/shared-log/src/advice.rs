@@ -127,7 +127,8 @@ fn fix_outside_s3(error: &ObjectError, cause: Cause) -> Option<&'static str> {
     })
 }
 
-/// Whether the store is unreachable or overloaded, as opposed to rejecting a request because of a wrong setting.
+/// Whether the store is unreachable or overloaded, as opposed to rejecting a request because of a wrong
+/// setting.
 pub fn is_outage(error: &ObjectError) -> bool {
     let text = with_sources(error);
     let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3));
@@ -142,7 +143,8 @@ pub fn is_outage(error: &ObjectError) -> bool {
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_transient(error: &ObjectError) -> bool {
     let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::Other);
-    // "Already exists" too: the store's client retries puts itself, and may collide with its own first attempt.
+    // "Already exists" too: the store's client retries puts itself, and may collide with its own first
+    // attempt.
     cause && matches!(error, ObjectError::Generic { .. } | ObjectError::AlreadyExists { .. })
 }
 

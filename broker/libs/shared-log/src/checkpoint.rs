@@ -1,8 +1,8 @@
 //! Checkpoints, and trimming the entries that they replace.
 //!
-//! `PREFIX/checkpoint/N` holds the state after replaying all entries below N. `PREFIX/trim/N` is a trim boundary:
-//! entries below N may be deleted. Boundaries are only added and the highest counts, so a lagging writer cannot move
-//! it back.
+//! `PREFIX/checkpoint/N` holds the state after replaying all entries below N. `PREFIX/trim/N` is a trim
+//! boundary: entries below N may be deleted. Boundaries are only added and the highest counts, so a lagging
+//! writer cannot move it back.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -15,16 +15,16 @@ use crate::{LogError, SharedLog, entry};
 const CHECKPOINTS_KEPT: usize = 2;
 
 impl SharedLog {
-    /// Writes a checkpoint: the state after replaying all entries below `upto`. Two writers with the same `upto` must
-    /// write the same state; the later put wins.
+    /// Writes a checkpoint: the state after replaying all entries below `upto`. Two writers with the same
+    /// `upto` must write the same state; the later put wins.
     pub async fn checkpoint(&self, upto: u64, body: Bytes) -> Result<(), LogError> {
         self.check_size(body.len())?;
         let bytes = entry::encode(upto, self.inner.env.uuid(), &body);
         self.put_with_retries(self.numbered("checkpoint", upto), bytes).await
     }
 
-    /// The newest readable checkpoint: its `upto` and its body. A damaged one is skipped for the one before it, unless
-    /// the entries in between are trimmed.
+    /// The newest readable checkpoint: its `upto` and its body. A damaged one is skipped for the one before
+    /// it, unless the entries in between are trimmed.
     pub async fn latest_checkpoint(&self) -> Result<Option<(u64, Bytes)>, LogError> {
         loop {
             let mut numbers = self.numbers_under("checkpoint").await?;
@@ -53,8 +53,8 @@ impl SharedLog {
         }
     }
 
-    /// Trims the entries below `upto`, which a checkpoint must cover. A later call deletes them, once the grace period
-    /// has passed since this handle first saw the boundary.
+    /// Trims the entries below `upto`, which a checkpoint must cover. A later call deletes them, once the
+    /// grace period has passed since this handle first saw the boundary.
     pub async fn trim(&self, upto: u64) -> Result<(), LogError> {
         let mut checkpoints = self.numbers_under("checkpoint").await?;
         checkpoints.sort_unstable();
@@ -71,8 +71,8 @@ impl SharedLog {
         self.delete_trimmed(checkpoints).await
     }
 
-    /// Deletes the entries below the highest boundary whose grace period has passed, with older checkpoints and
-    /// boundaries.
+    /// Deletes the entries below the highest boundary whose grace period has passed, with older checkpoints
+    /// and boundaries.
     async fn delete_trimmed(&self, checkpoints: Vec<u64>) -> Result<(), LogError> {
         let now = self.inner.env.elapsed();
         let deletable = {
@@ -86,7 +86,8 @@ impl SharedLog {
         };
         let Some(deletable) = deletable else { return Ok(()) };
         let mut paths = Vec::new();
-        // Listed, to include entries that a writer put below the boundary after a pause longer than the grace period.
+        // Listed, to include entries that a writer put below the boundary after a pause longer than the grace
+        // period.
         paths.extend(self.entries(|index| index < deletable).await?.into_iter().map(|(_, path)| path));
         let older = checkpoints.len().saturating_sub(CHECKPOINTS_KEPT);
         let obsolete = checkpoints[..older].iter().filter(|upto| **upto < deletable);

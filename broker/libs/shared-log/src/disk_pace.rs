@@ -1,8 +1,9 @@
 //! Paces background writes to a disk that also serves the write-ahead log.
 //!
-//! Cloud disks limit their throughput. A segment that is written in one burst uses up that budget, and the `fdatasync` of an
-//! acknowledgement then waits for hundreds of milliseconds. The limit is not known, so a background write instead proceeds in small
-//! pieces, only a few times as fast as the log grows. Without appends, it proceeds at full speed.
+//! Cloud disks limit their throughput. A segment that is written in one burst uses up that budget, and the
+//! `fdatasync` of an acknowledgement then waits for hundreds of milliseconds. The limit is not known, so a
+//! background write instead proceeds in small pieces, only a few times as fast as the log grows. Without
+//! appends, it proceeds at full speed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +13,8 @@ use std::time::Duration;
 pub const PIECE_BYTES_MAX: usize = 4 << 20;
 /// Pieces are multiples of this size. A disk that writes 250 MB/s is busy with one for a millisecond.
 const PIECE_BYTES_MIN: usize = 256 << 10;
-/// Bytes that a background write may write for each appended byte. Merging writes a byte twice, and must keep up too.
+/// Bytes that a background write may write for each appended byte. Merging writes a byte twice, and must keep
+/// up too.
 const TIMES_APPENDED: u64 = 3;
 const TICK: Duration = Duration::from_millis(4);
 /// Bytes that a background write may write in each tick, in addition: 24 MB/s.
@@ -20,7 +22,8 @@ const BYTES_PER_TICK: u64 = 96_000;
 /// After this many ticks without an append, no acknowledgement is likely to wait for the disk.
 const IDLE_TICKS: u32 = 25;
 
-/// The appends that background writes yield to. Cheap to clone. As an extension of `PutOptions`, it paces a large put to a folder.
+/// The appends that background writes yield to. Cheap to clone. As an extension of `PutOptions`, it paces a
+/// large put to a folder.
 #[derive(Clone, Debug, Default)]
 pub struct DiskPace(Arc<Appends>);
 
@@ -38,7 +41,8 @@ impl DiskPace {
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// While there is a backlog, background writes are not paced: producers would be throttled if it grew further.
+    /// While there is a backlog, background writes are not paced: producers would be throttled if it grew
+    /// further.
     pub fn set_backlog(&self, has_backlog: bool) {
         self.0.has_backlog.store(has_backlog, Ordering::Relaxed);
     }

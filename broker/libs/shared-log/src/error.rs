@@ -8,7 +8,8 @@ use crate::advice;
 /// Why a store cannot be used.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// URL, environment or folder are wrong, or the store lacks a guarantee without which records would be lost.
+    /// URL, environment or folder are wrong, or the store lacks a guarantee without which records would be
+    /// lost.
     #[error(transparent)]
     Unusable(#[from] Problem),
     /// A request of the start-up probe failed.

@@ -1,6 +1,7 @@
 //! An object store with injected faults, for simulations here and in the crates that use a store.
 //!
-//! Wraps a store without faults. Which request fails, and how, is drawn from the [`Env`], so that a seed replays it.
+//! Wraps a store without faults. Which request fails, and how, is drawn from the [`Env`], so that a seed
+//! replays it.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -46,7 +47,8 @@ pub struct Faults {
     pub listing: Duration,
     /// A put-if-absent waits this long for each earlier one of the same object that is in progress.
     pub lock_wait: Duration,
-    /// A put or delete is rejected with 429 for this long after another one of the same name, as on Google Cloud Storage.
+    /// A put or delete is rejected with 429 for this long after another one of the same name, as on Google
+    /// Cloud Storage.
     pub change_interval: Duration,
     /// Treats every put-if-absent as a plain put.
     pub ignores_conditions: bool,

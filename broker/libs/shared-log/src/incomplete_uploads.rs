@@ -1,5 +1,5 @@
-//! Incomplete uploads in a `file://` store: temporary files that a crash left before they were renamed to their
-//! object. Listings do not show them, so nothing else would remove them.
+//! Incomplete uploads in a `file://` store: temporary files that a crash left before they were renamed to
+//! their object. Listings do not show them, so nothing else would remove them.
 
 use std::fs::{self, DirEntry};
 use std::io;
@@ -13,8 +13,8 @@ use url::Url;
 /// No put takes that long: an older temporary file is abandoned.
 const UPLOAD_MAX: Duration = Duration::from_secs(3600);
 
-/// Removes incomplete uploads from a `file://` store and returns their number. Other stores have none. Dropping the
-/// future stops the removal after the current file.
+/// Removes incomplete uploads from a `file://` store and returns their number. Other stores have none.
+/// Dropping the future stops the removal after the current file.
 ///
 /// # Errors
 /// The folder could not be read, or a file not removed.

@@ -1,8 +1,9 @@
 //! A linearizable log of small entries on an object store, and how to open and test that store.
 //!
-//! Entry N is the object that a put-if-absent created under the name N: the writer that creates it wins the slot, and
-//! every reader sees the same entries in the same order. No server, lock or clock takes part in that decision. The
-//! broker's metadata and the linker's journal and evidence are such logs; this crate does not interpret their entries.
+//! Entry N is the object that a put-if-absent created under the name N: the writer that creates it wins the
+//! slot, and every reader sees the same entries in the same order. No server, lock or clock takes part in
+//! that decision. The broker's metadata and the linker's journal and evidence are such logs; this crate does
+//! not interpret their entries.
 
 #![forbid(unsafe_code)]
 

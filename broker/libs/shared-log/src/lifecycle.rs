@@ -1,7 +1,7 @@
 //! Evaluates the lifecycle rules of a bucket, in the XML of S3 or of Google Cloud Storage.
 //!
-//! Towpath deletes its own objects, and needs all others whatever their age. So a rule must not touch current objects, and a versioned
-//! bucket needs a rule that removes what Towpath has deleted.
+//! Towpath deletes its own objects, and needs all others whatever their age. So a rule must not touch current
+//! objects, and a versioned bucket needs a rule that removes what Towpath has deleted.
 
 use object_store::path::Path;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -179,7 +179,8 @@ impl Rule {
         self.transition.iter().any(is_archive).then_some("archives")
     }
 
-    /// For how many days a deleted object remains. Most objects have one version, which a rule that keeps versions never removes.
+    /// For how many days a deleted object remains. Most objects have one version, which a rule that keeps
+    /// versions never removes.
     fn keeps_deleted_days(&self) -> Option<u32> {
         let (expiration, condition) = (&self.noncurrent_version_expiration, &self.condition);
         if self.action.delete.is_empty() {
@@ -190,7 +191,8 @@ impl Rule {
     }
 }
 
-/// A store that does not know the request may return a listing, which must not count as an empty configuration.
+/// A store that does not know the request may return a listing, which must not count as an empty
+/// configuration.
 pub(crate) fn parse<T: DeserializeOwned>(document: &str, root: &str) -> Result<T, String> {
     if !document.contains(&format!("<{root}")) {
         return Err(format!("the response is not a {root}"));

@@ -2,14 +2,15 @@
 //!
 //! Rules, and why they make the log linearizable:
 //!
-//! - Entry N is written by put-if-absent, and only by a writer that knows slot N-1 to be taken. So the log has no
-//!   holes, and binary search finds its end.
-//! - A put with an unknown outcome is resolved by reading the slot: the nonce identifies the entry's writer. If the
-//!   slot is empty, the same bytes are put again, so a late arrival of the first put changes nothing. "Already exists"
-//!   is checked by reading as well: S3 also answers 409 when two puts raced and neither won.
-//! - Put-if-absent protects only slots that still exist, and trimming deletes slots. So a put (or a read) counts only
-//!   if the trim boundary was at or below its slot when read less than half a grace period ago; otherwise the boundary
-//!   is read again first. Deletion begins a full grace period after the boundary moved.
+//! - Entry N is written by put-if-absent, and only by a writer that knows slot N-1 to be taken. So the log
+//!   has no holes, and binary search finds its end.
+//! - A put with an unknown outcome is resolved by reading the slot: the nonce identifies the entry's writer.
+//!   If the slot is empty, the same bytes are put again, so a late arrival of the first put changes nothing.
+//!   "Already exists" is checked by reading as well: S3 also answers 409 when two puts raced and neither won.
+//! - Put-if-absent protects only slots that still exist, and trimming deletes slots. So a put (or a read)
+//!   counts only if the trim boundary was at or below its slot when read less than half a grace period ago;
+//!   otherwise the boundary is read again first. Deletion begins a full grace period after the boundary
+//!   moved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,8 +82,8 @@ pub struct LogOptions {
     pub entry_bytes_max: usize,
     /// Time limit of one request.
     pub request_timeout: Duration,
-    /// A shorter limit for the first attempt to read an entry, or to put a small one. A store leaves single requests hanging, and a
-    /// second attempt is then faster than waiting.
+    /// A shorter limit for the first attempt to read an entry, or to put a small one. A store leaves single
+    /// requests hanging, and a second attempt is then faster than waiting.
     pub first_attempt_timeout: Option<Duration>,
     /// How long an operation retries failed requests.
     pub retry_total: Duration,
@@ -125,7 +126,8 @@ impl SharedLog {
 
     /// Appends an entry at the end and returns its index. When another writer wins the slot, tries the next.
     ///
-    /// On [`LogError::Unknown`] the entry may be in the log now, later, or never; on any other error it is not.
+    /// On [`LogError::Unknown`] the entry may be in the log now, later, or never; on any other error it is
+    /// not.
     pub async fn append(&self, payload: Bytes) -> Result<u64, LogError> {
         let _guard = self.inner.append_lock.lock().await;
         let mut index = self.known_end();
@@ -138,7 +140,8 @@ impl SharedLog {
         }
     }
 
-    /// Appends an entry at `index` if that is the end of the log. [`LogError::Gap`] when `index` is past the end.
+    /// Appends an entry at `index` if that is the end of the log. [`LogError::Gap`] when `index` is past the
+    /// end.
     pub async fn append_at(&self, index: u64, payload: Bytes) -> Result<Appended, LogError> {
         let _guard = self.inner.append_lock.lock().await;
         if index > self.known_end() {
@@ -187,7 +190,8 @@ impl SharedLog {
             match created {
                 Ok(()) => return self.confirm(index, in_doubt).await,
                 Err(error) if !in_doubt && is_refusal(&error) => return Err(error),
-                // "Already exists" too: the store's client retries by itself, and may collide with its first attempt.
+                // "Already exists" too: the store's client retries by itself, and may collide with its first
+                // attempt.
                 Err(error) => in_doubt |= !is_refusal(&error),
             }
             match self.get_entry_once(index).await {
@@ -206,8 +210,8 @@ impl SharedLog {
         }
     }
 
-    /// A created slot counts unless it is trimmed. If an earlier put of the same entry is in doubt, that one may have
-    /// counted, been read and been trimmed since: then the outcome is unknown.
+    /// A created slot counts unless it is trimmed. If an earlier put of the same entry is in doubt, that one
+    /// may have counted, been read and been trimmed since: then the outcome is unknown.
     async fn confirm(&self, index: u64, in_doubt: bool) -> Result<Slot, LogError> {
         let unknown = || LogError::Unknown { index, path: self.entry_path(index).to_string() };
         // The entry is written: if the boundary cannot be read, the outcome is unknown.

@@ -24,8 +24,8 @@ fn is_on_caching_nfs(url: &str) -> Option<bool> {
     caches_missing_names(&folder.canonicalize().ok()?, &std::fs::read_to_string("/proc/self/mounts").ok()?)
 }
 
-/// By default, NFS remembers for up to a minute that a name does not exist. A fenced broker would keep renewing its lease,
-/// and a standby would take over from a healthy service.
+/// By default, NFS remembers for up to a minute that a name does not exist. A fenced broker would keep
+/// renewing its lease, and a standby would take over from a healthy service.
 fn caches_missing_names(folder: &Path, mounts: &str) -> Option<bool> {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);

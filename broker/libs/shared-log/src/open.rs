@@ -34,7 +34,8 @@ use crate::StoreError;
 /// - `file://DIRECTORY`: created if missing; a put succeeds once the file and its folder are synced.
 /// - `s3://BUCKET/PREFIX`: credentials, region, endpoint and addressing style from the usual environment
 ///   (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, `AWS_REGION`, `AWS_ENDPOINT_URL`,
-///   `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, …); path style by default; plain HTTP only for an `http://` endpoint.
+///   `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, …); path style by default; plain HTTP only for an `http://`
+///   endpoint.
 /// - `gs://BUCKET/PREFIX` and `az://CONTAINER/PREFIX`: likewise, from the variables `GOOGLE_*` and `AZURE_*`.
 /// - `memory://`: lost with the process, never shared; for tests.
 ///

@@ -15,8 +15,8 @@ use towpath_env::{Env, Problem};
 
 use crate::{StoreError, advice};
 
-/// Concurrent puts-if-absent in one race. They are few, because a store may lock the object and let the others wait for seconds
-/// each, as SeaweedFS 4.18 does.
+/// Concurrent puts-if-absent in one race. They are few, because a store may lock the object and let the
+/// others wait for seconds each, as SeaweedFS 4.18 does.
 const RACERS: usize = 3;
 /// Races, each for its own object: where put-if-absent is not atomic, two puts succeed only now and then.
 const RACES: usize = 14;
@@ -29,9 +29,9 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
 /// The object's content.
 const BODY: &str = "towpath probe";
 
-/// Checks that the store enforces put-if-absent (in sequence and in races), supports range reads, and is strongly
-/// consistent: reads and listings show every write and delete at once. Deletes its objects. Retries for ten seconds
-/// while the store does not answer.
+/// Checks that the store enforces put-if-absent (in sequence and in races), supports range reads, and is
+/// strongly consistent: reads and listings show every write and delete at once. Deletes its objects. Retries
+/// for ten seconds while the store does not answer.
 ///
 /// `s3rver`, for example, reports success for every put whatever its condition, and is refused here.
 ///
@@ -177,7 +177,8 @@ enum Race {
     Failed(StoreError),
 }
 
-/// Among so many concurrent requests some may fail in transit or time out; that says nothing about put-if-absent.
+/// Among so many concurrent requests some may fail in transit or time out; that says nothing about
+/// put-if-absent.
 async fn race(store: &Arc<dyn ObjectStore>, path: &Path) -> Result<Race, StoreError> {
     let names = (0..RACERS).map(|racer| format!("racer {racer}")).collect::<Vec<_>>();
     let puts = names.iter().map(|name| create(store, path, name));
@@ -250,7 +251,8 @@ async fn list(store: &Arc<dyn ObjectStore>, folder: &Path) -> Result<Vec<Path>, 
     within("list", folder, listed).await
 }
 
-/// Creates or deletes an object, and waits out the rate limit of its name. A new attempt of the whole probe would hit that limit again.
+/// Creates or deletes an object, and waits out the rate limit of its name. A new attempt of the whole probe
+/// would hit that limit again.
 async fn change<T, F: Future<Output = Result<T, ObjectError>>>(
     action: &'static str,
     path: &Path,

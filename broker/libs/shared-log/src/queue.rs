@@ -1,13 +1,13 @@
-//! Batches concurrent writers of one log: the first writer writes the entries of all, since a write of many entries takes no
-//! longer than a write of one.
+//! Batches concurrent writers of one log: the first writer writes the entries of all, since a write of many
+//! entries takes no longer than a write of one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// What is to be written next. Each writer joins, takes the log's lock, and either finds its entries written by another, or
-/// writes everything that waits.
+/// What is to be written next. Each writer joins, takes the log's lock, and either finds its entries written
+/// by another, or writes everything that waits.
 pub struct Queue<T>(Mutex<Vec<Weak<Waiting<T>>>>);
 
 /// Entries of one writer. They leave the queue when it drops them: nobody writes what nobody waits for.
@@ -25,8 +25,8 @@ impl<T> Queue<T> {
         waiting
     }
 
-    /// Everything that waits, first one first. It goes on waiting until [`Queue::written`]: if a write fails or is dropped, each
-    /// writer tries for itself.
+    /// Everything that waits, first one first. It goes on waiting until [`Queue::written`]: if a write fails
+    /// or is dropped, each writer tries for itself.
     pub fn waiting(&self) -> Vec<Arc<Waiting<T>>> {
         let mut queue = self.0.lock();
         let all: Vec<_> = queue.iter().filter_map(Weak::upgrade).filter(|one| !one.is_written()).collect();

@@ -24,10 +24,11 @@ const READ_ENTRIES_MAX: usize = 4_096;
 const READ_BYTES_MAX: usize = 32 << 20;
 
 impl SharedLog {
-    /// The entries from `index` on, in order; empty at the end of the log. Returns at most 4,096 entries or about
-    /// 32 MiB: call again from the last index plus one until there are none.
+    /// The entries from `index` on, in order; empty at the end of the log. Returns at most 4,096 entries or
+    /// about 32 MiB: call again from the last index plus one until there are none.
     ///
-    /// At the end of the log it costs one request. [`LogError::Trimmed`] when `index` is below the trim boundary.
+    /// At the end of the log it costs one request. [`LogError::Trimmed`] when `index` is below the trim
+    /// boundary.
     pub async fn read_from(&self, index: u64) -> Result<Vec<(u64, Bytes)>, LogError> {
         let mut entries = Vec::new();
         let (mut next, mut bytes) = (index, 0);
@@ -57,14 +58,15 @@ impl SharedLog {
         Ok(entries)
     }
 
-    /// Whether [`SharedLog::read_from`] has stopped after these entries because the log ended, so that no further call is needed.
+    /// Whether [`SharedLog::read_from`] has stopped after these entries because the log ended, so that no
+    /// further call is needed.
     pub fn reaches_end(entries: &[(u64, Bytes)]) -> bool {
         entries.len() < READ_ENTRIES_MAX
             && entries.iter().map(|(_, payload)| payload.len()).sum::<usize>() < READ_BYTES_MAX
     }
 
-    /// Fails with [`LogError::Hole`] if an entry exists after `end`, where reading stopped: then the entry at `end`
-    /// was deleted, and an append there would fork the log's history. Costs a listing: for start-up.
+    /// Fails with [`LogError::Hole`] if an entry exists after `end`, where reading stopped: then the entry at
+    /// `end` was deleted, and an append there would fork the log's history. Costs a listing: for start-up.
     pub async fn check_no_hole(&self, end: u64) -> Result<(), LogError> {
         let later = self.entries(|index| index > end).await?.into_iter().map(|(index, _)| index).min();
         match later {
@@ -91,8 +93,8 @@ impl SharedLog {
         .await
     }
 
-    /// Finds the end by exponential, then binary search, from the known end or from `from`, whichever is higher.
-    /// `from` is zero or the index after a taken slot. One request when the known end is the end.
+    /// Finds the end by exponential, then binary search, from the known end or from `from`, whichever is
+    /// higher. `from` is zero or the index after a taken slot. One request when the known end is the end.
     pub(crate) async fn find_end(&self, from: u64) -> Result<u64, LogError> {
         loop {
             let mut taken_below = from.max(self.known_end()).max(self.inner.known.lock().boundary);

@@ -1,5 +1,5 @@
-//! Several writers and readers on one faulty store, crashing at any point: the history must be linearizable. Each run
-//! is drawn from a seed and replays exactly.
+//! Several writers and readers on one faulty store, crashing at any point: the history must be linearizable.
+//! Each run is drawn from a seed and replays exactly.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -44,8 +44,8 @@ impl Tail {
         }
     }
 
-    /// Resolves when the next poll is due; never, when polling is off. May be dropped and called again: the wait then
-    /// restarts.
+    /// Resolves when the next poll is due; never, when polling is off. May be dropped and called again: the
+    /// wait then restarts.
     pub async fn due(&self, env: &Env) {
         match self.polling {
             Polling::Never => std::future::pending().await,

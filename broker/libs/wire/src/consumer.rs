@@ -25,19 +25,21 @@ const RACK_AFFINITY: &str = "rack-affinity";
 /// The assignor of Kafka Streams.
 pub const STREAMS: &str = "stream";
 
-/// Whether members take an assignment without partitions: consumers, but for Kafka Streams, whose members read more from it
-/// than partitions, and fail without. Both names are empty in a group that has none.
+/// Whether members take an assignment without partitions: consumers, but for Kafka Streams, whose members
+/// read more from it than partitions, and fail without. Both names are empty in a group that has none.
 pub fn can_own_nothing(protocol_type: &str, assignor: &str) -> bool {
     (protocol_type.is_empty() || protocol_type == PROTOCOL_TYPE) && assignor != STREAMS
 }
 
-/// Whether a member that joins with this assignor and subscription can be expected to accept [`NO_PARTITIONS`]. A custom assignor
-/// that sends user data of its own probably expects user data in its assignment, as that of Faust does.
+/// Whether a member that joins with this assignor and subscription can be expected to accept
+/// [`NO_PARTITIONS`]. A custom assignor that sends user data of its own probably expects user data in its
+/// assignment, as that of Faust does.
 pub fn accepts_empty_assignment(protocol_type: &str, assignor: &str, subscription: &Bytes) -> bool {
     can_own_nothing(protocol_type, assignor) && custom_user_data(assignor, subscription).is_none()
 }
 
-/// Whether the members of this assignor keep their partitions while they join, and revoke only those that they lose.
+/// Whether the members of this assignor keep their partitions while they join, and revoke only those that
+/// they lose.
 pub fn is_cooperative(assignor: &str) -> bool {
     assignor.starts_with(COOPERATIVE)
 }

@@ -1,4 +1,5 @@
-//! The subject of a client's certificate as Apache Kafka names it: RFC 2253, written as Java's `X500Principal.getName` does.
+//! The subject of a client's certificate as Apache Kafka names it: RFC 2253, written as Java's
+//! `X500Principal.getName` does.
 
 use std::fmt::Write;
 

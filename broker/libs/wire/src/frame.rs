@@ -1,8 +1,8 @@
 //! Length-prefixed Kafka frames: an INT32 size, then that many bytes.
 //!
-//! Owns the outermost layer of the protocol: reading frames of limited size from a stream, parsing the request
-//! header, and writing a response from several buffers without joining them. It never reads a body. Used by the
-//! broker's server and by the raw client.
+//! Owns the outermost layer of the protocol: reading frames of limited size from a stream, parsing the
+//! request header, and writing a response from several buffers without joining them. It never reads a body.
+//! Used by the broker's server and by the raw client.
 
 use std::io::{self, IoSlice};
 
@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::{varint, versions};
 
-/// Memory allocated before any bytes arrive: a peer that announces 100 MB and sends nothing costs no more than this.
+/// Memory allocated before any bytes arrive: a peer that announces 100 MB and sends nothing costs no more
+/// than this.
 const RESERVED_UNSEEN_MAX: usize = 128 * 1024;
 
 /// What can be wrong with a frame or a request header.
@@ -49,9 +50,9 @@ pub enum FrameError {
 
 /// Reads one frame's payload (without the size prefix).
 ///
-/// `None` is a clean end: the peer closed the connection between two frames. Memory grows with the bytes received,
-/// not with the announced size. Pass a buffered reader, or each small frame costs two system calls. Not cancel safe:
-/// if the future is dropped mid-frame, drop the connection too.
+/// `None` is a clean end: the peer closed the connection between two frames. Memory grows with the bytes
+/// received, not with the announced size. Pass a buffered reader, or each small frame costs two system calls.
+/// Not cancel safe: if the future is dropped mid-frame, drop the connection too.
 pub async fn read_frame(
     io: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
@@ -59,7 +60,8 @@ pub async fn read_frame(
     read_frame_into(io, bytes_max, |size| BytesMut::with_capacity(size.min(RESERVED_UNSEEN_MAX))).await
 }
 
-/// As [`read_frame`], into the empty buffer that `allocate` returns for the announced size. A smaller buffer grows.
+/// As [`read_frame`], into the empty buffer that `allocate` returns for the announced size. A smaller buffer
+/// grows.
 pub(crate) async fn read_frame_into(
     io: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,

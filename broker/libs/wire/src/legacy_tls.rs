@@ -1,9 +1,9 @@
-//! Certificates made by the recipe of older Kafka documentation: X.509 version 1, or with the host name only in the common name
-//! (CN). Kafka's clients and brokers accept them, and rustls does not.
+//! Certificates made by the recipe of older Kafka documentation: X.509 version 1, or with the host name only
+//! in the common name (CN). Kafka's clients and brokers accept them, and rustls does not.
 //!
-//! [`LegacyVerifier`] lets rustls verify each certificate first. Only if rustls rejects it for one of these two reasons, or
-//! rejects a server's certificate that is itself in the trust store, does OpenSSL verify it again in full: chain, validity, purpose and
-//! host name.
+//! [`LegacyVerifier`] lets rustls verify each certificate first. Only if rustls rejects it for one of these
+//! two reasons, or rejects a server's certificate that is itself in the trust store, does OpenSSL verify it
+//! again in full: chain, validity, purpose and host name.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ use rustls::{
     SignatureScheme,
 };
 
-/// OpenSSL's level for 112 bits of security. Like rustls, it rejects SHA-1, MD5 and RSA keys of less than 2,048 bits.
+/// OpenSSL's level for 112 bits of security. Like rustls, it rejects SHA-1, MD5 and RSA keys of less than
+/// 2,048 bits.
 const SECURITY_LEVEL: i32 = 2;
 
 /// Whether rustls rejected a certificate because its version is older than X.509 version 3.
@@ -97,7 +98,8 @@ impl<V: ?Sized> LegacyVerifier<V> {
                 Ok(if context.verify_cert()? { Ok(()) } else { Err(context.error()) })
             })
         };
-        // A failed verification leaves entries in the thread's error queue, which librdkafka would report as its own.
+        // A failed verification leaves entries in the thread's error queue, which librdkafka would report as
+        // its own.
         let verdict = verify().map_err(other)?;
         drop(ErrorStack::get());
         verdict.map_err(rejection)
@@ -148,7 +150,8 @@ impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for LegacyVerifier<V> {
             verdict => return verdict,
         }
         let mut rules = rules(X509PurposeId::SSL_SERVER, now).map_err(other)?;
-        // OpenSSL follows RFC 6125, as Java does: the CN counts only without DNS names in subjectAltName, and never for an address.
+        // OpenSSL follows RFC 6125, as Java does: the CN counts only without DNS names in subjectAltName, and
+        // never for an address.
         match name {
             _ if self.accepts_any_host_name => {}
             ServerName::DnsName(host) => {

@@ -1,8 +1,8 @@
 //! How a record names its schema, in the wire format of Confluent Schema Registry's serializers.
 //!
-//! A key or value begins with byte 0 and a 4-byte id, or with byte 1 and a 16-byte GUID. A serializer can put the same bytes into
-//! a header instead. Plain binary data can begin in the same way: the 8-byte integer 2^24 looks like schema 1. So the result of
-//! [`of_payload`] is only a candidate until a registry knows the id.
+//! A key or value begins with byte 0 and a 4-byte id, or with byte 1 and a 16-byte GUID. A serializer can put
+//! the same bytes into a header instead. Plain binary data can begin in the same way: the 8-byte integer 2^24
+//! looks like schema 1. So the result of [`of_payload`] is only a candidate until a registry knows the id.
 
 /// The header that names the schema of a record's key.
 pub const KEY_HEADER: &[u8] = b"__key_schema_id";
@@ -18,8 +18,8 @@ pub enum SchemaRef {
     Guid([u8; 16]),
 }
 
-/// The schema that the prefix of a key or value names. Registries assign positive 32-bit ids, so a prefix with any other id is
-/// plain data, such as a small 8-byte integer.
+/// The schema that the prefix of a key or value names. Registries assign positive 32-bit ids, so a prefix
+/// with any other id is plain data, such as a small 8-byte integer.
 pub fn of_payload(bytes: &[u8]) -> Option<SchemaRef> {
     match bytes.split_first()? {
         (0, rest) => {

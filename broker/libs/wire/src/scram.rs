@@ -69,7 +69,8 @@ impl Hash {
         }
     }
 
-    /// Whether two secrets are the same. Compares keyed hashes of both, so that the time it takes reveals nothing.
+    /// Whether two secrets are the same. Compares keyed hashes of both, so that the time it takes reveals
+    /// nothing.
     pub fn is_same(self, one: &[u8], other: &[u8]) -> bool {
         self.sign(b"compare", one) == self.sign(b"compare", other)
     }

@@ -1,6 +1,7 @@
 //! Variable-length integers: seven bits in a byte, the lowest first, as in protobuf.
 //!
-//! Kafka has unsigned ones in flexible versions of messages (KIP-482), and signed ones, zigzag-encoded, in records.
+//! Kafka has unsigned ones in flexible versions of messages (KIP-482), and signed ones, zigzag-encoded, in
+//! records.
 
 use bytes::BufMut;
 
@@ -9,8 +10,8 @@ const UNSIGNED_BYTES_MAX: u32 = 5;
 /// Most bytes of a signed varint: timestamps have 64 bits.
 const SIGNED_BYTES_MAX: u32 = 10;
 
-/// Reads an unsigned varint from the bytes that `next` returns; `None` if it has more than five. They hold up to 35
-/// bits: `as u32` ignores the upper ones, as Kafka does (`ByteUtils.readUnsignedVarint`).
+/// Reads an unsigned varint from the bytes that `next` returns; `None` if it has more than five. They hold up
+/// to 35 bits: `as u32` ignores the upper ones, as Kafka does (`ByteUtils.readUnsignedVarint`).
 ///
 /// # Errors
 /// Those of `next`.

@@ -1,8 +1,9 @@
 //! The API versions that the broker supports.
 //!
-//! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker implements. A
-//! version is in the table when the broker handles it as Apache Kafka 3.9 would. What the broker does not implement (two-phase
-//! commit, share groups, tiered storage) is not advertised, so that clients fail early with their own clear error.
+//! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker
+//! implements. A version is in the table when the broker handles it as Apache Kafka 3.9 would. What the
+//! broker does not implement (two-phase commit, share groups, tiered storage) is not advertised, so that
+//! clients fail early with their own clear error.
 
 use crate::private;
 
@@ -15,7 +16,8 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (0, 0, 12),
     // Fetch. Below 4 the records would need down-conversion. 18 (KIP-1166) is for replicas.
     (1, 4, 17),
-    // ListOffsets. Burrow sends 0 to brokers of any version; 8 and above are for tiered storage (KIP-405, KIP-1005).
+    // ListOffsets. Burrow sends 0 to brokers of any version; 8 and above are for tiered storage (KIP-405,
+    // KIP-1005).
     (2, 0, 7),
     // Metadata. 13 lets a broker request a re-bootstrap (KIP-1102).
     (3, 0, 12),

@@ -1,5 +1,6 @@
-//! Tests the guard against `kafka_protocol`, for all messages and versions: what the crate encodes passes, and what
-//! passes decodes within the budget. So does the head of a request. This test's own allocator counts memory.
+//! Tests the guard against `kafka_protocol`, for all messages and versions: what the crate encodes passes,
+//! and what passes decodes within the budget. So does the head of a request. This test's own allocator counts
+//! memory.
 #![allow(unsafe_code, reason = "an allocator that counts is unsafe by its trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -1,7 +1,8 @@
 //! A link's CreateTopics request replaces an empty ordinary topic, which a client has created too early.
 //!
-//! The topic is first marked as a mirror topic without a source, so that no owner accepts another record. Only then do the owners
-//! check their logs. After a crash the mark remains, and the link's next request continues from it.
+//! The topic is first marked as a mirror topic without a source, so that no owner accepts another record.
+//! Only then do the owners check their logs. After a crash the mark remains, and the link's next request
+//! continues from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,8 @@ pub(super) async fn replace(
             format!("topic '{}' already exists{cause}", wanted.name),
         )
     };
-    // Configs are altered by name, so a repeated request must not mark the mirror topic that the first request has created.
+    // Configs are altered by name, so a repeated request must not mark the mirror topic that the first
+    // request has created.
     if broker.metadata.refresh().await?.topic_by_id(existing).is_none() {
         return Err(exists(""));
     }

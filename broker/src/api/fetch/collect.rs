@@ -44,7 +44,8 @@ pub struct Collected {
     pub fetched: Vec<FetchedPartition>,
     /// The share of the fetch budget for the bytes held in memory.
     pub charge: Charge,
-    /// Some batches were read from segments: the consumer lags far behind, and sending its response is bulk work.
+    /// Some batches were read from segments: the consumer lags far behind, and sending its response is bulk
+    /// work.
     pub far_behind: bool,
 }
 
@@ -147,7 +148,8 @@ impl<'a> Collector<'a> {
         // Clients rotate their partitions, so that neither kind fills every response.
         let is_remote_first = self.slots.first().is_some_and(|slot| slot.remote.is_some());
         loop {
-            // A new one per round: registering it notifies it at once if records were appended since the read.
+            // A new one per round: registering it notifies it at once if records were appended since the
+            // read.
             let wake = Arc::new(Notify::new());
             if is_remote_first {
                 self.read_remote().await;
@@ -172,8 +174,8 @@ impl<'a> Collector<'a> {
         Collected { fetched, charge: self.charge, far_behind: self.far_behind }
     }
 
-    /// Waits for acknowledged records that the mirror is still copying, also beyond `wait_max`: clients take a response without
-    /// records for the end of the partition.
+    /// Waits for acknowledged records that the mirror is still copying, also beyond `wait_max`: clients take
+    /// a response without records for the end of the partition.
     async fn await_forwarded(&self) {
         let waits = self.slots.iter().filter_map(|slot| {
             let partition =
@@ -248,8 +250,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Reserves fetch budget for a read of up to `room` bytes, less if little is left. `None`: the budget is used up,
-    /// and the response has some bytes already.
+    /// Reserves fetch budget for a read of up to `room` bytes, less if little is left. `None`: the budget is
+    /// used up, and the response has some bytes already.
     async fn grant(&mut self, room: usize) -> Option<usize> {
         let mut grant = room.min(u32::MAX as usize);
         loop {
@@ -311,8 +313,8 @@ impl Slot {
         slot
     }
 
-    /// Looks up where the client's log diverges from this one, if the client sent the epoch of its last record
-    /// (KIP-595).
+    /// Looks up where the client's log diverges from this one, if the client sent the epoch of its last
+    /// record (KIP-595).
     fn check_divergence(&mut self) {
         let (Some(partition), last @ 0..) = (&self.partition, self.requested.last_fetched_epoch) else {
             return;
@@ -331,8 +333,8 @@ impl Slot {
         }
     }
 
-    /// Updates the log's bounds. An offset outside of them counts as readable, so that the read returns the error,
-    /// unless the mirror may still reach it.
+    /// Updates the log's bounds. An offset outside of them counts as readable, so that the read returns the
+    /// error, unless the mirror may still reach it.
     fn is_readable(&mut self, partition: &Partition, isolation: Isolation) -> bool {
         let offsets = partition.offsets();
         self.fetched.high_watermark = offsets.high_watermark;
@@ -411,9 +413,9 @@ fn find<'a>(
     }
 }
 
-/// Refuses topics with `compression.type=zstd` to clients that don't support it. As in Kafka, the topic's effective
-/// config decides and not its batches: an old version may come from a client that reads zstd all the same
-/// (kafka-python does).
+/// Refuses topics with `compression.type=zstd` to clients that don't support it. As in Kafka, the topic's
+/// effective config decides and not its batches: an old version may come from a client that reads zstd all
+/// the same (kafka-python does).
 fn check_compression(topic: &TopicImage, image: &Image, call: &Call) -> Result<(), ResponseError> {
     if call.head.api_version >= ZSTD_VERSION {
         return Ok(());

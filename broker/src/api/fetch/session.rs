@@ -1,6 +1,6 @@
-//! Incremental fetch sessions (KIP-227): the broker remembers the partitions that a client fetches, so that requests and
-//! responses contain only those that changed. A session belongs to one principal: its responses name topics, and its id is short
-//! enough to be guessed.
+//! Incremental fetch sessions (KIP-227): the broker remembers the partitions that a client fetches, so that
+//! requests and responses contain only those that changed. A session belongs to one principal: its responses
+//! name topics, and its id is short enough to be guessed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,7 +22,8 @@ const NO_SESSION: i32 = 0;
 const FIRST_EPOCH: i32 = 0;
 /// Epoch of a request without a session; it closes the session that it names.
 const FINAL_EPOCH: i32 = -1;
-/// A session idle for longer is evicted for any new one (Kafka's `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
+/// A session idle for longer is evicted for any new one (Kafka's
+/// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 
 /// All sessions of this broker.
@@ -73,8 +74,8 @@ pub enum FetchContext {
     Incremental {
         /// The session.
         session_id: i32,
-        /// The epoch of the session's next request. If the session has another one at the end, a later request came
-        /// in between.
+        /// The epoch of the session's next request. If the session has another one at the end, a later
+        /// request came in between.
         epoch: i32,
         /// All partitions of the session.
         requested: Vec<RequestedPartition>,
@@ -106,8 +107,8 @@ impl FetchSessions {
         FetchSessions { state: Mutex::default(), sessions_max, partitions_max, metrics }
     }
 
-    /// Finds the session of `request`, which `owner` sends, updates it, and returns the partitions to read. `now` is the monotonic
-    /// clock.
+    /// Finds the session of `request`, which `owner` sends, updates it, and returns the partitions to read.
+    /// `now` is the monotonic clock.
     pub fn begin(
         &self,
         request: &FetchRequest,
@@ -282,8 +283,8 @@ impl Session {
         }
     }
 
-    /// The partitions that changed since the last response. Those with data are read last in the next fetch, so that
-    /// full responses don't always starve the same ones.
+    /// The partitions that changed since the last response. Those with data are read last in the next fetch,
+    /// so that full responses don't always starve the same ones.
     fn changed(&mut self, fetched: Vec<FetchedPartition>) -> Vec<FetchedPartition> {
         let mut shown = fetched;
         shown.retain(|fetched| self.remember(fetched));
@@ -317,8 +318,8 @@ fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
 
-/// Whether there can be such a topic. Sessions keep no other: their partitions are limited by number, and a request's names may be
-/// a hundred times as long.
+/// Whether there can be such a topic. Sessions keep no other: their partitions are limited by number, and a
+/// request's names may be a hundred times as long.
 fn can_exist(requested: &RequestedPartition) -> bool {
     match &requested.topic {
         TopicKey::Name(name) => validate_topic_name(name).is_ok(),

@@ -19,7 +19,8 @@ pub(super) trait Hold: Send + Sync {
     /// Pauses the producers until [`Hold::end`], or until `limit` has passed.
     fn begin<'a>(&'a self, producers: &'a Producers<'a>, attempt: u64, limit: Duration) -> Operation<'a>;
 
-    /// Commits the entries and ends the pause. `expected` is the ID of the [`ProducerHold`] that the entries depend on.
+    /// Commits the entries and ends the pause. `expected` is the ID of the [`ProducerHold`] that the entries
+    /// depend on.
     fn end<'a>(
         &'a self,
         producers: &'a Producers<'a>,
@@ -57,8 +58,9 @@ impl Hold for InMemory {
     }
 }
 
-/// In a cluster, the pause is a metadata entry, and the move is committed together with the entry that ends the pause. So no broker
-/// resumes its producers without knowing where they write, and a release voids a move that another broker has yet to commit.
+/// In a cluster, the pause is a metadata entry, and the move is committed together with the entry that ends
+/// the pause. So no broker resumes its producers without knowing where they write, and a release voids a move
+/// that another broker has yet to commit.
 struct InMetadata(Arc<Cluster>);
 
 impl Hold for InMetadata {

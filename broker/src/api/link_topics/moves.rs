@@ -20,7 +20,8 @@ use crate::shared::Shared;
 
 /// Longest time that producers wait for anything but a change of the route, whatever a link asks for.
 const HOLD_MAX: Duration = Duration::from_secs(60);
-/// How long before the end of a pause its topics must have settled, so that the link can report why they have not.
+/// How long before the end of a pause its topics must have settled, so that the link can report why they have
+/// not.
 const SETTLED_MARGIN: Duration = Duration::from_secs(3);
 /// How long a move waits for a partition that is being transferred.
 const ENDS_WITHIN: Duration = Duration::from_secs(2);
@@ -83,7 +84,8 @@ impl Producers<'_> {
             changed.insert(MIRROR_RETURNS.to_owned(), returns.to_string());
         }
         let moved = self.hold.end(self, hold.map(|hold| hold.id), self.altered(&changed, &[])).await;
-        // If an attempt with an unknown outcome took effect, it has ended the hold, and its repetition was rejected.
+        // If an attempt with an unknown outcome took effect, it has ended the hold, and its repetition was
+        // rejected.
         if self.write_to(to) { Ok(()) } else { moved }
     }
 
@@ -92,7 +94,8 @@ impl Producers<'_> {
         self.topics.iter().all(|name| image.topic(name).and_then(|topic| writes(topic)) == Some(side))
     }
 
-    /// Waits until no forwarded request is in flight and no transaction is open on any broker, and returns the partitions' ends.
+    /// Waits until no forwarded request is in flight and no transaction is open on any broker, and returns
+    /// the partitions' ends.
     async fn settled(&self, until: Duration) -> Result<BTreeMap<String, BTreeMap<i32, End>>, LinkGroupError> {
         let broker = self.broker;
         while self.topics.iter().all(|topic| broker.handover.is_held(topic)) {
@@ -112,7 +115,8 @@ impl Producers<'_> {
         Err(interrupted())
     }
 
-    /// Checks that every partition ends where the link expects it: the link has compared that with the source.
+    /// Checks that every partition ends where the link expects it: the link has compared that with the
+    /// source.
     async fn check_ends(&self, expected: &[PartitionEnd]) -> Result<(), LinkGroupError> {
         let expected: BTreeMap<_, _> =
             expected.iter().map(|end| ((end.topic.as_str(), end.partition), end.offset)).collect();

@@ -1,4 +1,5 @@
-//! The parts of LinkTopics that each owner performs for its partitions. The broker that received the request collects the results.
+//! The parts of LinkTopics that each owner performs for its partitions. The broker that received the request
+//! collects the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -137,7 +138,8 @@ pub(super) async fn report_all(broker: &Shared, request: &LinkTopicsRequest) -> 
     all
 }
 
-/// Checks once whether these paused topics have settled on this broker. The error says what is still in progress.
+/// Checks once whether these paused topics have settled on this broker. The error says what is still in
+/// progress.
 pub fn settle(broker: &Shared, topics: &[String]) -> Result<Settled, String> {
     if !broker.handover.is_settled(topics) {
         return Err("the source has not responded to requests that were already forwarded".to_owned());

@@ -1,4 +1,5 @@
-//! Before a producer rollback, finds the transactional producers that this cluster could not forward afterwards.
+//! Before a producer rollback, finds the transactional producers that this cluster could not forward
+//! afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Gives the members of forwarded groups the source's offsets. With the end of a lagging mirror, `auto.offset.reset=latest` would
-//! start earlier on a redeployed instance than on the others.
+//! Gives the members of forwarded groups the source's offsets. With the end of a lagging mirror,
+//! `auto.offset.reset=latest` would start earlier on a redeployed instance than on the others.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Keeps a drained broker running while KafkaJS producers still send to it.
 //!
-//! Only an error makes KafkaJS refresh its metadata early, and the retry after any error can lose records (see `relayed`). That includes
-//! a closed connection. So the broker keeps relaying until the producers' metadata has expired.
+//! Only an error makes KafkaJS refresh its metadata early, and the retry after any error can lose records
+//! (see `relayed`). That includes a closed connection. So the broker keeps relaying until the producers'
+//! metadata has expired.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::api::dispatch::Call;
 use crate::request::produce::ProduceData;
 use crate::shared::Shared;
 
-/// A producer that sends less often than this is unlikely to have a call in flight when its connection closes.
+/// A producer that sends less often than this is unlikely to have a call in flight when its connection
+/// closes.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 /// KafkaJS's default `metadataMaxAge`, and time for the calls in flight.
 const LINGER_MAX: Duration = Duration::from_secs(320);

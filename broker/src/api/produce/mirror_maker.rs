@@ -1,7 +1,8 @@
 //! Rejects the writes of a MirrorMaker 2 that would duplicate the records of a linked topic.
 //!
-//! A flow whose offsets were not linked either copies every record of its upstream cluster again, or has the source as its upstream
-//! cluster. The records of that flow would reach the source, and be copied again for ever. The task fails on the error, and stores no offset.
+//! A flow whose offsets were not linked either copies every record of its upstream cluster again, or has the
+//! source as its upstream cluster. The records of that flow would reach the source, and be copied again for
+//! ever. The task fails on the error, and stores no offset.
 
 use kafka_protocol::ResponseError;
 use towpath_wire::private::MIRROR_MAKER_PRODUCER;

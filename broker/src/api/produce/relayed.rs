@@ -1,10 +1,13 @@
-//! Passes a KafkaJS producer's records on to the new owner of their partition, instead of responding NOT_LEADER_OR_FOLLOWER.
+//! Passes a KafkaJS producer's records on to the new owner of their partition, instead of responding
+//! NOT_LEADER_OR_FOLLOWER.
 //!
-//! KafkaJS repeats a failed `send()` only for the brokers that have not responded. If a partition has moved to a broker that has
-//! responded, its records are dropped without an error. Other libraries are redirected, which is faster and costs no traffic.
+//! KafkaJS repeats a failed `send()` only for the brokers that have not responded. If a partition has moved
+//! to a broker that has responded, its records are dropped without an error. Other libraries are redirected,
+//! which is faster and costs no traffic.
 //!
-//! A relay has two steps. The owner confirms the append before the connection's next request starts, which keeps the order even if the
-//! partition moves again. The waits for the owner's WAL then overlap. The owner authorizes the client and checks its sequence numbers.
+//! A relay has two steps. The owner confirms the append before the connection's next request starts, which
+//! keeps the order even if the partition moves again. The waits for the owner's WAL then overlap. The owner
+//! authorizes the client and checks its sequence numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -148,7 +151,8 @@ fn by_owner(
     pending
 }
 
-/// A request with one topic entry for each position, so that the entries of its response are in the same order.
+/// A request with one topic entry for each position, so that the entries of its response are in the same
+/// order.
 fn select(request: &ProduceData, frame: &[u8], positions: &[Position]) -> (ProduceData, BytesMut) {
     let (mut topics, mut records) = (Vec::new(), BytesMut::new());
     for &(topic_at, at) in positions {

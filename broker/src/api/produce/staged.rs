@@ -1,4 +1,5 @@
-//! Produce requests of a client whose ID names this broker's zone: the partitions of owners in other zones go through the store.
+//! Produce requests of a client whose ID names this broker's zone: the partitions of owners in other zones go
+//! through the store.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Appends the transactional batches of a Produce request, if their transaction includes their partitions (KIP-890).
+//! Appends the transactional batches of a Produce request, if their transaction includes their partitions
+//! (KIP-890).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -223,7 +224,8 @@ fn requester<'a>(
     Ok(Requester { transactional_id, producer, connection_id: call.client.connection_id })
 }
 
-/// Translates an error of the coordinator into one that producers handle in a Produce response, as Kafka does.
+/// Translates an error of the coordinator into one that producers handle in a Produce response, as Kafka
+/// does.
 fn failure(error: ResponseError, version: i16) -> Failure {
     use ResponseError as E;
     match error {

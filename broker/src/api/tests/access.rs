@@ -148,7 +148,8 @@ impl Requests {
         }
     }
 
-    /// Wherever a request can name a topic or a group, these. Requests for all topics and groups are there too.
+    /// Wherever a request can name a topic or a group, these. Requests for all topics and groups are there
+    /// too.
     fn about([topic, group]: [&'static str; 2]) -> Requests {
         let topic = || name(topic);
         let group = || GroupId(text(group));

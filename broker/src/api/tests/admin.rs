@@ -1,4 +1,5 @@
-//! Admin APIs whose features this broker lacks: it answers as a single Kafka broker without an authorizer does.
+//! Admin APIs whose features this broker lacks: it answers as a single Kafka broker without an authorizer
+//! does.
 
 use bytes::{Buf, BufMut};
 use kafka_protocol::ResponseError;

@@ -1,5 +1,5 @@
-//! Groups that are forwarded to a source, which is another broker. No link runs: the tests send its operations, and the mirror stays
-//! empty. The brokers use TCP, so the clock is real.
+//! Groups that are forwarded to a source, which is another broker. No link runs: the tests send its
+//! operations, and the mirror stays empty. The brokers use TCP, so the clock is real.
 
 mod client;
 mod moves;

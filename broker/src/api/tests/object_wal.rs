@@ -52,7 +52,8 @@ async fn a_second_broker_with_the_same_id_takes_over_and_the_first_stops_answeri
     }
     let second = start(WalKind::Object, folder.path()).await;
     assert_eq!(log_end(&second, 0), 15);
-    // The first broker has not been notified. It closes the connection instead of any answer that depends on state.
+    // The first broker has not been notified. It closes the connection instead of any answer that depends on
+    // state.
     let request = produce_request(name("orders"), 0, -1, Some(batch(1, 10).freeze()));
     let answer = client.call(9, &request).await.map(|mut answer| answer.responses.remove(0));
     let code = answer.map(|mut topic| topic.partition_responses.remove(0).error_code);

@@ -25,7 +25,8 @@ async fn versions_that_the_kafka_protocol_crate_lacks_have_their_own_layout() {
     let (broker, mut client, _directory) = broker_with_orders().await;
     for version in 0..=2_u8 {
         let request = produce_request(name("orders"), 0, 1, Some(batch(1, 10).freeze()));
-        // Versions 0 to 2 are version 3 without its transactional id: two bytes after the length and a header of 10.
+        // Versions 0 to 2 are version 3 without its transactional id: two bytes after the length and a header
+        // of 10.
         let mut frame = request_frame(3, &request).to_vec();
         frame.drain(14..16);
         frame[3] -= 2;

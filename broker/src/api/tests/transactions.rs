@@ -1,4 +1,5 @@
-//! Transactions through the request handlers. Most tests run on a paused clock, with the object WAL on a simulated store.
+//! Transactions through the request handlers. Most tests run on a paused clock, with the object WAL on a
+//! simulated store.
 
 mod admin;
 mod client;

@@ -1,5 +1,5 @@
-//! A broker with the object WAL on a simulated store that is 20 ms away, on a paused clock: request counts and
-//! latencies are exact. Bandwidth and CPU time are not simulated.
+//! A broker with the object WAL on a simulated store that is 20 ms away, on a paused clock: request counts
+//! and latencies are exact. Bandwidth and CPU time are not simulated.
 
 use object_store::memory::InMemory;
 use towpath_shared_log::fault::{Faults, FaultyStore};

@@ -4,8 +4,8 @@ use super::hold::can_idle;
 use super::{ClassicGroup, Effects, JoinInput, Member, Now};
 
 impl ClassicGroup {
-    /// Adds an idle member to a held group, so that the first generation after the switch waits for it. `input` is its last join on
-    /// the source, and `generation` its generation there.
+    /// Adds an idle member to a held group, so that the first generation after the switch waits for it.
+    /// `input` is its last join on the source, and `generation` its generation there.
     pub fn add_idle(&mut self, now: Now, input: JoinInput, generation: i32, fx: &mut Effects) {
         let is_taken = self.has_member(&input.new_member_id)
             || input.instance_id.as_ref().is_some_and(|instance| self.static_members.contains_key(instance));

@@ -30,7 +30,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Hands the members over to the consumer protocol. Their waiting requests fail, so that they rejoin. The hold remains.
+    /// Hands the members over to the consumer protocol. Their waiting requests fail, so that they rejoin. The
+    /// hold remains.
     pub fn hand_over(&mut self, now: Now, fx: &mut Effects) {
         let members = std::mem::take(&mut self.members);
         members.into_values().for_each(|member| member.fail_requests(ResponseError::RebalanceInProgress, fx));

@@ -1,16 +1,18 @@
 //! Holds members while the group's route is not `target`.
 //!
-//! A held group forms no generation and stays in PreparingRebalance. Each member completes a rebalance of its own instead: its
-//! JoinGroup succeeds at once without a leader, SyncGroup returns an empty assignment, and its heartbeats succeed. The member is
-//! then **idle**. Clients see no error, so no retry limit ends the hold, and a new member does not disturb the others.
+//! A held group forms no generation and stays in PreparingRebalance. Each member completes a rebalance of its
+//! own instead: its JoinGroup succeeds at once without a leader, SyncGroup returns an empty assignment, and
+//! its heartbeats succeed. The member is then **idle**. Clients see no error, so no retry limit ends the
+//! hold, and a new member does not disturb the others.
 //!
-//! An idle member would notice the switch only with its next heartbeat. So the link **parks** the members while the group still
-//! consumes at the source: their heartbeats return REBALANCE_IN_PROGRESS, and their joins wait for the switch. A join that is about
-//! to time out gets the empty assignment again.
+//! An idle member would notice the switch only with its next heartbeat. So the link **parks** the members
+//! while the group still consumes at the source: their heartbeats return REBALANCE_IN_PROGRESS, and their
+//! joins wait for the switch. A join that is about to time out gets the empty assignment again.
 //!
-//! Some members would fail on an empty assignment ([`accepts_empty_assignment`]). Their joins are always parked, and end with the
-//! error that the Java client, librdkafka and kafka-python retry at once, under the same ID, and without reporting it:
-//! MEMBER_ID_REQUIRED with the ID that the member already has. Before JoinGroup v4 only COORDINATOR_LOAD_IN_PROGRESS is retried.
+//! Some members would fail on an empty assignment ([`accepts_empty_assignment`]). Their joins are always
+//! parked, and end with the error that the Java client, librdkafka and kafka-python retry at once, under the
+//! same ID, and without reporting it: MEMBER_ID_REQUIRED with the ID that the member already has. Before
+//! JoinGroup v4 only COORDINATOR_LOAD_IN_PROGRESS is retried.
 
 use kafka_protocol::ResponseError;
 use towpath_wire::consumer::{accepts_empty_assignment, is_opaque_assignment};
@@ -22,9 +24,9 @@ use super::{
 };
 
 impl ClassicGroup {
-    /// Starts to hold the group. Members with a parked join stay. Members that own no partitions also stay, and rejoin after
-    /// their next heartbeat. All other members are removed: their heartbeats fail with UNKNOWN_MEMBER_ID, so they rejoin and
-    /// are held.
+    /// Starts to hold the group. Members with a parked join stay. Members that own no partitions also stay,
+    /// and rejoin after their next heartbeat. All other members are removed: their heartbeats fail with
+    /// UNKNOWN_MEMBER_ID, so they rejoin and are held.
     pub fn hold(&mut self, now: Now, fx: &mut Effects) {
         if self.held || self.state == State::Dead {
             return;
@@ -43,8 +45,8 @@ impl ClassicGroup {
             self.remove_member(id, fx);
         }
         if self.state != State::Empty {
-            // The new generation rejects the commits of the previous generation, even from members that stay. After the
-            // switch, such commits would rewind the committed offsets.
+            // The new generation rejects the commits of the previous generation, even from members that stay.
+            // After the switch, such commits would rewind the committed offsets.
             self.generation = self.generation.checked_add(1).unwrap_or(1);
         }
         self.protocol = None;
@@ -92,8 +94,9 @@ impl ClassicGroup {
         self.members.values().filter(|member| self.held && !member.is_joining()).count()
     }
 
-    /// Releases the group: all parked joins complete as one generation, at once or as soon as the other members have
-    /// joined. The first join waits for `switch_grace_ms` at most; members that come later start another generation.
+    /// Releases the group: all parked joins complete as one generation, at once or as soon as the other
+    /// members have joined. The first join waits for `switch_grace_ms` at most; members that come later start
+    /// another generation.
     pub fn release(&mut self, now: Now, fx: &mut Effects) {
         self.parks_until_ms = 0;
         if !self.held {
@@ -118,8 +121,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The client of a parked join disconnected. A held member may reconnect within its grace period. Otherwise a
-    /// member that was never in a generation is removed, so that no generation waits for it.
+    /// The client of a parked join disconnected. A held member may reconnect within its grace period.
+    /// Otherwise a member that was never in a generation is removed, so that no generation waits for it.
     pub fn join_abandoned(&mut self, now: Now, token: Token, fx: &mut Effects) {
         let parked = |join: Option<super::member::ParkedJoin>| join.is_some_and(|join| join.token == token);
         let Some(member) = self.members.values_mut().find(|member| parked(member.join)) else { return };
@@ -177,13 +180,15 @@ impl ClassicGroup {
         fx.push(Effect::Join(join.token, response));
     }
 
-    /// Whether this new member of a held group must get an empty assignment before it may be parked. It may have been
-    /// evicted, and kafka-python keeps its fetch position in a partition that it is assigned twice in a row.
+    /// Whether this new member of a held group must get an empty assignment before it may be parked. It may
+    /// have been evicted, and kafka-python keeps its fetch position in a partition that it is assigned twice
+    /// in a row.
     pub(super) fn needs_empty_assignment(&self, protocol_type: &str, member: &Member) -> bool {
         self.held && can_idle(protocol_type, member)
     }
 
-    /// The response to the SyncGroup of an idle member. The group may have been released since the member joined.
+    /// The response to the SyncGroup of an idle member. The group may have been released since the member
+    /// joined.
     pub(super) fn sync_idle(&mut self, input: &SyncInput) -> Option<SyncResult> {
         let member = self.members.get(&input.member_id)?;
         let is_idle = match self.held {
@@ -211,8 +216,8 @@ impl ClassicGroup {
     ) -> Option<Result<(), ResponseError>> {
         let is_current = self.held && generation == self.held_generation();
         let Some(member) = self.members.get(member_id) else {
-            // Idle members are not stored, so a restart forgets them. franz-go reports UNKNOWN_MEMBER_ID to the application if a
-            // heartbeat returns it, but not if a join does.
+            // Idle members are not stored, so a restart forgets them. franz-go reports UNKNOWN_MEMBER_ID to
+            // the application if a heartbeat returns it, but not if a join does.
             let is_replaced = instance_id.is_some_and(|instance| self.static_members.contains_key(instance));
             return (is_current && !is_replaced).then_some(Err(ResponseError::RebalanceInProgress));
         };
@@ -226,7 +231,8 @@ impl ClassicGroup {
         if is_idle {
             self.keep_alive(now, member_id);
         }
-        // After ILLEGAL_GENERATION, the member would skip the empty assignment and resume at its old fetch position.
+        // After ILLEGAL_GENERATION, the member would skip the empty assignment and resume at its old fetch
+        // position.
         let stays = is_idle && is_current && !self.parks(now) && !self.has_outdated_standby(member_id);
         Some(if stays { Ok(()) } else { Err(ResponseError::RebalanceInProgress) })
     }
@@ -243,8 +249,8 @@ impl ClassicGroup {
 
 pub(super) fn can_idle(protocol_type: &str, member: &Member) -> bool {
     let accepts = |protocol: &super::Protocol| {
-        // KafkaJS ignores the user data of an assignment, and stops for good after a second MEMBER_ID_REQUIRED. Its assignors, such as
-        // that of NestJS, are conventionally spelled this way.
+        // KafkaJS ignores the user data of an assignment, and stops for good after a second
+        // MEMBER_ID_REQUIRED. Its assignors, such as that of NestJS, are conventionally spelled this way.
         if protocol.name.ends_with("Assigner") || member.client_id == "kafkajs" {
             return true;
         }

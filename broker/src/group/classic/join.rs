@@ -75,7 +75,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Before version 4, an error response carries no member ID, so a held member is identified by its connection.
+    /// Before version 4, an error response carries no member ID, so a held member is identified by its
+    /// connection.
     fn held_member_without_id(&self, input: &JoinInput) -> Option<String> {
         if !self.held || input.version >= MEMBER_ID_REQUIRED_SINCE || input.instance_id.is_some() {
             return None;
@@ -142,13 +143,14 @@ impl ClassicGroup {
             self.static_members.insert(instance.clone(), id.clone());
         }
         self.leader.get_or_insert_with(|| id.clone());
-        // The first member succeeds a removed leader. So a holder, which is static, only has to remove the leader.
+        // The first member succeeds a removed leader. So a holder, which is static, only has to remove the
+        // leader.
         let place = if member.instance_id.is_some() { 0 } else { self.members.len() };
         self.members.shift_insert(place, id, member);
     }
 
-    /// A known member joins again. If it changed its protocols, a rebalance starts; otherwise its last response was
-    /// lost and is repeated.
+    /// A known member joins again. If it changed its protocols, a rebalance starts; otherwise its last
+    /// response was lost and is repeated.
     fn rejoin(&mut self, now: Now, input: JoinInput, token: Token, fx: &mut Effects) {
         let id = input.member_id.clone();
         // The caller has checked that the member exists.
@@ -165,7 +167,8 @@ impl ClassicGroup {
         let is_stopping = self.held || self.is_revoking();
         self.update_member(&id, input);
         if let Some(member) = self.members.get_mut(&id) {
-            // The subscription of a stream thread differs in every join, so only its content shows that the thread has revoked.
+            // The subscription of a stream thread differs in every join, so only its content shows that the
+            // thread has revoked.
             may_own |= is_stopping && member.has_active_tasks() && member.stream_thread().is_some();
             member.may_own = may_own;
         }
@@ -202,8 +205,8 @@ impl ClassicGroup {
         member.connection_id = input.connection_id;
     }
 
-    /// A static member restarted and gets a new member ID (KIP-345). In a stable group whose protocol stays the same,
-    /// it keeps its assignment without a rebalance.
+    /// A static member restarted and gets a new member ID (KIP-345). In a stable group whose protocol stays
+    /// the same, it keeps its assignment without a rebalance.
     fn replace_static(&mut self, now: Now, input: JoinInput, old_id: &str, token: Token, fx: &mut Effects) {
         let new_id = input.new_member_id.clone();
         let version = input.version;

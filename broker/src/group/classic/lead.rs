@@ -1,7 +1,8 @@
-//! Groups whose partitions the coordinator assigns itself, because members on the source consume the other partitions.
+//! Groups whose partitions the coordinator assigns itself, because members on the source consume the other
+//! partitions.
 //!
-//! Each member sees a rebalance in which it is a follower. The coordinator adds its assignment to the first SyncGroup request
-//! of a generation, as a group leader would.
+//! Each member sees a rebalance in which it is a follower. The coordinator adds its assignment to the first
+//! SyncGroup request of a generation, as a group leader would.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use towpath_wire::consumer::Subscription;
 use super::{ClassicGroup, Effects, Now, State};
 
 impl ClassicGroup {
-    /// Selects whether the coordinator or the group leader assigns partitions, starting with the next generation.
+    /// Selects whether the coordinator or the group leader assigns partitions, starting with the next
+    /// generation.
     pub fn lead(&mut self, leads: bool) {
         self.leads = leads;
     }
@@ -20,7 +22,8 @@ impl ClassicGroup {
         !self.leads && self.leader.as_deref() == Some(member_id)
     }
 
-    /// Starts a rebalance because the assignable partitions have changed. Does nothing if the group has no generation.
+    /// Starts a rebalance because the assignable partitions have changed. Does nothing if the group has no
+    /// generation.
     pub fn reassign(&mut self, now: Now, fx: &mut Effects) {
         if matches!(self.state, State::CompletingRebalance | State::Stable) {
             self.membership_changed(now, fx);

@@ -5,7 +5,8 @@ use kafka_protocol::ResponseError;
 use super::{ClassicGroup, Effects, LeaveInput, Now, State};
 
 impl ClassicGroup {
-    /// Removes members by member ID, or static members by instance ID. Returns one result per member, in request order.
+    /// Removes members by member ID, or static members by instance ID. Returns one result per member, in
+    /// request order.
     pub fn leave(
         &mut self,
         now: Now,
@@ -43,7 +44,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Starts or continues a rebalance after a removal. `lost_members` is false if only pending members were removed.
+    /// Starts or continues a rebalance after a removal. `lost_members` is false if only pending members were
+    /// removed.
     pub(super) fn after_removal(&mut self, now: Now, lost_members: bool, fx: &mut Effects) {
         match self.state {
             State::Stable | State::CompletingRebalance if lost_members => self.prepare_rebalance(now, fx),

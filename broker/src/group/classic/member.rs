@@ -45,8 +45,8 @@ pub struct Member {
     pub since_ms: i64,
     /// The version of the latest JoinGroup request.
     pub(super) join_version: i16,
-    /// The connection of the latest JoinGroup request. It identifies held clients before v4, whose error responses carry no
-    /// member ID.
+    /// The connection of the latest JoinGroup request. It identifies held clients before v4, whose error
+    /// responses carry no member ID.
     pub(super) connection_id: u64,
     /// The member has not been part of a generation yet.
     pub(super) is_new: bool,
@@ -54,8 +54,8 @@ pub struct Member {
     pub(super) has_synced: bool,
     /// The member received the empty assignment of a held group, and has not rejoined since the release.
     pub(super) is_idle: bool,
-    /// The member was stopped gracefully or is held, but may still believe that it owns partitions. A client can miss a
-    /// response that arrives while its application is busy, and then rejoins.
+    /// The member was stopped gracefully or is held, but may still believe that it owns partitions. A client
+    /// can miss a response that arrives while its application is busy, and then rejoins.
     pub(super) may_own: bool,
     /// When the session expires (monotonic ms).
     pub(super) session_deadline_ms: u64,
@@ -81,8 +81,9 @@ impl Member {
         self.protocols.iter().any(|protocol| protocol.name == name)
     }
 
-    /// Whether the session can expire. Members with a parked request cannot send heartbeats, so their sessions do not
-    /// expire. The exception is a member that was never in a generation: nothing else would limit its wait.
+    /// Whether the session can expire. Members with a parked request cannot send heartbeats, so their
+    /// sessions do not expire. The exception is a member that was never in a generation: nothing else would
+    /// limit its wait.
     pub(super) fn may_expire(&self, held: bool) -> bool {
         match (self.is_new, self.join.is_some() || self.sync.is_some()) {
             (_, false) => true,

@@ -1,9 +1,9 @@
-//! The classic consumer group protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup) as a state machine without side
-//! effects.
+//! The classic consumer group protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup) as a state machine
+//! without side effects.
 //!
-//! It owns the members, generations and rebalance of one group. Time and random IDs are inputs, writes and responses
-//! are returned as [`Effect`]s. The coordinator calls a method per request, and [`ClassicGroup::on_timer`] at
-//! deadlines. [`State::after`] defines the states and their transitions.
+//! It owns the members, generations and rebalance of one group. Time and random IDs are inputs, writes and
+//! responses are returned as [`Effect`]s. The coordinator calls a method per request, and
+//! [`ClassicGroup::on_timer`] at deadlines. [`State::after`] defines the states and their transitions.
 //!
 //! A group is **held** while its route is not `target`: members can join, but no generation is formed, and
 //! each member gets an empty assignment (`hold`). The other
@@ -80,8 +80,8 @@ struct JoinPhase {
     deadline_ms: u64,
     /// The first generation of an empty group waits for more members, even if all known members have joined.
     initial: Option<InitialDelay>,
-    /// The phase follows a release. It ends `switch_grace_ms` after the first join at the latest, and members that miss
-    /// the deadline keep their ID for one session timeout.
+    /// The phase follows a release. It ends `switch_grace_ms` after the first join at the latest, and members
+    /// that miss the deadline keep their ID for one session timeout.
     keeps_absent: bool,
 }
 
@@ -104,11 +104,13 @@ pub struct ClassicGroup {
     protocol_type: Option<String>,
     protocol: Option<String>,
     leader: Option<String>,
-    /// In the order of [`ClassicGroup::members`]. If the leader is removed, the first member becomes the leader.
+    /// In the order of [`ClassicGroup::members`]. If the leader is removed, the first member becomes the
+    /// leader.
     members: IndexMap<String, Member>,
     /// The member ID of each static member, by instance ID.
     static_members: BTreeMap<String, String>,
-    /// The expiry time (monotonic ms) of each member ID that was returned with MEMBER_ID_REQUIRED and has not joined yet.
+    /// The expiry time (monotonic ms) of each member ID that was returned with MEMBER_ID_REQUIRED and has not
+    /// joined yet.
     pending: HashMap<String, u64>,
     join_phase: Option<JoinPhase>,
     /// Members that have not sent SyncGroup by this time are removed (monotonic ms).
@@ -180,7 +182,8 @@ impl ClassicGroup {
         self.leader.as_deref()
     }
 
-    /// All members, in the order in which they would be elected: static ones, the newest first, then the others in order of arrival.
+    /// All members, in the order in which they would be elected: static ones, the newest first, then the
+    /// others in order of arrival.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.values()
     }
@@ -215,9 +218,9 @@ impl ClassicGroup {
 
     /// Checks whether a client may commit offsets, and keeps the member's session alive.
     ///
-    /// Commits without member ID and generation are for groups without members, which use the coordinator only to
-    /// store offsets. During CompletingRebalance a member knows the new generation but not its assignment, and must
-    /// not commit.
+    /// Commits without member ID and generation are for groups without members, which use the coordinator
+    /// only to store offsets. During CompletingRebalance a member knows the new generation but not its
+    /// assignment, and must not commit.
     pub fn check_commit(
         &mut self,
         now: Now,

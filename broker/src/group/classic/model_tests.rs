@@ -1,5 +1,5 @@
-//! Simulated clients against the state machine: whatever they do, the invariants hold. Once all clients behave, the
-//! group becomes stable with exactly those that are alive.
+//! Simulated clients against the state machine: whatever they do, the invariants hold. Once all clients
+//! behave, the group becomes stable with exactly those that are alive.
 
 use std::collections::{HashMap, HashSet};
 

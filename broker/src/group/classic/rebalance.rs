@@ -9,7 +9,8 @@ use super::{
 };
 
 impl ClassicGroup {
-    /// Starts a rebalance after a membership change, or checks whether the rebalance in progress can complete.
+    /// Starts a rebalance after a membership change, or checks whether the rebalance in progress can
+    /// complete.
     pub(super) fn membership_changed(&mut self, now: Now, fx: &mut Effects) {
         if self.is_revoking() {
             return;
@@ -99,7 +100,8 @@ impl ClassicGroup {
         self.remove_absent(now);
         if !self.members.is_empty() && (self.withdraws_by_parking() || !self.elect_joined_leader()) {
             // The joins of a withdrawal may have to wait for the change of route.
-            // Only static members remain, and none has rejoined. They stay until their sessions expire (KIP-345).
+            // Only static members remain, and none has rejoined. They stay until their sessions expire
+            // (KIP-345).
             let deadline_ms = now.mono_ms + self.rebalance_timeout_ms().max(1);
             self.join_phase = Some(JoinPhase { deadline_ms, initial: None, keeps_absent: false });
             return;
@@ -172,8 +174,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Each member votes for the first of its protocols that all members support. The protocol with the most votes
-    /// wins; in a tie, the one that got the first vote.
+    /// Each member votes for the first of its protocols that all members support. The protocol with the most
+    /// votes wins; in a tie, the one that got the first vote.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let common = |name: &str| self.members.values().all(|member| member.supports(name));
         let mut votes: Vec<(&str, usize)> = Vec::new();
@@ -199,7 +201,8 @@ impl ClassicGroup {
         self.subscribed = all.map(|all| all.into_iter().flat_map(|member| member.topics).collect());
     }
 
-    /// Fails the parked SyncGroup requests. Session timeouts restart, because waiting members cannot send heartbeats.
+    /// Fails the parked SyncGroup requests. Session timeouts restart, because waiting members cannot send
+    /// heartbeats.
     fn fail_syncs(&mut self, now: Now, error: ResponseError, fx: &mut Effects) {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();

@@ -4,8 +4,8 @@ use super::{ClassicGroup, Event, Member, Now, Protocol, State, Timing};
 use crate::group::records::{GroupRecord, MemberRecord};
 
 impl ClassicGroup {
-    /// The record to write; `None` during a rebalance. As in Kafka, members are written only with an assignment: a
-    /// generation without one cannot continue after a restart.
+    /// The record to write; `None` during a rebalance. As in Kafka, members are written only with an
+    /// assignment: a generation without one cannot continue after a restart.
     pub fn to_record(&self) -> Option<GroupRecord> {
         let protocol = self.protocol.clone().unwrap_or_default();
         let members = match self.state {
@@ -23,7 +23,8 @@ impl ClassicGroup {
         })
     }
 
-    /// The record to write together with a route that holds the group: without members, in the next generation.
+    /// The record to write together with a route that holds the group: without members, in the next
+    /// generation.
     pub fn evicted_record(&self, now: Now) -> GroupRecord {
         GroupRecord {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),

@@ -1,7 +1,8 @@
-//! Held threads of Kafka Streams, which run the application's tasks as standby tasks and so follow the mirrored changelogs.
+//! Held threads of Kafka Streams, which run the application's tasks as standby tasks and so follow the
+//! mirrored changelogs.
 //!
-//! A held group has no generation. So the tasks are distributed again when the members or the tasks change, and each member whose
-//! assignment is outdated rejoins at its next heartbeat.
+//! A held group has no generation. So the tasks are distributed again when the members or the tasks change,
+//! and each member whose assignment is outdated rejoins at its next heartbeat.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +81,8 @@ impl ClassicGroup {
         if tasks.is_empty() || !self.held {
             return None;
         }
-        // A new subscription alone changes nothing: threads report their state at different times, so tasks would move back and forth.
+        // A new subscription alone changes nothing: threads report their state at different times, so tasks
+        // would move back and forth.
         if wanted.len() != self.members.len() || !wanted.contains_key(member_id) {
             let idle = self.members.values().filter(|member| !member.has_active_tasks());
             *wanted =

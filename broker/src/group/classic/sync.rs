@@ -9,7 +9,8 @@ use super::{ClassicGroup, Effect, Effects, Event, Now, State, SyncInput, SyncRes
 
 impl ClassicGroup {
     /// Handles a SyncGroup request. The response is an effect of this call or of a later call. If
-    /// [`ClassicGroup::awaits_assignment`] returns subscriptions, `input` must carry the coordinator's assignment.
+    /// [`ClassicGroup::awaits_assignment`] returns subscriptions, `input` must carry the coordinator's
+    /// assignment.
     pub fn sync(&mut self, now: Now, input: SyncInput, token: Token, fx: &mut Effects) {
         if let Some(response) = self.sync_idle(&input) {
             fx.push(Effect::Sync(token, response));

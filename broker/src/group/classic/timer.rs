@@ -3,8 +3,8 @@
 use super::{ClassicGroup, Effects, Now, State};
 
 impl ClassicGroup {
-    /// The next deadline (monotonic ms), at which the coordinator must call [`ClassicGroup::on_timer`]. Heartbeats
-    /// only postpone the deadline, so the coordinator may keep an earlier timer.
+    /// The next deadline (monotonic ms), at which the coordinator must call [`ClassicGroup::on_timer`].
+    /// Heartbeats only postpone the deadline, so the coordinator may keep an earlier timer.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let members = self.members.values().filter_map(|member| {
             let parked = member.join.and_then(|join| join.respond_by_ms);
@@ -59,7 +59,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes members that joined the generation but never sent SyncGroup, because their partitions would not be consumed.
+    /// Removes members that joined the generation but never sent SyncGroup, because their partitions would
+    /// not be consumed.
     fn expire_unsynced(&mut self, now: Now, fx: &mut Effects) {
         let idle = self.members.values().filter(|member| !member.has_synced);
         let removed: Vec<String> = idle.map(|member| member.id.clone()).collect();

@@ -1,16 +1,18 @@
-//! Stops the members of a group gracefully, before its route leaves this broker: they finish what they have polled, commit, and
-//! give up their partitions.
+//! Stops the members of a group gracefully, before its route leaves this broker: they finish what they have
+//! polled, commit, and give up their partitions.
 //!
-//! To members this is a rebalance. Once all have joined, the coordinator itself leads their generation, and assigns no
-//! partitions. Eager members commit before they join. Cooperative members keep consuming until they learn that they
-//! own nothing; then they commit, and join again. No member may skip this generation: kafka-python would resume at the offset
-//! that it had when it owned the partition last.
+//! To members this is a rebalance. Once all have joined, the coordinator itself leads their generation, and
+//! assigns no partitions. Eager members commit before they join. Cooperative members keep consuming until
+//! they learn that they own nothing; then they commit, and join again. No member may skip this generation:
+//! kafka-python would resume at the offset that it had when it owned the partition last.
 //!
 //! Two kinds of groups are stopped differently:
 //!
-//! - The Java client's auto-commit commits before a cooperative member joins, and not when it revokes. What the member consumes while
-//!   it waits for the others would be redelivered. So the generation stays, and each join gets the empty assignment at once.
-//! - Members with a custom assignor may fail on an assignment without their user data. They stay in their JoinGroup requests.
+//! - The Java client's auto-commit commits before a cooperative member joins, and not when it revokes. What
+//!   the member consumes while it waits for the others would be redelivered. So the generation stays, and
+//!   each join gets the empty assignment at once.
+//! - Members with a custom assignor may fail on an assignment without their user data. They stay in their
+//!   JoinGroup requests.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +42,8 @@ pub(super) struct Withdrawal {
 }
 
 impl Member {
-    /// Whether the member kept partitions when it last joined. The name of a custom assignor does not show whether it is cooperative.
+    /// Whether the member kept partitions when it last joined. The name of a custom assignor does not show
+    /// whether it is cooperative.
     pub(super) fn owns_with_custom_assignor(&self) -> bool {
         let custom = self.protocols.first().filter(|protocol| is_custom(&protocol.name));
         custom
@@ -120,12 +123,14 @@ impl ClassicGroup {
         left.is_some_and(|left| !left.contains(member_id))
     }
 
-    /// Whether members are in the generation without partitions, in which a join is parked and starts no rebalance.
+    /// Whether members are in the generation without partitions, in which a join is parked and starts no
+    /// rebalance.
     pub(super) fn is_revoking(&self) -> bool {
         self.withdrawal.as_ref().is_some_and(|withdrawal| withdrawal.left.is_some())
     }
 
-    /// Begins the generation without partitions once all members have joined. It has no leader that could assign any.
+    /// Begins the generation without partitions once all members have joined. It has no leader that could
+    /// assign any.
     pub(super) fn begin_revoking(&mut self) {
         let Some(withdrawal) = &mut self.withdrawal else { return };
         withdrawal.left = Some(self.members.keys().cloned().collect());
@@ -155,7 +160,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The JoinGroup result for a member that may have missed its empty assignment. The next SyncGroup repeats that assignment.
+    /// The JoinGroup result for a member that may have missed its empty assignment. The next SyncGroup
+    /// repeats that assignment.
     pub(super) fn join_revoking(&self, member_id: &str) -> JoinResult {
         let own = || self.members.get(member_id)?.protocols.first().map(|protocol| protocol.name.clone());
         let protocol = self.protocol.clone().or_else(own);

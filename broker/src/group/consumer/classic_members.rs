@@ -1,8 +1,10 @@
-//! Members of the classic protocol in a group that uses the consumer protocol, as during a rolling upgrade of an application.
+//! Members of the classic protocol in a group that uses the consumer protocol, as during a rolling upgrade of
+//! an application.
 //!
-//! Each such member rebalances alone. Its JoinGroup request is a heartbeat that reports its owned partitions, and gets a response at
-//! once: the generation is the member epoch, and no member is the leader. SyncGroup returns the current assignment, and Heartbeat
-//! returns `REBALANCE_IN_PROGRESS` when the member has a step to take.
+//! Each such member rebalances alone. Its JoinGroup request is a heartbeat that reports its owned partitions,
+//! and gets a response at once: the generation is the member epoch, and no member is the leader. SyncGroup
+//! returns the current assignment, and Heartbeat returns `REBALANCE_IN_PROGRESS` when the member has a step
+//! to take.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -22,7 +24,8 @@ use crate::group::records::{ClassicMetadata, MemberMetadata, MemberRecord, Membe
 use crate::group::topics::Topics;
 
 impl ConsumerGroup {
-    /// The group that replaces a classic one. Each member keeps its partitions, and its generation becomes its member epoch.
+    /// The group that replaces a classic one. Each member keeps its partitions, and its generation becomes
+    /// its member epoch.
     pub fn from_classic(cx: &Context, classic: &ClassicGroup, routing: Routing) -> ConsumerGroup {
         let mut group = ConsumerGroup { routing, ..ConsumerGroup::new(cx.now, classic.generation()) };
         let subscription = |member: &classic::Member| subscription_of(&member.protocols).unwrap_or_default();
@@ -58,7 +61,8 @@ impl ConsumerGroup {
         group
     }
 
-    /// The members for the classic group that replaces this one; `None` while a member uses the consumer protocol.
+    /// The members for the classic group that replaces this one; `None` while a member uses the consumer
+    /// protocol.
     pub fn to_classic(&self, topics: &Topics) -> Option<Vec<(MemberRecord, Vec<Protocol>)>> {
         if !self.members.values().all(Member::is_classic) {
             return None;
@@ -93,8 +97,8 @@ impl ConsumerGroup {
             let answer = JoinResult::error(ResponseError::RebalanceInProgress, &input.member_id);
             fx.push(Effect::Join(earlier.token, answer));
         }
-        // A member is parked only after an empty assignment, because kafka-python keeps its position in a partition that it is
-        // assigned twice in a row.
+        // A member is parked only after an empty assignment, because kafka-python keeps its position in a
+        // partition that it is assigned twice in a row.
         if parks && member.is_idle {
             let answer_by_ms = cx.now.mono_ms + park_ms(input.rebalance_timeout_ms, cx.timing.park_max_ms);
             member.parked = Some(Box::new(ParkedJoin { token, input, answer_by_ms }));
@@ -142,7 +146,8 @@ impl ConsumerGroup {
         self.classic_member(&input.member_id, instance_id).map(drop)
     }
 
-    /// The sender's first protocol that all other classic members support. The group needs one to become a classic group again.
+    /// The sender's first protocol that all other classic members support. The group needs one to become a
+    /// classic group again.
     fn common_protocol(&self, input: &JoinInput) -> Option<String> {
         let others = self.members.iter().filter(|(id, member)| {
             let is_same_instance =
@@ -265,7 +270,8 @@ impl ConsumerGroup {
         let (epoch, has_step) = (self.epoch, self.parks(cx.now) || self.are_released(member_id));
         let is_held = self.routing.is_held;
         let member = self.classic_member(member_id, instance_id)?;
-        // The generation of a held member may be from before the upgrade. The member rejoins without reporting an error.
+        // The generation of a held member may be from before the upgrade. The member rejoins without
+        // reporting an error.
         let is_current = generation == member.current.epoch;
         if !is_current && !is_held {
             return Err(ResponseError::IllegalGeneration);

@@ -16,7 +16,8 @@ const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 /// The record keys of `__consumer_offsets` store a member id with an INT16 length.
 const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 
-/// One ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last heartbeat.
+/// One ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last
+/// heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatInput {
     pub version: i16,
@@ -187,7 +188,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// A static member must leave before another process can use its instance id. A classic member never does, and is replaced.
+    /// A static member must leave before another process can use its instance id. A classic member never
+    /// does, and is replaced.
     fn check_instance_released(&self, input: &HeartbeatInput) -> Result<(), Rejection> {
         let Some(instance) = &input.instance_id else { return Ok(()) };
         let owner = self.static_member(instance).filter(|id| **id != input.member_id);
@@ -221,7 +223,8 @@ impl ConsumerGroup {
         Ok(HeartbeatAnswer { member_id, epoch, interval_ms: 0, assignment: None })
     }
 
-    /// Takes the fields that the request has. A joining member sends all its fields, so an absent field is then unset.
+    /// Takes the fields that the request has. A joining member sends all its fields, so an absent field is
+    /// then unset.
     fn update_metadata(&mut self, input: &mut HeartbeatInput) {
         let Some(member) = self.members.get_mut(&input.member_id) else { return };
         let (metadata, joins) = (&mut member.metadata, input.joins());
@@ -252,7 +255,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Resolves the regular expressions that are outdated. All members are updated together, so that a new topic causes one rebalance.
+    /// Resolves the regular expressions that are outdated. All members are updated together, so that a new
+    /// topic causes one rebalance.
     fn match_topics(&mut self, cx: &Context, may_describe: &dyn Fn(&Viewer, &str) -> bool) {
         let version = Some(cx.topics.version);
         let mut by_regex: HashMap<Option<String>, Vec<&String>> = HashMap::new();
@@ -282,8 +286,8 @@ fn update<T: PartialEq>(field: &mut T, value: Option<T>) -> bool {
     value.filter(|value| value != field).map(|value| *field = value).is_some()
 }
 
-/// The previous epoch is accepted from a member that owns only partitions of its assignment, because the response with the new epoch
-/// may have been lost.
+/// The previous epoch is accepted from a member that owns only partitions of its assignment, because the
+/// response with the new epoch may have been lost.
 fn check_epoch(member: &Member, input: &HeartbeatInput) -> Result<(), Rejection> {
     if member.is_classic() {
         return Err(ResponseError::UnknownMemberId.into());

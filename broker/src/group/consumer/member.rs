@@ -23,9 +23,11 @@ pub struct Member {
     pub target: PartitionSet,
     /// UTC ms of its first request, shown to operators.
     pub since_ms: i64,
-    /// The topics that it subscribes to by name or by regular expression. Members with equal subscriptions share one set.
+    /// The topics that it subscribes to by name or by regular expression. Members with equal subscriptions
+    /// share one set.
     pub(super) topics: Arc<BTreeSet<String>>,
-    /// The member epoch since which it has owned each partition. Empty until its assignment first changes on this coordinator.
+    /// The member epoch since which it has owned each partition. Empty until its assignment first changes on
+    /// this coordinator.
     pub(super) owned_since: BTreeMap<(Uuid, i32), i32>,
     /// `None` until its first heartbeat on this coordinator.
     pub(super) viewer: Option<Viewer>,
@@ -55,7 +57,8 @@ pub struct Viewer {
 pub(super) enum Delivery {
     #[default]
     Unsent,
-    /// A response on this connection had the assignment. If the member changes connections, that response may be lost.
+    /// A response on this connection had the assignment. If the member changes connections, that response may
+    /// be lost.
     SentOn(u64),
     Acknowledged,
 }
@@ -74,7 +77,8 @@ impl Member {
         Member { since_ms: now.wall_ms, ..Member::default() }
     }
 
-    /// The member after its client has given up all partitions. It keeps its subscription and the right to its assignment.
+    /// The member after its client has given up all partitions. It keeps its subscription and the right to
+    /// its assignment.
     pub(super) fn restarted(self, now: Now) -> Member {
         let current = CurrentAssignment { assigned: self.current.assigned, ..CurrentAssignment::default() };
         Member {
@@ -120,7 +124,8 @@ impl Member {
         self.rebalance_deadline_ms.get_or_insert(now.mono_ms + timeout_ms);
     }
 
-    /// When its parked request gets a response, or else when it expires. A parked member cannot send heartbeats.
+    /// When its parked request gets a response, or else when it expires. A parked member cannot send
+    /// heartbeats.
     pub(super) fn deadline_ms(&self) -> u64 {
         let expires_ms = self.session_deadline_ms.min(self.rebalance_deadline_ms.unwrap_or(u64::MAX));
         self.parked.as_ref().map_or(expires_ms, |parked| parked.answer_by_ms)

@@ -1,13 +1,14 @@
 //! The consumer group protocol of KIP-848 as a state machine without side effects.
 //!
-//! The coordinator assigns the partitions. Each change of members, subscriptions or topics raises the **group epoch**, and the next
-//! request computes a **target assignment** for that epoch (`target`). Each member then reconciles its **current assignment** with
-//! the target in its own heartbeats (`reconcile`): it revokes partitions first, and gets a partition only once no other member owns
-//! it. So no partition ever has two owners, and no member waits for the whole group.
+//! The coordinator assigns the partitions. Each change of members, subscriptions or topics raises the **group
+//! epoch**, and the next request computes a **target assignment** for that epoch (`target`). Each member then
+//! reconciles its **current assignment** with the target in its own heartbeats (`reconcile`): it revokes
+//! partitions first, and gets a partition only once no other member owns it. So no partition ever has two
+//! owners, and no member waits for the whole group.
 //!
-//! Members of the classic protocol can take part (`classic_members`). A link holds, stops and splits a group by limiting which
-//! partitions the target assignment contains (`routing`). The group collects the keys of the records that have changed, and the
-//! coordinator writes those records before it responds (`stored`).
+//! Members of the classic protocol can take part (`classic_members`). A link holds, stops and splits a group
+//! by limiting which partitions the target assignment contains (`routing`). The group collects the keys of
+//! the records that have changed, and the coordinator writes those records before it responds (`stored`).
 
 mod assignor;
 mod classic_members;
@@ -104,7 +105,8 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// A group without members. It continues after `epoch`, so that it never repeats a generation of the classic group that it replaces.
+    /// A group without members. It continues after `epoch`, so that it never repeats a generation of the
+    /// classic group that it replaces.
     fn new(now: Now, epoch: i32) -> ConsumerGroup {
         ConsumerGroup {
             epoch,
@@ -157,8 +159,8 @@ impl ConsumerGroup {
 
     /// Checks the member epoch of an OffsetCommit or TxnOffsetCommit request for these topics and partitions.
     ///
-    /// A commit can cross the heartbeat response that raises the epoch. So an earlier epoch is accepted for partitions that the member
-    /// has owned ever since: no other member can have committed their offsets.
+    /// A commit can cross the heartbeat response that raises the epoch. So an earlier epoch is accepted for
+    /// partitions that the member has owned ever since: no other member can have committed their offsets.
     pub fn check_commit<'a>(
         &self,
         member_id: &str,
@@ -166,8 +168,8 @@ impl ConsumerGroup {
         mut partitions: impl Iterator<Item = (&'a str, i32)>,
     ) -> Result<(), ResponseError> {
         let member = self.members.get(member_id).ok_or(ResponseError::UnknownMemberId)?;
-        // Until its first heartbeat after the switch, a held member has the epoch of the hold. A late commit from before the hold
-        // would overwrite the offsets of the switch.
+        // Until its first heartbeat after the switch, a held member has the epoch of the hold. A late commit
+        // from before the hold would overwrite the offsets of the switch.
         if self.routing.is_linked
             && member.current.epoch != self.assignment_epoch
             && member.owned().next().is_none()
@@ -198,7 +200,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// One LeaveGroup request, of a classic member or an administrator. Returns one result per member, in their order.
+    /// One LeaveGroup request, of a classic member or an administrator. Returns one result per member, in
+    /// their order.
     pub fn leave(
         &mut self,
         now: Now,
@@ -241,7 +244,8 @@ impl ConsumerGroup {
         found.map(|(id, _)| id)
     }
 
-    /// The sender of a request. A static member whose instance id now belongs to another member id is fenced (KIP-345).
+    /// The sender of a request. A static member whose instance id now belongs to another member id is fenced
+    /// (KIP-345).
     fn identify(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member, ResponseError> {
         match (self.members.get(member_id), instance_id) {
             (Some(member), _) if instance_id.is_none() || member.instance_id() == instance_id => Ok(member),
@@ -252,7 +256,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Admits a member that starts without partitions. A static member inherits the assignment of its previous incarnation.
+    /// Admits a member that starts without partitions. A static member inherits the assignment of its
+    /// previous incarnation.
     fn admit(
         &mut self,
         cx: &Context,
@@ -281,7 +286,8 @@ impl ConsumerGroup {
         self.changed.extend(Key::of_member(member_id));
     }
 
-    /// Removes a member and frees its partitions. A parked JoinGroup request of the member fails with `error`.
+    /// Removes a member and frees its partitions. A parked JoinGroup request of the member fails with
+    /// `error`.
     fn remove(&mut self, member_id: &str, error: ResponseError, fx: &mut Effects) -> Option<Member> {
         let mut member = self.members.remove(member_id)?;
         for partition in member.owned() {

@@ -1,4 +1,5 @@
-//! The regular expressions of subscriptions. Kafka specifies the syntax of RE2/J, and matches whole topic names.
+//! The regular expressions of subscriptions. Kafka specifies the syntax of RE2/J, and matches whole topic
+//! names.
 
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -23,8 +24,8 @@ impl Pattern {
         if has_flag(&translated, 'u') || has_flag(&translated, 'x') {
             return Err(invalid("the flags u and x are not supported"));
         }
-        // As in RE2, classes such as `\w` are ASCII. Only a class such as `\pL` needs Unicode mode, where ignoring case takes a million
-        // steps per class.
+        // As in RE2, classes such as `\w` are ASCII. Only a class such as `\pL` needs Unicode mode, where
+        // ignoring case takes a million steps per class.
         let may_use_unicode = expression.len() <= UNICODE_BYTES_MAX && !has_flag(&translated, 'i');
         let compile = |text: &str| {
             let build =
@@ -47,7 +48,8 @@ fn has_flag(expression: &str, flag: char) -> bool {
     groups.any(|group| group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').any(|c| c == flag))
 }
 
-/// Rewrites what RE2 accepts and the `regex` crate reads differently: `\Q…\E`, and `[`, `&`, `~` and a `-` after `\w` in a class.
+/// Rewrites what RE2 accepts and the `regex` crate reads differently: `\Q…\E`, and `[`, `&`, `~` and a `-`
+/// after `\w` in a class.
 fn translate(expression: &str) -> String {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;

@@ -6,8 +6,8 @@ use super::stored::Key;
 use crate::group::records::{CurrentAssignment, MemberState, PartitionSet};
 
 impl ConsumerGroup {
-    /// Takes the next step for a member that has sent `known_epoch` and reports that it owns `owned`. Without a report, the member
-    /// counts as the owner of all that it was assigned.
+    /// Takes the next step for a member that has sent `known_epoch` and reports that it owns `owned`. Without
+    /// a report, the member counts as the owner of all that it was assigned.
     ///
     /// A member keeps its epoch while it revokes partitions, so that it can still commit their offsets.
     pub(super) fn reconcile(&mut self, member_id: &str, known_epoch: i32, owned: Option<&PartitionSet>) {

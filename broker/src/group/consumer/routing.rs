@@ -1,8 +1,10 @@
-//! What a link does to a group: it holds the members, stops them in order, or gives them a share of the partitions.
+//! What a link does to a group: it holds the members, stops them in order, or gives them a share of the
+//! partitions.
 //!
-//! All three limit the partitions of the target assignment, so members see only ordinary rebalances. A member learns of a change in
-//! its next heartbeat response, which also sets its heartbeat interval. The coordinator shortens that interval for a group that a link
-//! owns, and again during a move. A held member that has the shortest interval counts as **parked**.
+//! All three limit the partitions of the target assignment, so members see only ordinary rebalances. A member
+//! learns of a change in its next heartbeat response, which also sets its heartbeat interval. The coordinator
+//! shortens that interval for a group that a link owns, and again during a move. A held member that has the
+//! shortest interval counts as **parked**.
 
 use super::{ConsumerGroup, Context, Member};
 use crate::group::classic::{Effects, Now, WITHDRAWAL_MS};
@@ -27,7 +29,8 @@ pub struct Routing {
 }
 
 impl ConsumerGroup {
-    /// Applies a route. When a hold begins, members that still own partitions are removed: their commits fail, and they rejoin.
+    /// Applies a route. When a hold begins, members that still own partitions are removed: their commits
+    /// fail, and they rejoin.
     pub fn follow(&mut self, cx: &Context, routing: Routing, fx: &mut Effects) {
         let before = std::mem::replace(&mut self.routing, routing);
         if routing.is_held && !before.is_held {
@@ -35,7 +38,8 @@ impl ConsumerGroup {
             let evicted = self.ids_of(|member| member.is_away() || member.owned().next().is_some());
             self.remove_all(cx.now, evicted, fx);
         } else if before.is_held && !routing.is_held {
-            // The partitions of a member that crashed while it was held must not wait for its session to expire.
+            // The partitions of a member that crashed while it was held must not wait for its session to
+            // expire.
             for member in self.members.values_mut() {
                 let unknown_ms = cx.timing.heartbeat_interval_ms.max(CLIENT_INTERVAL_MS);
                 let due_ms = cx.now.mono_ms + member.interval_ms.unwrap_or(unknown_ms);
@@ -46,7 +50,8 @@ impl ConsumerGroup {
         self.answer_parked(cx, fx);
     }
 
-    /// Revokes all partitions, or extends that stop. Unless a hold follows, the members resume after [`WITHDRAWAL_MS`].
+    /// Revokes all partitions, or extends that stop. Unless a hold follows, the members resume after
+    /// [`WITHDRAWAL_MS`].
     pub fn withdraw(&mut self, cx: &Context) {
         if !self.routing.is_held {
             self.withdrawn_until_ms = Some(cx.now.mono_ms + WITHDRAWAL_MS);

@@ -54,8 +54,8 @@ impl StoredGroup {
         self.epoch.is_some()
     }
 
-    /// The group, with the same epochs and assignments as before. All timeouts restart, because the members could not reach the
-    /// coordinator.
+    /// The group, with the same epochs and assignments as before. All timeouts restart, because the members
+    /// could not reach the coordinator.
     pub fn restore(mut self, cx: &Context) -> Option<ConsumerGroup> {
         let GroupEpoch { epoch, metadata_hash, empty_since_ms } = self.epoch?;
         let assignment_epoch = self.assignment_epoch.unwrap_or(0);

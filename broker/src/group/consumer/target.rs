@@ -38,7 +38,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Brings the group epoch and the target assignment up to date. It costs nothing while members and topics stay the same.
+    /// Brings the group epoch and the target assignment up to date. It costs nothing while members and topics
+    /// stay the same.
     pub(super) fn refresh(&mut self, cx: &Context) {
         let inputs = Some((cx.topics.version, self.partition_limit()));
         let is_assigned = self.epoch == self.assignment_epoch;
@@ -112,7 +113,8 @@ impl ConsumerGroup {
 }
 
 impl Subscriptions {
-    /// Identifies the partitions to assign. The hash is stored, so that a restart can tell whether the target assignment is current.
+    /// Identifies the partitions to assign. The hash is stored, so that a restart can tell whether the target
+    /// assignment is current.
     fn hash(&self) -> i64 {
         let all: BTreeSet<_> =
             self.topics.iter().flatten().map(|topic| (topic.id, topic.partitions)).collect();

@@ -1,5 +1,6 @@
-//! A cutover without a rebalance. The broker **freezes** a stable group by buffering its requests, so the members do not notice that
-//! the link removes them from the source. At the switch, the broker **adopts** them with their IDs, generation and assignments.
+//! A cutover without a rebalance. The broker **freezes** a stable group by buffering its requests, so the
+//! members do not notice that the link removes them from the source. At the switch, the broker **adopts**
+//! them with their IDs, generation and assignments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,8 @@ impl Group {
         obstacles.into_iter().find(|(is_found, _)| *is_found).map_or(Ok(()), |(_, reason)| Err(reason))
     }
 
-    /// The group as the source has it, provided that every member has received its assignment through this broker.
+    /// The group as the source has it, provided that every member has received its assignment through this
+    /// broker.
     fn record_of(&self, described: &GroupDescription, now: Now) -> Result<GroupRecord, &'static str> {
         if described.group_type != GroupType::Classic || described.state != State::Stable.name() {
             return Err(REBALANCING);

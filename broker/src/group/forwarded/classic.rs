@@ -1,7 +1,8 @@
 //! SyncGroup, Heartbeat and LeaveGroup of a forwarded group.
 //!
-//! A move gives the members an empty assignment, after which they send nothing for a heartbeat interval. So the broker delays that
-//! SyncGroup response until the switch, and then returns REBALANCE_IN_PROGRESS instead: the member joins the new coordinator at once.
+//! A move gives the members an empty assignment, after which they send nothing for a heartbeat interval. So
+//! the broker delays that SyncGroup response until the switch, and then returns REBALANCE_IN_PROGRESS
+//! instead: the member joins the new coordinator at once.
 
 use std::time::Duration;
 
@@ -132,7 +133,8 @@ impl Forwarder<'_> {
             }
             Err(E::UnknownMemberId | E::FencedInstanceId) => {
                 let removed = self.record(request, |roster, _| roster.members.remove(member_id)).flatten();
-                // franz-go reports UNKNOWN_MEMBER_ID to the application if a heartbeat returns it, but not if a join does.
+                // franz-go reports UNKNOWN_MEMBER_ID to the application if a heartbeat returns it, but not if
+                // a join does.
                 if result == Err(E::UnknownMemberId) && removed.is_some_and(|member| member.owns_nothing()) {
                     return Err(E::RebalanceInProgress);
                 }

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (KIP-848) of a forwarded group.
 //!
-//! A member changes its coordinator when it gets UNKNOWN_MEMBER_ID: it joins again with its whole subscription. A move has revoked its
-//! partitions by then, so the application notices nothing.
+//! A member changes its coordinator when it gets UNKNOWN_MEMBER_ID: it joins again with its whole
+//! subscription. A move has revoked its partitions by then, so the application notices nothing.
 
 use std::collections::HashMap;
 
@@ -66,7 +66,8 @@ impl Forwarder<'_> {
         let returns =
             self.record(request, |roster, _| roster.moved.remove(&input.member_id)).flatten().is_some();
         let mut answer = result.map_err(|rejection| match rejection.error {
-            // The group is a classic one on the source, as while a holder is its only member. Clients treat this error as fatal.
+            // The group is a classic one on the source, as while a holder is its only member. Clients treat
+            // this error as fatal.
             E::GroupIdNotFound if input.joins() => {
                 if !returns {
                     self.raise(Obstacle::Unsupported(

@@ -1,4 +1,5 @@
-//! Shows tools the group as the source has it. A monitor that is redeployed with its application would otherwise see an empty group.
+//! Shows tools the group as the source has it. A monitor that is redeployed with its application would
+//! otherwise see an empty group.
 
 use kafka_protocol::ResponseError as E;
 use kafka_protocol::messages::{

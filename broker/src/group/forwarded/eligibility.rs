@@ -32,7 +32,8 @@ pub(super) fn classic_topics(protocol_type: &str, protocols: &[Protocol]) -> Sub
 
 impl Forwarder<'_> {
     pub(super) fn consumer_topics(&self, names: BTreeSet<String>, regex: Option<&str>) -> Subscribed {
-        // The source would match the expression against all its topics, and with the permissions of the broker's user.
+        // The source would match the expression against all its topics, and with the permissions of the
+        // broker's user.
         if regex.is_some_and(|regex| !regex.is_empty()) {
             return Err(Obstacle::Unsupported("subscribe by a regular expression of KIP-848"));
         }

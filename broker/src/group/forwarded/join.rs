@@ -1,4 +1,5 @@
-//! JoinGroup of a forwarded group. One request of a client can outlast a change of the coordinator, and continues on the other side.
+//! JoinGroup of a forwarded group. One request of a client can outlast a change of the coordinator, and
+//! continues on the other side.
 
 use std::time::Duration;
 
@@ -14,13 +15,15 @@ use crate::forward::group::SourceFailure;
 use crate::group::classic::{Effects, JoinInput, JoinResult, LeaveInput, MEMBER_ID_REQUIRED_SINCE, Now};
 use crate::group::state::Group;
 
-/// How often one request is sent to a coordinator. With [`HOLDER_POLL`], a member waits 20 s for the holder to leave.
+/// How often one request is sent to a coordinator. With [`HOLDER_POLL`], a member waits 20 s for the holder
+/// to leave.
 const ATTEMPTS_MAX: usize = 200;
 const HOLDER_POLL: Duration = Duration::from_millis(100);
 
 /// One request of a client.
 struct Join {
-    /// Its `member_id` changes when the broker gets a new ID for the member. Clients take their ID from the response.
+    /// Its `member_id` changes when the broker gets a new ID for the member. Clients take their ID from the
+    /// response.
     input: JoinInput,
     /// The ID under which the roster lists the member.
     listed_as: String,
@@ -96,7 +99,8 @@ impl Forwarder<'_> {
         }
         let roster = &mut group.roster;
         let earlier = roster.members.remove(listed_as);
-        // A static member sends no LeaveGroup when it closes, so the rebalance would wait for its previous session to expire.
+        // A static member sends no LeaveGroup when it closes, so the rebalance would wait for its previous
+        // session to expire.
         if input.instance_id.is_some() && self.source.ignores_instance_ids() {
             let previous = roster
                 .members
@@ -107,7 +111,8 @@ impl Forwarder<'_> {
         }
         if roster.moved.contains_key(listed_as) {
             *returns_as = Some(listed_as.clone());
-            // A member that claims partitions must get UNKNOWN_MEMBER_ID, because others may have consumed them since.
+            // A member that claims partitions must get UNKNOWN_MEMBER_ID, because others may have consumed
+            // them since.
             if earlier.is_none() && claims_nothing(&input.protocols) {
                 input.member_id.clear();
             }
@@ -145,7 +150,8 @@ impl Forwarder<'_> {
         let is_moving = join.returns_as.is_some() || self.change(|group, now, _| group.expects_switch(now));
         match answer.error {
             None | Some(E::MemberIdRequired) => {}
-            // The holder has removed the member. librdkafka would wait a second before its next join, and miss the switch.
+            // The holder has removed the member. librdkafka would wait a second before its next join, and
+            // miss the switch.
             Some(E::UnknownMemberId) if is_moving && claims_nothing(&join.input.protocols) => {
                 join.input.member_id.clear();
                 return Ok(None);
@@ -190,8 +196,8 @@ impl Forwarder<'_> {
         Ok(is_final.then_some(answer))
     }
 
-    /// A join without a member ID creates a member on the source that only its response names. That member is removed, or the
-    /// source's next rebalance would wait for its session to expire.
+    /// A join without a member ID creates a member on the source that only its response names. That member is
+    /// removed, or the source's next rebalance would wait for its session to expire.
     fn abandon(&self, join: &Join, pending: BoxFuture<'static, Result<JoinResult, SourceFailure>>) {
         if !join.input.member_id.is_empty() {
             return;

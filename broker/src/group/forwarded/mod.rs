@@ -1,8 +1,10 @@
-//! Forwards a group's requests to the source's coordinator while its route is `source`, so that the instances on both clusters are
-//! members of one group. `docs/internals/group-protocol.md#forwarded-groups` explains the rules.
+//! Forwards a group's requests to the source's coordinator while its route is `source`, so that the instances
+//! on both clusters are members of one group. `docs/internals/group-protocol.md#forwarded-groups` explains
+//! the rules.
 //!
-//! The API handlers check the client's ACLs, and then call a [`Forwarder`] instead of the coordinator. For each request, the forwarder
-//! chooses a side under the group's lock. A member that cannot be forwarded goes to this broker's coordinator, which holds it.
+//! The API handlers check the client's ACLs, and then call a [`Forwarder`] instead of the coordinator. For
+//! each request, the forwarder chooses a side under the group's lock. A member that cannot be forwarded goes
+//! to this broker's coordinator, which holds it.
 
 mod adoption;
 mod classic;
@@ -32,7 +34,8 @@ use crate::forward::group::{SourceFailure, SourceGroup};
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
-/// Some clients retry a coordinator's error without a backoff, and each retry may open a connection to the source.
+/// Some clients retry a coordinator's error without a backoff, and each retry may open a connection to the
+/// source.
 const FAILURE_DELAY: Duration = Duration::from_millis(200);
 
 /// Handles one client's request for a group that has forwarding switched on, whatever its route is.
@@ -146,7 +149,8 @@ impl<'a> Forwarder<'a> {
         }
     }
 
-    /// Waits until an operation of the link has made the condition true, or another broker coordinates the group.
+    /// Waits until an operation of the link has made the condition true, or another broker coordinates the
+    /// group.
     async fn until(&self, condition: impl Fn(&Group) -> bool) {
         let changed = Arc::clone(&self.group.lock().released);
         loop {
@@ -167,7 +171,8 @@ impl<'a> Forwarder<'a> {
         self.until(move |group| group.roster.term != term).await;
     }
 
-    /// Updates the roster with the source's response. `None` if the members have changed their coordinator since the request.
+    /// Updates the roster with the source's response. `None` if the members have changed their coordinator
+    /// since the request.
     fn record<T>(&self, request: &InFlight, update: impl FnOnce(&mut Roster, Now) -> T) -> Option<T> {
         self.change(|group, now, _| {
             (group.roster.term == request.term).then(|| update(&mut group.roster, now))
@@ -178,8 +183,9 @@ impl<'a> Forwarder<'a> {
         self.change(|group, now, _| group.roster.problems.raise(obstacle, now));
     }
 
-    /// Reports a failure to the link, and replaces it with the one error that every client retries for every group request. Older
-    /// Java clients throw COORDINATOR_NOT_AVAILABLE from `poll()` if OffsetFetch returns it.
+    /// Reports a failure to the link, and replaces it with the one error that every client retries for every
+    /// group request. Older Java clients throw COORDINATOR_NOT_AVAILABLE from `poll()` if OffsetFetch returns
+    /// it.
     async fn checked<T>(&self, result: Result<T, SourceFailure>) -> Result<T, ResponseError> {
         match result {
             Ok(response) => {

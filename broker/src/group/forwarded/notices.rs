@@ -23,7 +23,8 @@ const DELIVERED_WITHIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Notice {
-    /// This client is a forwarded member. Its ListOffsets requests name no group, and go to the partitions' leaders.
+    /// This client is a forwarded member. Its ListOffsets requests name no group, and go to the partitions'
+    /// leaders.
     Member { client_id: String, principal: String },
     /// A producer commits this group's offsets in transactions.
     Transactional { group: String },

@@ -1,6 +1,6 @@
-//! OffsetCommit and OffsetFetch of a forwarded group. Only members are forwarded: no coordinator divides the partitions between
-//! consumers that use `assign()`, so both deployments would consume every record. The exception is an offset reset by Kafka's tools,
-//! which the source accepts only while the group is empty.
+//! OffsetCommit and OffsetFetch of a forwarded group. Only members are forwarded: no coordinator divides the
+//! partitions between consumers that use `assign()`, so both deployments would consume every record. The
+//! exception is an offset reset by Kafka's tools, which the source accepts only while the group is empty.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::group::state::Group;
 /// The member's heartbeats wait behind its commit, so this is well below the shortest session timeout.
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(2);
 const STALLED_FOR_MS: u64 = 4_000;
-/// The default client IDs of the Java admin client. Nothing else distinguishes a reset from the commit of a consumer that uses `assign()`.
+/// The default client IDs of the Java admin client. Nothing else distinguishes a reset from the commit of a
+/// consumer that uses `assign()`.
 const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 impl Forwarder<'_> {
@@ -73,8 +74,8 @@ impl Forwarder<'_> {
         Ok(results)
     }
 
-    /// Rejects offsets that mean another record on the other cluster. The member is then held from its next heartbeat, even if this
-    /// broker has not seen its subscription.
+    /// Rejects offsets that mean another record on the other cluster. The member is then held from its next
+    /// heartbeat, even if this broker has not seen its subscription.
     fn check_identical(
         &self,
         topics: &BTreeSet<String>,
@@ -103,8 +104,9 @@ impl Forwarder<'_> {
         group.released.notify_waiters();
     }
 
-    /// After a producer cutover, the target has each record first. A member on the source that took over an offset beyond its log
-    /// would reset its position. The source's end offset proves nothing, because a direct write raises it too.
+    /// After a producer cutover, the target has each record first. A member on the source that took over an
+    /// offset beyond its log would reset its position. The source's end offset proves nothing, because a
+    /// direct write raises it too.
     async fn await_confirmed(&self, mut offsets: Vec<((String, i32), i64)>) -> Result<(), E> {
         let image = self.broker.metadata.image();
         offsets.retain(|((name, _), _)| image.topic(name).is_some_and(|topic| topic.is_written_back()));
@@ -149,14 +151,14 @@ impl Forwarder<'_> {
             }
         }
         self.await_confirmed(offsets).await?;
-        // Sarama now compares these offsets with the end offsets, and resets a position that is beyond them. A broker that has just
-        // started has missed the last announcement.
+        // Sarama now compares these offsets with the end offsets, and resets a position that is beyond them.
+        // A broker that has just started has missed the last announcement.
         self.member_notice().broadcast(self.broker).await;
         Ok(Some(found))
     }
 
-    /// A classic OffsetFetch request names no member. Most clients send it on the connection of their other group requests, but
-    /// franz-go joins on a separate one.
+    /// A classic OffsetFetch request names no member. Most clients send it on the connection of their other
+    /// group requests, but franz-go joins on a separate one.
     fn is_sender(&self, member: &ForwardedMember, topics: &[(String, Vec<i32>)]) -> bool {
         if member.connection_id == self.ctx.connection_id {
             return true;

@@ -8,7 +8,8 @@ use towpath_wire::private::{ForwardingProblem, ForwardingProblemKind as Kind};
 use crate::forward::group::SourceFailure;
 use crate::group::classic::Now;
 
-/// A problem ends when no request has met it for this long. A held member sends a request at least every `park_max_ms`.
+/// A problem ends when no request has met it for this long. A held member sends a request at least every
+/// `park_max_ms`.
 const REPORTED_FOR_MS: u64 = 25_000;
 /// A shorter outage is an ordinary change of the source's coordinator.
 const OUTAGE_MIN_MS: i64 = 3_000;

@@ -1,4 +1,5 @@
-//! What the coordinator knows about a group's forwarded members. Nothing of it is stored: their heartbeats rebuild the list.
+//! What the coordinator knows about a group's forwarded members. Nothing of it is stored: their heartbeats
+//! rebuild the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::server::ClientContext;
 
 /// Kafka's default session timeout, for members whose own is unknown.
 pub(super) const DEFAULT_SESSION_MS: u64 = 45_000;
-/// Counted from the last such commit, or from the last request of a member that is held for it. It outlasts an application's restart.
+/// Counted from the last such commit, or from the last request of a member that is held for it. It outlasts
+/// an application's restart.
 pub(super) const TRANSACTIONAL_FOR_MS: u64 = 120_000;
 const EXPIRY_INTERVAL_MS: u64 = 500;
 
@@ -27,7 +29,8 @@ pub(in crate::group) struct Roster {
     pub(super) members: BTreeMap<String, ForwardedMember>,
     /// Members that are no longer forwarded, and that the source still has.
     pub(super) departed: BTreeMap<String, ForwardedMember>,
-    /// Members without partitions whose coordinator has changed, until they join again or this time passes (monotonic ms).
+    /// Members without partitions whose coordinator has changed, until they join again or this time passes
+    /// (monotonic ms).
     pub(super) moved: BTreeMap<String, u64>,
     /// Counts the changes of the coordinator.
     pub(super) term: u64,
@@ -89,7 +92,8 @@ impl ForwardedMember {
     }
 }
 
-/// Whether a member has revoked all its partitions before this join. Only cooperative members keep some (KIP-429).
+/// Whether a member has revoked all its partitions before this join. Only cooperative members keep some
+/// (KIP-429).
 pub(super) fn claims_nothing(protocols: &[Protocol]) -> bool {
     protocols
         .iter()

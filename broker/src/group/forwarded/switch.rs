@@ -49,7 +49,8 @@ impl Group {
         }
     }
 
-    /// Members without partitions become held members. The others get UNKNOWN_MEMBER_ID, and drop their partitions.
+    /// Members without partitions become held members. The others get UNKNOWN_MEMBER_ID, and drop their
+    /// partitions.
     fn receive_members(&mut self, now: Now, fx: &mut Effects) {
         self.roster.term += 1;
         self.roster.foreign_topics.clear();
@@ -125,7 +126,8 @@ impl Forwarder<'_> {
         response
     }
 
-    /// Removes members in the background, so that the source's next rebalance does not wait for their sessions to expire.
+    /// Removes members in the background, so that the source's next rebalance does not wait for their
+    /// sessions to expire.
     pub(super) fn remove_from_source(&self, members: impl IntoIterator<Item = (String, ForwardedMember)>) {
         let mut members: Vec<_> = members.into_iter().collect();
         if members.is_empty() {

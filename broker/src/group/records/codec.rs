@@ -1,7 +1,7 @@
 //! Kafka's primitive types, as far as the records of `__consumer_offsets` need them.
 //!
-//! Another coordinator or an old version may have written the records, so every length is checked against the bytes
-//! that remain.
+//! Another coordinator or an old version may have written the records, so every length is checked against the
+//! bytes that remain.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use towpath_wire::varint;

@@ -7,9 +7,9 @@
 //! | 3, 5 to 8 | group, and member | a group that uses the consumer protocol (`consumer`) |
 //! | 30002 | group | its route (Towpath's; Kafka's readers skip unknown key versions) |
 //!
-//! A tombstone (a record without value) removes what its key names. Offsets and groups are written in value version
-//! 3, which every Apache Kafka since 2.1 reads (offsets with an expiry of their own in version 1), and read in all
-//! versions.
+//! A tombstone (a record without value) removes what its key names. Offsets and groups are written in value
+//! version 3, which every Apache Kafka since 2.1 reads (offsets with an expiry of their own in version 1),
+//! and read in all versions.
 
 mod codec;
 mod consumer;

@@ -2,15 +2,16 @@
 //!
 //! The rules are Apache Kafka's (`Cleaner.cleanInto`, `CleanedTransactionMetadata`, KIP-98, KIP-534):
 //!
-//! - Below [`Bounds::end`] the last record of each key stays, but a tombstone only until its delete horizon. What
-//!   lies at or after the end stays as it is, byte for byte.
+//! - Below [`Bounds::end`] the last record of each key stays, but a tombstone only until its delete horizon.
+//!   What lies at or after the end stays as it is, byte for byte.
 //! - A record without a key is removed: it can't be overwritten, and a compacted topic accepts none.
-//! - The first time that a tombstone stays, or a marker whose transaction has no batch left, its batch gets a delete
-//!   horizon: now and `delete.retention.ms`.
-//! - The records of aborted transactions are removed at once. A marker is removed when no batch of its transaction is
-//!   left and its horizon has passed.
-//! - The last batch of each live producer stays even without records, so that its sequence can be restored from the
-//!   log. So does the last batch below the end, so that readers get past the records removed before it.
+//! - The first time that a tombstone stays, or a marker whose transaction has no batch left, its batch gets a
+//!   delete horizon: now and `delete.retention.ms`.
+//! - The records of aborted transactions are removed at once. A marker is removed when no batch of its
+//!   transaction is left and its horizon has passed.
+//! - The last batch of each live producer stays even without records, so that its sequence can be restored
+//!   from the log. So does the last batch below the end, so that readers get past the records removed before
+//!   it.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -151,7 +152,8 @@ impl Cleaner {
         self.counts
     }
 
-    /// The aborted transactions of which nothing is left, as producer and marker, once all batches were cleaned.
+    /// The aborted transactions of which nothing is left, as producer and marker, once all batches were
+    /// cleaned.
     pub fn forgotten(&self) -> Vec<(i64, i64)> {
         let all = self
             .known
@@ -161,7 +163,8 @@ impl Cleaner {
         all.filter(|(_, marker)| *marker < self.bounds.end && !self.abort_markers.contains(marker)).collect()
     }
 
-    /// Applies the rules to the next batch. Fails if it is damaged: then this partition must not be compacted.
+    /// Applies the rules to the next batch. Fails if it is damaged: then this partition must not be
+    /// compacted.
     pub fn clean(&mut self, batch: &Batch) -> Result<Cleaned, BatchError> {
         let (records, bytes) = (u64::try_from(batch.record_count()).unwrap_or(0), batch.size_bytes() as u64);
         self.counts.records_read += records;

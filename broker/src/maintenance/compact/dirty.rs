@@ -1,4 +1,5 @@
-//! Which partitions have something to compact, and how urgent it is (Kafka's `LogCleanerManager`, KIP-58, KIP-354).
+//! Which partitions have something to compact, and how urgent it is (Kafka's `LogCleanerManager`, KIP-58,
+//! KIP-354).
 
 use std::sync::Arc;
 
@@ -32,11 +33,11 @@ impl Candidate {
     }
 }
 
-/// What a pass over this partition would do; `None` if its topic is not compacted here, or nothing may be compacted
-/// now.
+/// What a pass over this partition would do; `None` if its topic is not compacted here, or nothing may be
+/// compacted now.
 ///
-/// Records that a link has not written back yet are not compacted, and overwrite nothing: the source must get every
-/// record to assign the same offsets.
+/// Records that a link has not written back yet are not compacted, and overwrite nothing: the source must get
+/// every record to assign the same offsets.
 pub(super) async fn candidate(
     partition: &Arc<Partition>,
     dirty_bytes_min: u64,
@@ -105,8 +106,8 @@ fn first_range(ranges: &[SegmentRange], first_dirty: i64) -> Option<&SegmentRang
     ranges.iter().find(|range| range.last_offset >= first_dirty)
 }
 
-/// Bytes of a range before and after the boundary, up to the bound. Reads its page index only if one of them lies
-/// within it.
+/// Bytes of a range before and after the boundary, up to the bound. Reads its page index only if one of them
+/// lies within it.
 async fn split(
     partition: &Partition,
     range: &SegmentRange,

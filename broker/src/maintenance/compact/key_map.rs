@@ -1,7 +1,7 @@
 //! The last offset of each key, in a table of fixed size (Kafka's `SkimpyOffsetMap`).
 //!
-//! Keys are identified by 128 bits of a keyed hash. Two keys of one partition that share them are not to be expected
-//! unless the hash itself breaks, and no client knows the hash's key.
+//! Keys are identified by 128 bits of a keyed hash. Two keys of one partition that share them are not to be
+//! expected unless the hash itself breaks, and no client knows the hash's key.
 
 /// Bytes that one entry takes.
 pub(super) const ENTRY_BYTES: usize = size_of::<Slot>();
@@ -35,8 +35,8 @@ impl KeyMap {
         self.slots.len() * ENTRY_BYTES
     }
 
-    /// Whether `keys` more keys fit. An empty map grows to fit them: otherwise a batch with more keys than the bound
-    /// allows could never be compacted.
+    /// Whether `keys` more keys fit. An empty map grows to fit them: otherwise a batch with more keys than
+    /// the bound allows could never be compacted.
     pub fn admit(&mut self, keys: usize) -> bool {
         let fits = self.len + keys <= self.slots.len() * FULL_EIGHTHS / 8;
         if !fits && self.len == 0 {
@@ -61,7 +61,8 @@ impl KeyMap {
         Some(self.slots[self.find(self.hash(key))].offset).filter(|offset| *offset != EMPTY)
     }
 
-    /// The slot that holds the hash, or the empty one where it belongs. Ends, because the table is never full.
+    /// The slot that holds the hash, or the empty one where it belongs. Ends, because the table is never
+    /// full.
     fn find(&self, hash: [u64; 2]) -> usize {
         let mut at = (hash[0] % self.slots.len() as u64) as usize;
         while self.slots[at].offset != EMPTY && self.slots[at].hash != hash {

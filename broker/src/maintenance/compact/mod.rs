@@ -1,12 +1,13 @@
 //! Log compaction: of topics with `cleanup.policy=compact`, every key keeps its last record.
 //!
-//! Owns the choice of what is compacted when ([`dirty`]), the rules of what stays ([`cleaner`]) and the pass that
-//! rewrites segments by them ([`pass`]). Never touches what is not in a committed segment, below the high watermark
-//! and below the last stable offset. Offsets, log start and high watermark never change. One task compacts all
-//! partitions.
+//! Owns the choice of what is compacted when ([`dirty`]), the rules of what stays ([`cleaner`]) and the pass
+//! that rewrites segments by them ([`pass`]). Never touches what is not in a committed segment, below the
+//! high watermark and below the last stable offset. Offsets, log start and high watermark never change. One
+//! task compacts all partitions.
 //!
-//! How far a partition is compacted is an entry of the metadata ([`crate::metadata::entry::CompactionAdvanced`]), not
-//! derived: no trace of a pass is left in a segment in which nothing had to change, and merging mixes segments.
+//! How far a partition is compacted is an entry of the metadata
+//! ([`crate::metadata::entry::CompactionAdvanced`]), not derived: no trace of a pass is left in a segment in
+//! which nothing had to change, and merging mixes segments.
 
 mod cleaner;
 mod dirty;
@@ -34,8 +35,8 @@ use pass::{Done, Interrupted, Pass};
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
     rewrite_locks: Arc<RewriteLocks>,
-    /// Where damage or a segment that is too large was found: the partition is skipped until its log starts after
-    /// that offset.
+    /// Where damage or a segment that is too large was found: the partition is skipped until its log starts
+    /// after that offset.
     uncleanable: HashMap<(Uuid, i32), i64>,
 }
 
@@ -45,8 +46,8 @@ impl Compactor {
         Compactor { shared, rewrite_locks, uncleanable: HashMap::new() }
     }
 
-    /// Compacts what is due once per interval until the broker stops. A pass that is cancelled leaves nothing half
-    /// done.
+    /// Compacts what is due once per interval until the broker stops. A pass that is cancelled leaves nothing
+    /// half done.
     pub(super) async fn run(mut self, registry: Arc<PartitionRegistry>, stopping: CancellationToken) {
         let work = async {
             loop {

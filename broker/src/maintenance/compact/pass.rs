@@ -1,5 +1,5 @@
-//! One pass over one partition: find the last record of each key in the new part, then rewrite the log up to there,
-//! range by range from its start, and finally move the boundary.
+//! One pass over one partition: find the last record of each key in the new part, then rewrite the log up to
+//! there, range by range from its start, and finally move the boundary.
 //!
 //! ```text
 //! scan  [first dirty, end)            keys ─▶ map; the end is where the map is full, or the bound
@@ -7,10 +7,10 @@
 //! CompactionAdvanced { end }
 //! ```
 //!
-//! Each committed run is valid by itself: for every record that it removed, the log has a later one with the same
-//! key. So a pass may end anywhere; the next one begins at the same boundary and finds less to do. Runs in which
-//! nothing changes are written only where they join small ranges: merging skips what it has merged often enough, even
-//! if compaction makes that small again.
+//! Each committed run is valid by itself: for every record that it removed, the log has a later one with the
+//! same key. So a pass may end anywhere; the next one begins at the same boundary and finds less to do. Runs
+//! in which nothing changes are written only where they join small ranges: merging skips what it has merged
+//! often enough, even if compaction makes that small again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,8 +144,8 @@ impl Pass {
         Ok(Done { compacted_to: end, counts, is_full })
     }
 
-    /// The partition's view, if its topic is still compacted here. A pass takes long, and the policy may change
-    /// meanwhile: what it has removed until then is gone, the rest stays.
+    /// The partition's view, if its topic is still compacted here. A pass takes long, and the policy may
+    /// change meanwhile: what it has removed until then is gone, the rest stays.
     fn compacted_view(&self) -> Result<Arc<View>, Interrupted> {
         let view = self.partition.view();
         let view = view.filter(|view| view.settings.cleanup.compact);
@@ -303,8 +303,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Moves the boundary: everything below `offset` is compacted. If this fails, the next pass begins where this one
-    /// did and changes nothing.
+    /// Moves the boundary: everything below `offset` is compacted. If this fails, the next pass begins where
+    /// this one did and changes nothing.
     async fn advance(&self, offset: i64) -> Result<(), Interrupted> {
         let (topic_id, partition) = (self.partition.name.topic_id, self.partition.name.index);
         let entry = CompactionAdvanced { topic_id, partition, offset };

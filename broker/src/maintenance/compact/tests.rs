@@ -1,4 +1,5 @@
-//! Compaction: the rules against a naive model, and the task through partitions with uploads, crashes and restarts.
+//! Compaction: the rules against a naive model, and the task through partitions with uploads, crashes and
+//! restarts.
 
 mod bench;
 mod beside_merging;

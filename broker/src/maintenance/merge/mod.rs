@@ -3,10 +3,10 @@
 //! ```text
 //! plan (pure) ─▶ per slice: one read per object, pages verified, one object put ─▶ all committed together
 //! ```
-//! One merge runs at a time. It holds one slice (`merge_bytes_max`) and one object's index in memory, and skips the
-//! partition that is being compacted. Commits and the end of a compaction pass wake it; idle it costs nothing. After
-//! each slice it sleeps for as long as the slice took, which leaves half of the store's capacity to uploads and
-//! reads.
+//! One merge runs at a time. It holds one slice (`merge_bytes_max`) and one object's index in memory, and
+//! skips the partition that is being compacted. Commits and the end of a compaction pass wake it; idle it
+//! costs nothing. After each slice it sleeps for as long as the slice took, which leaves half of the store's
+//! capacity to uploads and reads.
 
 mod plan;
 
@@ -103,7 +103,8 @@ impl Merger {
         let foreign =
             image.placements().filter(|(_, placement)| placement.owner != self.shared.config.node_id);
         self.excluded.foreign = foreign.map(|(id, _)| id).collect();
-        // The guard must not borrow `self`: a failed merge updates `self.excluded` while the partitions are locked.
+        // The guard must not borrow `self`: a failed merge updates `self.excluded` while the partitions are
+        // locked.
         let locks = self.rewrite_locks.clone();
         let (job, _guard) = loop {
             self.excluded.partition = locks.compacting();

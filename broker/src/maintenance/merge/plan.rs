@@ -1,8 +1,9 @@
 //! Plans merges: a pure function from an image to the next job.
 //!
 //! Objects of one generation are merged by age: all objects of the oldest few layers at once, so that every
-//! partition's neighbouring ranges meet and the sources are left without references. The job is cut into slices:
-//! partitions that follow one another in every object, so that one request per object reads all of a slice.
+//! partition's neighbouring ranges meet and the sources are left without references. The job is cut into
+//! slices: partitions that follow one another in every object, so that one request per object reads all of a
+//! slice.
 //!
 //! Requests per GiB, with segments of S, n layers at once and slices of at most B: a job of n·S bytes reads
 //! ⌈n·S/B⌉ slices with n requests each, and writes one object per slice. With S = 32 MiB and B = 96 MiB:
@@ -20,10 +21,10 @@
 //! uploading: segment, commit    64             64                     64 (and 64 for snapshots too large for the
 //!                                                                     commit)
 //! ```
-//! Half of a run (4 MiB) is what one read-ahead asks for. Merging runs of that length would save a reader nothing,
-//! and cost the broker a read and a write of every byte: at 300 MB/s, twice the CPU time of everything else. Requests
-//! that tombstone and delete objects come at most once per `maintenance_interval`, whatever their number. On S3 a
-//! read costs a twelfth of a write.
+//! Half of a run (4 MiB) is what one read-ahead asks for. Merging runs of that length would save a reader
+//! nothing, and cost the broker a read and a write of every byte: at 300 MB/s, twice the CPU time of
+//! everything else. Requests that tombstone and delete objects come at most once per `maintenance_interval`,
+//! whatever their number. On S3 a read costs a twelfth of a write.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -32,7 +33,8 @@ use uuid::Uuid;
 use crate::metadata::{Image, ObjectId, PartitionSegments, SegmentRange};
 use crate::storage::StorageConfig;
 
-/// Gaps of up to this size between two ranges of a slice are read along: that costs less than another request.
+/// Gaps of up to this size between two ranges of a slice are read along: that costs less than another
+/// request.
 const GAP_BYTES_MAX: u64 = 256 * 1024;
 
 /// The bounds of merging.
@@ -178,8 +180,8 @@ fn weigh(image: &Image, rules: &Rules, excluded: &Excluded) -> HashMap<ObjectId,
     weights
 }
 
-/// All objects of the oldest layers of a generation, if there are enough for a run of the target size, or as many
-/// as the bound allows.
+/// All objects of the oldest layers of a generation, if there are enough for a run of the target size, or as
+/// many as the bound allows.
 fn oldest_layers(
     image: &Image,
     rules: &Rules,
@@ -239,8 +241,8 @@ fn slices(
     slices
 }
 
-/// The first run of ranges that move, in pieces of at most `bytes_max`. What lies after a range that stays is left to
-/// a later job: an object holds each partition only once.
+/// The first run of ranges that move, in pieces of at most `bytes_max`. What lies after a range that stays is
+/// left to a later job: an object holds each partition only once.
 fn first_run(held: &PartitionSegments, bytes_max: u64, moves: impl Fn(&SegmentRange) -> bool) -> Vec<Run> {
     let mut pieces: Vec<Run> = Vec::new();
     let mut bytes = 0;

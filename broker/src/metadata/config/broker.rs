@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use super::{ConfigDef, ConfigType, TOPIC_CONFIGS};
 
-/// The broker configs that tools read: settings from the broker's own file, which are read-only, and the defaults of
-/// topic configs, which can be altered at runtime.
+/// The broker configs that tools read: settings from the broker's own file, which are read-only, and the
+/// defaults of topic configs, which can be altered at runtime.
 pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
     let of_topics = TOPIC_CONFIGS.iter().filter_map(ConfigDef::on_brokers);
     let mut all: Vec<ConfigDef> = FROM_FILE.iter().copied().chain(of_topics).collect();

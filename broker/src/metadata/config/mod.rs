@@ -1,9 +1,9 @@
-//! The config tables: name, type, default, rule and description of every key of topics, groups and brokers. Only
-//! describes and validates values.
+//! The config tables: name, type, default, rule and description of every key of topics, groups and brokers.
+//! Only describes and validates values.
 //!
-//! Names, types, defaults and limits are those of Apache Kafka 4.1 (`TopicConfig`, `LogConfig`, `GroupConfig`). Where
-//! an older version allows more values, its wider limit is kept, because a mirror topic copies its source's configs
-//! unchanged.
+//! Names, types, defaults and limits are those of Apache Kafka 4.1 (`TopicConfig`, `LogConfig`,
+//! `GroupConfig`). Where an older version allows more values, its wider limit is kept, because a mirror topic
+//! copies its source's configs unchanged.
 
 mod broker;
 mod group;
@@ -44,8 +44,8 @@ pub struct ConfigDef {
     pub rule: Rule,
     /// Whether only the broker itself sets it.
     pub read_only: bool,
-    /// For topic configs: the broker config that holds the default for topics without a value of their own (Kafka's
-    /// `ServerTopicConfigSynonyms`).
+    /// For topic configs: the broker config that holds the default for topics without a value of their own
+    /// (Kafka's `ServerTopicConfigSynonyms`).
     pub broker_name: Option<&'static str>,
     /// The description in DescribeConfigs.
     pub doc: &'static str,

@@ -51,8 +51,8 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The value of a config that is set on a topic with these configs, or else on brokers. An invalid value (written by
-/// another version) counts as not set.
+/// The value of a config that is set on a topic with these configs, or else on brokers. An invalid value
+/// (written by another version) counts as not set.
 pub fn value_set<'a>(name: &str, configs: &'a Configs, brokers: BrokerDefaults<'a>) -> Option<&'a str> {
     let config = topic_config(name)?;
     let own = configs.get(name).map(String::as_str);

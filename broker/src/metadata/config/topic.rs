@@ -252,7 +252,8 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     )
     .default("false")
     .set_on_brokers_as("unclean.leader.election.enable"),
-    // Removed in Kafka 4.0, and still sent by older tools. Without a default they are only listed where they are set.
+    // Removed in Kafka 4.0, and still sent by older tools. Without a default they are only listed where they
+    // are set.
     ConfigDef::new(
         "message.downconversion.enable",
         ConfigType::Boolean,

@@ -8,8 +8,8 @@ use super::Rejection;
 use crate::address::address;
 use crate::metadata::image::{BrokerImage, Image};
 
-/// Registers a broker under its node id; a later registration replaces an earlier one and raises the epoch. Rejected
-/// if the broker must be alone and another one is registered.
+/// Registers a broker under its node id; a later registration replaces an earlier one and raises the epoch.
+/// Rejected if the broker must be alone and another one is registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistered {
     /// Its node id.

@@ -22,8 +22,8 @@ pub enum StateChange {
     /// A broker that does not reach a majority requests a sign of life through the store.
     Challenged,
     Responded,
-    /// Raises the broker's epoch, which voids its later entries. With `challenge`, the entry is valid only while the broker has not
-    /// responded to that challenge.
+    /// Raises the broker's epoch, which voids its later entries. With `challenge`, the entry is valid only
+    /// while the broker has not responded to that challenge.
     Down {
         taker: Incarnation,
         challenge: Option<u64>,

@@ -1,16 +1,17 @@
 //! The encoding of entries.
 //!
-//! One slot of the shared log holds several groups of entries (proposals that waited together); a group takes effect
-//! as a whole or not at all.
+//! One slot of the shared log holds several groups of entries (proposals that waited together); a group takes
+//! effect as a whole or not at all.
 //!
 //! ```text
 //! slot:  format u8 = 1 | flags u8 = 0 | groups varint | group…
 //! group: entries varint | entry…
 //! entry: kind u8 | version u8 = 1 | flags u8 = 0 | length varint | body
 //! ```
-//! Rare kinds have a JSON body; those with many ranges have a binary one. The flags are reserved, for example for
-//! compression. A change that an older broker must not ignore, even one more field, raises the entry's version: a
-//! broker that finds an unknown kind, version or flag stops instead of replaying to a different image.
+//! Rare kinds have a JSON body; those with many ranges have a binary one. The flags are reserved, for example
+//! for compression. A change that an older broker must not ignore, even one more field, raises the entry's
+//! version: a broker that finds an unknown kind, version or flag stops instead of replaying to a different
+//! image.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;

@@ -6,8 +6,8 @@ use uuid::Uuid;
 use super::Rejection;
 use crate::metadata::image::Image;
 
-/// Advances the offset up to which a partition is compacted: below it no key has more than one record. Follows the
-/// [`super::SegmentsMerged`] of the pass. Repeating it is no error.
+/// Advances the offset up to which a partition is compacted: below it no key has more than one record.
+/// Follows the [`super::SegmentsMerged`] of the pass. Repeating it is no error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionAdvanced {
     /// The topic.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::Rejection;
 use crate::metadata::{Image, PartitionId};
 
-/// Committed together with that snapshot. The partitions are named, because an upload that was cut before a partition arrived may
-/// be committed after the arrival.
+/// Committed together with that snapshot. The partitions are named, because an upload that was cut before a
+/// partition arrived may be committed after the arrival.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoffsAbsorbed {
     /// Each with its tenure.

@@ -6,8 +6,9 @@ use uuid::Uuid;
 use super::Rejection;
 use crate::metadata::image::{EpochStart, Image};
 
-/// Raises a partition's leader epoch. On a mirror this happens before the first batch of that epoch becomes visible:
-/// if a commit carries an epoch above the advertised one, Java consumers read nothing and report no error.
+/// Raises a partition's leader epoch. On a mirror this happens before the first batch of that epoch becomes
+/// visible: if a commit carries an epoch above the advertised one, Java consumers read nothing and report no
+/// error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderEpochRaised {
     /// The topic.

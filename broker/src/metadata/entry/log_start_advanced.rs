@@ -8,10 +8,11 @@ use uuid::Uuid;
 use super::Rejection;
 use crate::metadata::image::Image;
 
-/// Advances a partition's log start; ranges entirely before it are removed from the index. Repeating it is no error.
+/// Advances a partition's log start; ranges entirely before it are removed from the index. Repeating it is no
+/// error.
 ///
-/// Only valid from the newest registration of a broker: one that was replaced may have more in its log than its
-/// successor.
+/// Only valid from the newest registration of a broker: one that was replaced may have more in its log than
+/// its successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogStartAdvanced {
     /// The broker that serves the partition.

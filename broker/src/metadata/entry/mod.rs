@@ -1,9 +1,9 @@
 //! The persistent entry kinds, one file each, and how each one changes the image.
 //!
-//! An entry is checked twice. [`Entry::validate`] checks the entry alone, when it is proposed: rules that a later
-//! version may change (config values, names) belong there. [`super::Image::apply`] checks it against the image, at
-//! every replay: only rules that never change belong there, or two versions would replay the same log to different
-//! images.
+//! An entry is checked twice. [`Entry::validate`] checks the entry alone, when it is proposed: rules that a
+//! later version may change (config values, names) belong there. [`super::Image::apply`] checks it against
+//! the image, at every replay: only rules that never change belong there, or two versions would replay the
+//! same log to different images.
 
 mod acls_created;
 mod acls_deleted;
@@ -499,8 +499,8 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// What failed, and what to do about it, for rules that keep a broker from starting. Clients get the others, as one
-    /// text.
+    /// What failed, and what to do about it, for rules that keep a broker from starting. Clients get the
+    /// others, as one text.
     pub fn problem(&self) -> Problem {
         match self {
             Rejection::NotAlone { node_id, address } => Problem::new(

@@ -8,8 +8,8 @@ use super::Rejection;
 use crate::metadata::image::Image;
 use crate::metadata::segments::ObjectId;
 
-/// Removes the tombstone of an object that was deleted. A late put or commit must not bring the object back: from now
-/// on only objects begun after the tombstone can be committed.
+/// Removes the tombstone of an object that was deleted. A late put or commit must not bring the object back:
+/// from now on only objects begun after the tombstone can be committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectDeleted {
     /// The object.

@@ -8,8 +8,8 @@ use super::Rejection;
 use crate::metadata::image::Image;
 use crate::metadata::segments::ObjectId;
 
-/// Tombstones an unreferenced object: later commits of its id are rejected, so it can be deleted after the grace
-/// period.
+/// Tombstones an unreferenced object: later commits of its id are rejected, so it can be deleted after the
+/// grace period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectTombstoned {
     /// The object.

@@ -14,7 +14,8 @@ use crate::safeguard::Safeguard;
 /// How many transfers the image keeps for the status.
 const HISTORY_MAX: usize = 50;
 
-/// Always committed together with the segment that has the partitions' last records. Deleted partitions are skipped.
+/// Always committed together with the segment that has the partitions' last records. Deleted partitions are
+/// skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionsTransferred {
     pub from: Incarnation,

@@ -46,8 +46,8 @@ impl Quota {
     }
 }
 
-/// How much of a [`Quota`] is allowed per second: a number above zero. Text in JSON, because serde_json may round the last
-/// digit of a number, and each replay must give the same image.
+/// How much of a [`Quota`] is allowed per second: a number above zero. Text in JSON, because serde_json may
+/// round the last digit of a number, and each replay must give the same image.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct PerSecond(f64);

@@ -8,8 +8,8 @@ use super::Rejection;
 use crate::metadata::image::{Image, SnapshotAt, WalPosition};
 use crate::metadata::segments::{ObjectId, ObjectImage, SegmentRange};
 
-/// Adds the ranges of one durable object to the index and advances the WAL boundary past them. Ranges of deleted
-/// topics and of expired offsets are skipped.
+/// Adds the ranges of one durable object to the index and advances the WAL boundary past them. Ranges of
+/// deleted topics and of expired offsets are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentCommitted {
     /// The object, already durable.
@@ -71,7 +71,8 @@ impl SegmentCommitted {
         Ok(())
     }
 
-    /// Every range must begin after the committed end of its partition, including earlier ranges of this entry.
+    /// Every range must begin after the committed end of its partition, including earlier ranges of this
+    /// entry.
     fn check_ranges(&self, image: &Image) -> Result<(), Rejection> {
         let mut ends = std::collections::HashMap::<(Uuid, i32), i64>::new();
         for range in &self.ranges {

@@ -6,9 +6,9 @@ use super::Rejection;
 use crate::metadata::image::Image;
 use crate::metadata::segments::{ObjectId, ObjectImage, SegmentRange};
 
-/// Replaces runs of ranges with ranges of one new, durable object that cover the same offsets (with fewer records
-/// after compaction). A range is skipped if its run has changed in the index, by expiry or another merge; if all are
-/// skipped, the entry takes no effect.
+/// Replaces runs of ranges with ranges of one new, durable object that cover the same offsets (with fewer
+/// records after compaction). A range is skipped if its run has changed in the index, by expiry or another
+/// merge; if all are skipped, the entry takes no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentsMerged {
     /// The new object, already durable.

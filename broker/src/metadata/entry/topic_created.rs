@@ -65,8 +65,8 @@ impl TopicCreated {
     }
 }
 
-/// An existing topic whose name differs only in '.' and '_'. Compares only names that agree up to the first such
-/// character, so that creating many topics takes linear time in practice.
+/// An existing topic whose name differs only in '.' and '_'. Compares only names that agree up to the first
+/// such character, so that creating many topics takes linear time in practice.
 fn colliding(image: &Image, name: &str) -> Option<String> {
     let stem = &name[..name.find(['.', '_'])?];
     image

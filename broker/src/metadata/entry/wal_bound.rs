@@ -8,9 +8,10 @@ use uuid::Uuid;
 use super::Rejection;
 use crate::metadata::image::{Image, WalImage, WalPosition};
 
-/// Binds a broker's WAL to the store. Another WAL is rejected unless the entry names the one that it replaces, either
-/// because that one is sealed or because the loss of its records is accepted. Before a sealed WAL is written again,
-/// it is bound again; until then it stays sealed, even if brokers register and crash.
+/// Binds a broker's WAL to the store. Another WAL is rejected unless the entry names the one that it
+/// replaces, either because that one is sealed or because the loss of its records is accepted. Before a
+/// sealed WAL is written again, it is bound again; until then it stays sealed, even if brokers register and
+/// crash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalBound {
     /// The broker.
@@ -41,7 +42,8 @@ impl WalBound {
         if !bound.is_nil() && self.replaces != Some(bound) {
             return Err(Rejection::OtherWalBound { node_id: self.node_id, bound, offered: self.wal_id });
         }
-        // A new WAL counts from zero. The snapshot stays: it is the producer state for the records in the store.
+        // A new WAL counts from zero. The snapshot stays: it is the producer state for the records in the
+        // store.
         let wals = Arc::make_mut(&mut image.wals);
         let before = wals.remove(&self.node_id).unwrap_or_default();
         let sealed = before.sealed_by.is_some();

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::Rejection;
 use crate::metadata::image::Image;
 
-/// States that the WAL holds no records past its boundary and that its broker has stopped: at the next start a WAL of
-/// another kind may replace it without a loss.
+/// States that the WAL holds no records past its boundary and that its broker has stopped: at the next start
+/// a WAL of another kind may replace it without a loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalSealed {
     /// The broker.

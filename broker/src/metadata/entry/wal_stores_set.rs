@@ -27,8 +27,8 @@ impl WalStores {
     }
 }
 
-/// Follows `WalBound` in the same proposal. It is a kind of its own so that an older broker stops here: that broker would fence
-/// the WAL in the main store, and find it empty.
+/// Follows `WalBound` in the same proposal. It is a kind of its own so that an older broker stops here: that
+/// broker would fence the WAL in the main store, and find it empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalStoresSet {
     pub node_id: i32,

@@ -1,7 +1,8 @@
 //! Puts the source's acknowledgements of one partition into offset order.
 //!
-//! Clients are forwarded on different connections, so a response can overtake the response for earlier offsets. The offsets between
-//! two acknowledgements are direct writes or markers only if no batch that was in flight at the time claims them.
+//! Clients are forwarded on different connections, so a response can overtake the response for earlier
+//! offsets. The offsets between two acknowledgements are direct writes or markers only if no batch that was
+//! in flight at the time claims them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,8 +73,8 @@ impl Acknowledgements {
         }
     }
 
-    /// The forwarded offsets with the markers that are due. A throttled batch can be in flight for long, so this includes the waiting
-    /// acknowledgements whose gaps the markers explain.
+    /// The forwarded offsets with the markers that are due. A throttled batch can be in flight for long, so
+    /// this includes the waiting acknowledgements whose gaps the markers explain.
     pub(super) fn range(&self, progress: &LinkProgress) -> Forwarded {
         let mut forwarded = progress.forwarded;
         let mut markers_due = progress.markers_due;

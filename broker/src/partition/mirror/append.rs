@@ -14,8 +14,8 @@ use crate::metadata::entry::{Entry, LeaderEpochRaised};
 use crate::partition::{AppendError, Partition, Refusal, State, View, WalEntry};
 
 impl Partition {
-    /// Appends batches at their source's offsets, and moves log start and log end with the source. Returns once
-    /// queued; [`Mirrored::durable`] resolves once all of it is durable.
+    /// Appends batches at their source's offsets, and moves log start and log end with the source. Returns
+    /// once queued; [`Mirrored::durable`] resolves once all of it is durable.
     pub async fn append_mirrored(
         &self,
         identity: &MirrorIdentity,
@@ -31,7 +31,8 @@ impl Partition {
         let check =
             |next_producer_id| check_batches(asked.records.clone(), &image.cluster_id, next_producer_id);
         let batches = match check(image.next_producer_id) {
-            // This error halts the mirror, and another broker of a cluster may have allocated the ID a moment ago.
+            // This error halts the mirror, and another broker of a cluster may have allocated the ID a moment
+            // ago.
             Err(Refusal::ProducerIdReserved { .. }) => {
                 let latest = self.shared.metadata.refresh().await;
                 check(latest.map_err(|error| Refusal::Store(error.to_string()))?.next_producer_id)?
@@ -145,13 +146,14 @@ impl Partition {
         Ok(held)
     }
 
-    /// Halts the partition: the source contradicts what it holds. Batches are refused until an operator lifts the
-    /// halt.
+    /// Halts the partition: the source contradicts what it holds. Batches are refused until an operator lifts
+    /// the halt.
     fn halt(&self, offset: i64, reason: &str) {
         let since_ms = self.shared.env.now_ms();
         tracing::error!(partition = %self.name, offset, reason, "mirror partition halted: the source differs from what was mirrored");
         let mut state = self.state.lock();
-        // The WAL must not get a record of a partition that is leaving. The next owner finds the same difference.
+        // The WAL must not get a record of a partition that is leaving. The next owner finds the same
+        // difference.
         if state.is_frozen {
             return;
         }
@@ -197,8 +199,8 @@ impl Partition {
     }
 }
 
-/// The batch under the log's latest leader epoch, if its own is older: consumers take epochs that go back for a truncation, and
-/// rewind. The source's go back once producers have written here and returned to it.
+/// The batch under the log's latest leader epoch, if its own is older: consumers take epochs that go back for
+/// a truncation, and rewind. The source's go back once producers have written here and returned to it.
 fn after_epoch(batch: Batch, latest: i32) -> Batch {
     if !(0..latest).contains(&batch.leader_epoch()) {
         return batch;

@@ -1,7 +1,8 @@
 //! Records that the source has acknowledged to a forwarded producer, and that the mirror does not have yet.
 //!
-//! A client must read its own writes. Readers wait for the mirror, and producers never do: an acknowledgement that depended on the
-//! link would time out while the link is paused or down, and the producer would send the records again.
+//! A client must read its own writes. Readers wait for the mirror, and producers never do: an acknowledgement
+//! that depended on the link would time out while the link is paused or down, and the producer would send the
+//! records again.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use tokio::time::timeout;
 
 use crate::partition::Partition;
 
-/// How long after an acknowledgement readers wait for its records. After that the mirror counts as stalled, and delays no request.
+/// How long after an acknowledgement readers wait for its records. After that the mirror counts as stalled,
+/// and delays no request.
 const MIRRORED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The acknowledgements of one partition that are ahead of its high watermark.
@@ -63,7 +65,8 @@ impl Unmirrored {
 }
 
 impl Partition {
-    /// Notes that the source has acknowledged forwarded records below `end`. Call it before the producer gets its response.
+    /// Notes that the source has acknowledged forwarded records below `end`. Call it before the producer gets
+    /// its response.
     pub fn note_forwarded(&self, end: i64) {
         let high_watermark = self.offsets().high_watermark;
         self.unmirrored.lock().add(Ack { end, at: self.shared.env.elapsed() }, high_watermark);
@@ -74,7 +77,8 @@ impl Partition {
         self.pending().map(|pending| pending.end)
     }
 
-    /// Waits until the mirror has the acknowledged records up to and including `offset`, unless the mirror is stalled.
+    /// Waits until the mirror has the acknowledged records up to and including `offset`, unless the mirror is
+    /// stalled.
     pub async fn await_forwarded(&self, offset: i64) {
         let Some(Pending { end, deadline }) = self.pending() else { return };
         let left = deadline.saturating_sub(self.shared.env.elapsed());

@@ -1,7 +1,9 @@
-//! What a partition knows about the batches that it forwards to its source: their order, and the offsets that they got.
+//! What a partition knows about the batches that it forwards to its source: their order, and the offsets that
+//! they got.
 //!
-//! A transactional producer has changing IDs on the source, so only this partition can check that its sequence numbers continue from
-//! one ID to the next, and after a cutover. Each batch that the source stores is therefore recorded in the WAL before it is acknowledged.
+//! A transactional producer has changing IDs on the source, so only this partition can check that its
+//! sequence numbers continue from one ID to the next, and after a cutover. Each batch that the source stores
+//! is therefore recorded in the WAL before it is acknowledged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,10 +29,12 @@ pub(crate) struct Linked {
     progress: Mutex<LinkProgress>,
     /// Locked after `progress`.
     acknowledgements: Mutex<Acknowledgements>,
-    /// The epoch and last sequence number that were forwarded, of the producers that the source may not know yet.
+    /// The epoch and last sequence number that were forwarded, of the producers that the source may not know
+    /// yet.
     unacknowledged: Mutex<BTreeMap<i64, (i16, i32)>>,
     in_flight: watch::Sender<usize>,
-    /// The end of the WAL after the latest sequence base, which must be durable before a shifted batch is acknowledged.
+    /// The end of the WAL after the latest sequence base, which must be durable before a shifted batch is
+    /// acknowledged.
     pub(super) rebased_below: Mutex<u64>,
 }
 
@@ -79,7 +83,8 @@ impl InFlight {
         self.forwarded_as.transaction.is_some() && self.partition.awaits_retries()
     }
 
-    /// Whether the batch is outside a transaction, and directly follows its producer's last batch in this partition's log.
+    /// Whether the batch is outside a transaction, and directly follows its producer's last batch in this
+    /// partition's log.
     pub fn is_in_sequence_here(&self) -> bool {
         self.forwarded_as.transaction.is_none()
             && self.own.is_some_and(|(own, batch)| {
@@ -95,8 +100,9 @@ impl InFlight {
         })
     }
 
-    /// The source has stored the batch from offset `from` up to `to`. Returns the end of the WAL that must be durable before the producer
-    /// is told. After an error the producer must retry, and the source recognizes the duplicate.
+    /// The source has stored the batch from offset `from` up to `to`. Returns the end of the WAL that must be
+    /// durable before the producer is told. After an error the producer must retry, and the source recognizes
+    /// the duplicate.
     pub fn acknowledged(&self, from: i64, to: i64) -> Result<Option<u64>, Refusal> {
         let partition = &self.partition;
         let (mut state, at_ms) = (partition.state.lock(), partition.shared.env.now_ms());
@@ -140,7 +146,8 @@ impl InFlight {
 }
 
 impl Partition {
-    /// If a transactional batch is a retry: its original, and the end of the WAL that must be durable before the producer is told.
+    /// If a transactional batch is a retry: its original, and the end of the WAL that must be durable before
+    /// the producer is told.
     pub(crate) fn forwarded_before(&self, records: &[u8]) -> Option<(Written, u64)> {
         let (batch, state) = (views(records).next()?.ok()?, self.state.lock());
         state.usable().ok()?;
@@ -179,8 +186,9 @@ impl Partition {
         Ok(InFlight { partition: self.me(), forwarded_as, own, number, _counted })
     }
 
-    /// The source accepts any sequence number from a producer that it does not know. So a batch must not overtake one that this
-    /// broker, or the partition's previous owner, has rejected, and must not repeat one that was written under another producer ID.
+    /// The source accepts any sequence number from a producer that it does not know. So a batch must not
+    /// overtake one that this broker, or the partition's previous owner, has rejected, and must not repeat
+    /// one that was written under another producer ID.
     fn check_order(
         &self,
         batch: &Batch<&[u8]>,

@@ -21,8 +21,8 @@ pub(super) fn check_identity(mirror: Option<&MirrorState>, identity: &MirrorIden
     if mirror.source_cluster_id != identity.source_cluster_id {
         return differs("cluster id", &mirror.source_cluster_id, &identity.source_cluster_id);
     }
-    // A source older than Kafka 2.8 has no topic ids. After its upgrade, the link records the first id on the mirror
-    // topic.
+    // A source older than Kafka 2.8 has no topic ids. After its upgrade, the link records the first id on the
+    // mirror topic.
     let both_known = !mirror.source_topic_id.is_nil() && !identity.source_topic_id.is_nil();
     if both_known && mirror.source_topic_id != identity.source_topic_id {
         return differs("topic id", &mirror.source_topic_id, &identity.source_topic_id);
@@ -30,8 +30,9 @@ pub(super) fn check_identity(mirror: Option<&MirrorState>, identity: &MirrorIden
     Ok(())
 }
 
-/// Splits and checks the batches of a call: complete, uncorrupted, and in order. Those of producers that were forwarded to the source
-/// get their own producer ids back. This cluster has given out all of its ids below `next_producer_id`.
+/// Splits and checks the batches of a call: complete, uncorrupted, and in order. Those of producers that were
+/// forwarded to the source get their own producer ids back. This cluster has given out all of its ids below
+/// `next_producer_id`.
 pub(super) fn check_batches(
     records: Bytes,
     cluster_id: &str,
@@ -64,8 +65,8 @@ fn with_producer_id(batch: &Batch, producer_id: i64) -> Result<Batch, Refusal> {
     Batch::new(bytes.freeze()).map_err(refuse)
 }
 
-/// The log's start and end before the append. Usually they stay; if the source has deleted everything up to the
-/// offset that the link fetched from, the log becomes empty there.
+/// The log's start and end before the append. Usually they stay; if the source has deleted everything up to
+/// the offset that the link fetched from, the log becomes empty there.
 pub(super) fn check_start(asked: &MirrorBatches, log_end: i64) -> Result<(i64, i64), Refusal> {
     let from_offset = asked.from_offset;
     if from_offset <= log_end {
@@ -103,7 +104,8 @@ pub(super) struct Compaction {
     pub here_below: i64,
 }
 
-/// Checks a replayed batch against the batches held at its offsets. `Ok`: it is the same, or a compacted remainder.
+/// Checks a replayed batch against the batches held at its offsets. `Ok`: it is the same, or a compacted
+/// remainder.
 pub(super) fn check_replay(
     replay: &Batch,
     held: &[Batch],
@@ -128,9 +130,10 @@ pub(super) fn check_replay(
     same_records(replay, held, log_start..last_offset + 1, &wanted, compaction)
 }
 
-/// Compares records that the source sent again with the batches held at their offsets. The source's cleaner rewrites
-/// batches, and old formats are converted into other batches each time: so records are compared, not batches. Records
-/// may be missing only where a cleaner removed them. `wanted`: the batch's records within `log`.
+/// Compares records that the source sent again with the batches held at their offsets. The source's cleaner
+/// rewrites batches, and old formats are converted into other batches each time: so records are compared, not
+/// batches. Records may be missing only where a cleaner removed them. `wanted`: the batch's records within
+/// `log`.
 fn same_records(
     replay: &Batch,
     held: &[Batch],
@@ -182,8 +185,8 @@ fn writer(batch: &Batch) -> (i64, i16, bool, bool) {
     (batch.producer_id(), batch.producer_epoch(), batch.is_transactional(), batch.is_control())
 }
 
-/// Checks a batch that begins before our end and ends after it, against the batches held at its offsets. `Ok`: append
-/// it unchanged.
+/// Checks a batch that begins before our end and ends after it, against the batches held at its offsets.
+/// `Ok`: append it unchanged.
 pub(super) fn check_across(
     batch: &Batch,
     held: &[Batch],
@@ -204,7 +207,8 @@ pub(super) fn check_across(
             Ok(())
         };
     };
-    // A fetch from before our end may return a batch that begins with what we hold; a fetch from our end may not.
+    // A fetch from before our end may return a batch that begins with what we hold; a fetch from our end may
+    // not.
     if from_offset < log.end {
         same_records(batch, held, log.clone(), &passed, compaction)?;
         return Err(Refusal::Gap { from_offset, log_end: log.end });

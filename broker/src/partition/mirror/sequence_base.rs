@@ -1,11 +1,13 @@
 //! Shifts the sequence numbers of forwarded batches for a source before Kafka 2.5.
 //!
-//! A running producer gets a new ID on the source after a producer rollback, and a transactional one also with each new counterpart.
-//! Such a source accepts an unknown ID only at sequence number 0 (KIP-360). So the partition records the producer's own sequence number at
-//! which the ID begins, and subtracts it. The mirror adds it again where it restores the producer's own ID.
+//! A running producer gets a new ID on the source after a producer rollback, and a transactional one also
+//! with each new counterpart. Such a source accepts an unknown ID only at sequence number 0 (KIP-360). So the
+//! partition records the producer's own sequence number at which the ID begins, and subtracts it. The mirror
+//! adds it again where it restores the producer's own ID.
 //!
-//! A base is an entry of the producer state under the complement of the producer's ID. The WAL and the snapshots therefore carry it through
-//! restarts and transfers. It does not expire while the topic is linked, because the source may remember the ID for longer.
+//! A base is an entry of the producer state under the complement of the producer's ID. The WAL and the
+//! snapshots therefore carry it through restarts and transfers. It does not expire while the topic is linked,
+//! because the source may remember the ID for longer.
 
 use bytes::{Bytes, BytesMut};
 use towpath_wire::batch::{Batch, shift_sequence, views};
@@ -57,8 +59,9 @@ impl Partition {
         *self.shared.wal.durable().borrow() >= *rebased_below
     }
 
-    /// Records where a counterpart begins, if these admitted records are its first. Their acknowledgement waits for a later WAL entry.
-    /// After a crash before that, the same base results, because it follows the last acknowledged batch.
+    /// Records where a counterpart begins, if these admitted records are its first. Their acknowledgement
+    /// waits for a later WAL entry. After a crash before that, the same base results, because it follows the
+    /// last acknowledged batch.
     pub fn rebase_counterpart(&self, records: &[u8], counterpart: i64) {
         let Some(Ok(batch)) = views(records).next() else { return };
         let (own, mut state) = (producer_of(&batch), self.state.lock());
@@ -78,10 +81,11 @@ impl Partition {
         self.set_base(&mut state, own, counterpart, base);
     }
 
-    /// The source has forgotten a producer, because retention has deleted its records. Returns whether a retry of the batch can succeed.
+    /// The source has forgotten a producer, because retention has deleted its records. Returns whether a
+    /// retry of the batch can succeed.
     ///
-    /// The producer must not learn this while the partition remembers its batches. A Java client before 2.5 would restart at sequence
-    /// number 0 in the same epoch, and a new batch could pass for a duplicate.
+    /// The producer must not learn this while the partition remembers its batches. A Java client before 2.5
+    /// would restart at sequence number 0 in the same epoch, and a new batch could pass for a duplicate.
     pub(super) fn rebase_forgotten(
         &self,
         own: ProducerEpoch,
@@ -110,7 +114,8 @@ impl Partition {
         }
     }
 
-    /// Remembers that a producer ID of the source is a counterpart. The entry is under the complement of that ID, and expires as usual.
+    /// Remembers that a producer ID of the source is a counterpart. The entry is under the complement of that
+    /// ID, and expires as usual.
     pub fn note_counterpart(&self, counterpart: ProducerEpoch) {
         let mut state = self.state.lock();
         if !state.log.producers.0.contains_key(&!counterpart.id) && state.usable().is_ok() {

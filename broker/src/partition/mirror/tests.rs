@@ -143,8 +143,8 @@ async fn other_content_at_the_same_offsets_halts_the_partition_until_the_halt_is
             world.upload().await;
             world.restart().await;
         }
-        // An operator lifts the halt: batches are accepted again after those held, and a restart does not forget
-        // that.
+        // An operator lifts the halt: batches are accepted again after those held, and a restart does not
+        // forget that.
         let lift = MirrorBatches { from_offset: MirrorAppendPartition::LIFT_HALT, ..call(0, &[]) };
         assert_eq!(append_durable(&world, lift).await, (0, 3));
         for number in 3..5 {

@@ -12,8 +12,8 @@ use super::*;
 use crate::server::{Part, Response, head};
 use crate::storage::FilePages;
 
-/// Two uploads with several pages each, in a folder, and no batch in memory; returns the number of records, too.
-/// Checked pages are remembered within `block_cache_bytes_max`.
+/// Two uploads with several pages each, in a folder, and no batch in memory; returns the number of records,
+/// too. Checked pages are remembered within `block_cache_bytes_max`.
 async fn far_behind(block_cache_bytes_max: usize) -> (World, TempDir, i64) {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(LocalFileSystem::new_with_prefix(folder.path()).unwrap());

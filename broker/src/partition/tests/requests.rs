@@ -1,5 +1,5 @@
-//! How many requests a GiB costs, merging and deletion included. At a thirty-second of the usual sizes: what counts
-//! is how segments, slices and runs compare, and so 32 MiB here are what a GiB is there.
+//! How many requests a GiB costs, merging and deletion included. At a thirty-second of the usual sizes: what
+//! counts is how segments, slices and runs compare, and so 32 MiB here are what a GiB is there.
 
 use std::time::Duration;
 

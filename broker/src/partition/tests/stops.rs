@@ -1,5 +1,5 @@
-//! A broker that stops while the store is slow, or down. By the real clock: a paused one would run ahead while the
-//! WAL's thread works.
+//! A broker that stops while the store is slow, or down. By the real clock: a paused one would run ahead
+//! while the WAL's thread works.
 
 use std::time::Duration;
 

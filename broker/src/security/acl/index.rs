@@ -1,7 +1,7 @@
 //! All ACLs of a cluster, and the index by which a decision finds those that concern it.
 //!
-//! A decision looks up the client's principal and `User:*`, and of each the literal name, `*`, and the prefixes of the name.
-//! It costs the same with ten ACLs and with ten thousand, and allocates nothing.
+//! A decision looks up the client's principal and `User:*`, and of each the literal name, `*`, and the
+//! prefixes of the name. It costs the same with ten ACLs and with ten thousand, and allocates nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -112,8 +112,8 @@ impl Acls {
         self.of_type(resource.resource_type).counts.matching(resource.name).next().is_some()
     }
 
-    /// Whether the client may do `operation` on some resource of this type (KIP-679): an ACL allows it for a name or a prefix,
-    /// and none denies it for all that this one allows.
+    /// Whether the client may do `operation` on some resource of this type (KIP-679): an ACL allows it for a
+    /// name or a prefix, and none denies it for all that this one allows.
     pub fn allow_somewhere(
         &self,
         principal: &Principal,
@@ -228,8 +228,8 @@ impl<V> ByPattern<V> {
 
     /// The values of all prefixes of `name`, the longest first.
     ///
-    /// The greatest pattern up to `name` either is a prefix of it, or shares some first characters. No longer prefix can exist
-    /// then, since it would be greater; so the search continues up to what they share.
+    /// The greatest pattern up to `name` either is a prefix of it, or shares some first characters. No longer
+    /// prefix can exist then, since it would be greater; so the search continues up to what they share.
     fn prefixes_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a V> {
         // `None` after the empty prefix, since there is no shorter one.
         let mut longest = Some(name);
@@ -317,8 +317,8 @@ impl Rights {
     /// Those of a super user.
     pub const EVERYTHING: Rights = Rights { allowed: 1 << Operation::All as i8, denied: 0 };
 
-    /// Whether the operation may be done. A denial wins. Only what allows an operation implies others: who may not read may
-    /// still describe.
+    /// Whether the operation may be done. A denial wins. Only what allows an operation implies others: who
+    /// may not read may still describe.
     pub fn permit(self, operation: Operation) -> bool {
         !self.deny(operation) && self.allow(operation)
     }
@@ -331,7 +331,8 @@ impl Rights {
         self.allowed & operation.allowed_by() != 0
     }
 
-    /// Each bit belongs to one ACL: two of the same pattern, principal and host differ in operation or permission.
+    /// Each bit belongs to one ACL: two of the same pattern, principal and host differ in operation or
+    /// permission.
     fn update(&mut self, acl: &Acl, exists: bool) {
         let bits = match acl.permission {
             Permission::Allow => &mut self.allowed,

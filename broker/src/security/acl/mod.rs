@@ -1,7 +1,7 @@
 //! ACLs, in the types of Apache Kafka (`org.apache.kafka.common.acl` and `.resource`).
 //!
-//! [`Acls`] holds all of a cluster and finds those that concern one client and resource. `authorizer` decides by them,
-//! the metadata stores them.
+//! [`Acls`] holds all of a cluster and finds those that concern one client and resource. `authorizer` decides
+//! by them, the metadata stores them.
 
 mod filter;
 mod index;
@@ -92,8 +92,8 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// A host of an ACL or a filter in the one form that is stored. An IPv6 address has several; what is no address stays, and
-/// matches no client, as in Kafka.
+/// A host of an ACL or a filter in the one form that is stored. An IPv6 address has several; what is no
+/// address stays, and matches no client, as in Kafka.
 pub fn canonical_host(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |host| host.to_canonical().to_string())
 }

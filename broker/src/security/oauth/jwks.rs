@@ -1,5 +1,5 @@
-//! The keys that may sign access tokens (RFC 7517), from a file or an https URL. They are reloaded only when clients
-//! authenticate. Loaded keys stay in use until a reload succeeds.
+//! The keys that may sign access tokens (RFC 7517), from a file or an https URL. They are reloaded only when
+//! clients authenticate. Loaded keys stay in use until a reload succeeds.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -66,7 +66,8 @@ impl Jwks {
     /// Reads the keys for the first time.
     ///
     /// # Errors
-    /// The file cannot be used. A URL that does not answer is asked again later: the issuer may start after the broker.
+    /// The file cannot be used. A URL that does not answer is asked again later: the issuer may start after
+    /// the broker.
     pub async fn open(config: &OauthConfig, env: &Env) -> Result<Jwks, Problem> {
         let mut jwks = Jwks {
             place: config.jwks.clone(),
@@ -88,7 +89,8 @@ impl Jwks {
         Ok(jwks)
     }
 
-    /// The keys that may have signed a token with this header. They are read again if it is time, or if there is none.
+    /// The keys that may have signed a token with this header. They are read again if it is time, or if there
+    /// is none.
     pub async fn of(&self, header: &Header, env: &Env) -> Vec<DecodingKey> {
         self.refresh(false, env).await;
         let known = self.known(header);
@@ -299,7 +301,8 @@ mod tests {
     /// What the server of a test answers.
     type Answer = Arc<Mutex<(StatusCode, String)>>;
 
-    /// Serves one answer at `https://localhost:PORT/keys`. Returns the configuration that names it, and its authority's file.
+    /// Serves one answer at `https://localhost:PORT/keys`. Returns the configuration that names it, and its
+    /// authority's file.
     async fn serve(
         issuer: &Issuer,
         answer: &Answer,

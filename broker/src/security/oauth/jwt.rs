@@ -16,11 +16,12 @@ use ring::signature::{
 /// What a token says, by name.
 pub type Claims = serde_json::Map<String, serde_json::Value>;
 
-/// The header of a token. `None`: it is no token, is not signed (`none`), or by a shared secret. Whoever can check that could
-/// sign tokens too.
+/// The header of a token. `None`: it is no token, is not signed (`none`), or by a shared secret. Whoever can
+/// check that could sign tokens too.
 pub fn header(token: &str) -> Option<Header> {
     let header = jsonwebtoken::decode_header(token).ok()?;
-    // `crit` names extensions that a token must not be accepted without (RFC 7515, section 4.1.11). None is known here.
+    // `crit` names extensions that a token must not be accepted without (RFC 7515, section 4.1.11). None is
+    // known here.
     (header.alg.family() != AlgorithmFamily::Hmac && header.crit.is_none()).then_some(header)
 }
 

@@ -17,8 +17,8 @@ pub struct TokenMessage {
 }
 
 impl TokenMessage {
-    /// Reads `n,,^Aauth=Bearer TOKEN^A^A`, where `^A` is the separator. `None`: it is malformed or too long, or
-    /// binds to a channel.
+    /// Reads `n,,^Aauth=Bearer TOKEN^A^A`, where `^A` is the separator. `None`: it is malformed or too long,
+    /// or binds to a channel.
     ///
     /// Other pairs than `auth` are extensions (KIP-342), which this broker has no use for.
     pub fn parse(message: &[u8]) -> Option<TokenMessage> {

@@ -1,5 +1,6 @@
-//! Authentication with access tokens of an identity provider (SASL OAUTHBEARER, RFC 7628): JSON Web Tokens (RFC 7519) that one of
-//! the provider's keys has signed. `jwt` checks the signature, `jwks` has the keys, and [`AccessTokens`] validates the claims.
+//! Authentication with access tokens of an identity provider (SASL OAUTHBEARER, RFC 7628): JSON Web Tokens
+//! (RFC 7519) that one of the provider's keys has signed. `jwt` checks the signature, `jwks` has the keys,
+//! and [`AccessTokens`] validates the claims.
 
 #[cfg(test)]
 pub(crate) mod issuer;

@@ -120,7 +120,8 @@ impl Identity {
     }
 }
 
-/// One TLS handshake between two legacy verifiers that trust `authority`. Returns the error of the side that rejected the other.
+/// One TLS handshake between two legacy verifiers that trust `authority`. Returns the error of the side that
+/// rejected the other.
 async fn handshake(
     authority: &Identity,
     server: &Identity,

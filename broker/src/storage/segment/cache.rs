@@ -57,8 +57,8 @@ impl BlockCache {
         self.state.lock().blocks.contains_key(key)
     }
 
-    /// Adds a block and evicts the least recently used ones until the budget is met. A block larger than the whole
-    /// budget is not cached.
+    /// Adds a block and evicts the least recently used ones until the budget is met. A block larger than the
+    /// whole budget is not cached.
     pub fn put(&self, key: BlockKey, block: Block, bytes: usize) {
         let mut state = self.state.lock();
         if bytes > self.bytes_max || state.blocks.contains_key(&key) {

@@ -10,8 +10,8 @@ use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, pread};
 use towpath_env::Env;
 
-/// The content of a GET response. A file is read into uninitialized memory: `GetResult::bytes` clears it first, which
-/// costs as much as the read.
+/// The content of a GET response. A file is read into uninitialized memory: `GetResult::bytes` clears it
+/// first, which costs as much as the read.
 pub(super) async fn content(env: &Env, found: GetResult) -> Result<Bytes, StoreError> {
     let range = found.range.clone();
     match found.payload {

@@ -1,9 +1,9 @@
-//! Pages that stay in a file of the store until they are sent: for consumers that lag far behind, if the store is a
-//! folder of this machine.
+//! Pages that stay in a file of the store until they are sent: for consumers that lag far behind, if the
+//! store is a folder of this machine.
 //!
-//! The kernel's page cache holds them as well as the block cache could. The kernel sends verified pages from there
-//! without a copy in user space. Others are read one by one, each sent before the next is read, so that their bytes
-//! are still in the processor's cache.
+//! The kernel's page cache holds them as well as the block cache could. The kernel sends verified pages from
+//! there without a copy in user space. Others are read one by one, each sent before the next is read, so that
+//! their bytes are still in the processor's cache.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -32,8 +32,8 @@ pub(super) struct Files {
     suspects: Suspects,
 }
 
-/// Objects with a page that could not be sent. They are read into memory until the broker restarts, because that way
-/// the client gets an error with the reason.
+/// Objects with a page that could not be sent. They are read into memory until the broker restarts, because
+/// that way the client gets an error with the reason.
 type Suspects = Arc<Mutex<HashSet<ObjectId>>>;
 
 /// Permission to have one file open.
@@ -97,8 +97,8 @@ impl FilePages {
         FilePages { object, file: Arc::new((file, open)), path, pages, left, sent: 0, ahead: None }
     }
 
-    /// Limits read-ahead, because others wait for the same disk: [`FilePages::read_ahead`] then requests small
-    /// pieces, which costs more CPU time.
+    /// Limits read-ahead, because others wait for the same disk: [`FilePages::read_ahead`] then requests
+    /// small pieces, which costs more CPU time.
     pub fn share_disk(&mut self) {
         self.ahead = Some(ReadAhead::begin(&self.file.0));
     }
@@ -109,8 +109,8 @@ impl FilePages {
         self.ahead.is_some()
     }
 
-    /// Makes the kernel read what is sent next, including pages after the last one left, where the next fetch begins.
-    /// May wait for the disk.
+    /// Makes the kernel read what is sent next, including pages after the last one left, where the next fetch
+    /// begins. May wait for the disk.
     pub fn read_ahead(&mut self) {
         if let Some(ahead) = &mut self.ahead {
             let next = byte_range(&self.pages[self.left.start..]);
@@ -142,14 +142,15 @@ impl FilePages {
         self.infos().last().map(|last| last.last_offset + 1)
     }
 
-    /// The file and the byte range of the rest of the next page, if that page is verified and may be sent from the
-    /// file: report progress with [`FilePages::sent`]. `None`: use [`FilePages::take`].
+    /// The file and the byte range of the rest of the next page, if that page is verified and may be sent
+    /// from the file: report progress with [`FilePages::sent`]. `None`: use [`FilePages::take`].
     pub fn known(&self) -> Option<(&File, Range<u64>)> {
         let page = self.infos().first().filter(|_| self.pages.is_verified(self.left.start))?;
         Some((&self.file.0, page.position + self.sent as u64..page.position + u64::from(page.length)))
     }
 
-    /// Records that this many bytes of the next page were sent. 0 means that sending failed: the rest must be taken.
+    /// Records that this many bytes of the next page were sent. 0 means that sending failed: the rest must be
+    /// taken.
     pub fn sent(&mut self, bytes: usize) {
         self.sent += bytes;
         match self.infos().first() {
@@ -161,8 +162,8 @@ impl FilePages {
         }
     }
 
-    /// Reads and checks the next page and returns the part not sent yet; `None` once everything is taken. Blocks on
-    /// the disk.
+    /// Reads and checks the next page and returns the part not sent yet; `None` once everything is taken.
+    /// Blocks on the disk.
     pub fn take(&mut self) -> Result<Option<Bytes>, SegmentError> {
         let Some(page) = self.infos().first().copied() else { return Ok(None) };
         let (file, open) = &*self.file;

@@ -7,9 +7,10 @@
 //! trailer  footer position 8 | footer length 4 | footer crc 4 | magic 8
 //! ```
 //!
-//! A page is a run of complete batches of about [`PAGE_BYTES`], the unit of the block cache and of checks. Its CRC
-//! covers the first 21 bytes of each batch. They include the batch's own CRC, which covers the rest. So building a
-//! segment checksums only these bytes, while reading a page checks every byte ([`PageInfo::is_valid`]).
+//! A page is a run of complete batches of about [`PAGE_BYTES`], the unit of the block cache and of checks.
+//! Its CRC covers the first 21 bytes of each batch. They include the batch's own CRC, which covers the rest.
+//! So building a segment checksums only these bytes, while reading a page checks every byte
+//! ([`PageInfo::is_valid`]).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -103,8 +104,9 @@ pub(crate) struct Cover {
     pub last_offset: i64,
 }
 
-/// Builds a segment object without copying the batches. Partitions must be added in the order of topic id and index,
-/// each once: so neighbours in one object are neighbours in all, and merging reads them with one request.
+/// Builds a segment object without copying the batches. Partitions must be added in the order of topic id and
+/// index, each once: so neighbours in one object are neighbours in all, and merging reads them with one
+/// request.
 pub(crate) struct SegmentBuilder {
     object: ObjectId,
     chunks: Vec<Bytes>,
@@ -141,8 +143,8 @@ impl SegmentBuilder {
         self.finish_range(cover, start, pages);
     }
 
-    /// Adds complete pages of other objects, in order. Their checksums are kept, not recomputed, so that a later
-    /// check still detects damage done in between.
+    /// Adds complete pages of other objects, in order. Their checksums are kept, not recomputed, so that a
+    /// later check still detects damage done in between.
     pub fn add_pages(&mut self, cover: Cover, pages: impl IntoIterator<Item = (PageInfo, Bytes)>) {
         let start = self.position;
         let mut joined: Vec<PageInfo> = Vec::new();

@@ -1,7 +1,7 @@
 //! Segments: objects of the store that hold batches of many partitions, indexed by a footer.
 //!
-//! Owns the object format, the block cache and the requests to the store. The metadata says which object holds which
-//! offsets; this module only checks it.
+//! Owns the object format, the block cache and the requests to the store. The metadata says which object
+//! holds which offsets; this module only checks it.
 
 mod cache;
 mod chunk;

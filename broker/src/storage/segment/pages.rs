@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::format::PageInfo;
 
-/// Pages in the order of their offsets. A page is verified if this broker wrote it or has checked it once; this is
-/// remembered as long as the object's index is cached.
+/// Pages in the order of their offsets. A page is verified if this broker wrote it or has checked it once;
+/// this is remembered as long as the object's index is cached.
 #[derive(Debug)]
 pub struct Pages {
     infos: Box<[PageInfo]>,

@@ -1,8 +1,8 @@
 //! Prefetches pages from a remote store for consumers that read a partition sequentially.
 //!
-//! A fetch reads its partitions one after the other, so without this a consumer would wait for one GET request at a time. Prefetched
-//! chunks have their own budget, and enter the block cache only when a consumer reaches them. So they neither evict pages that are
-//! being read, nor are they evicted before they are read.
+//! A fetch reads its partitions one after the other, so without this a consumer would wait for one GET
+//! request at a time. Prefetched chunks have their own budget, and enter the block cache only when a consumer
+//! reaches them. So they neither evict pages that are being read, nor are they evicted before they are read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,13 +21,16 @@ use super::store::{SegmentError, SegmentStore};
 use crate::metadata::{ObjectId, SegmentRange};
 use crate::storage::StorageConfig;
 
-/// A consumer that has not fetched for this long no longer counts, and a chunk that no consumer approached in this time is dropped.
+/// A consumer that has not fetched for this long no longer counts, and a chunk that no consumer approached in
+/// this time is dropped.
 const EXPIRY: Duration = Duration::from_secs(30);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READERS_MAX: usize = 1 << 16;
-/// How many ranges ahead of a consumer are prefetched. Each needs a request, and another one for its object's index.
+/// How many ranges ahead of a consumer are prefetched. Each needs a request, and another one for its object's
+/// index.
 const RANGES_AHEAD_MAX: usize = 8;
-/// With many readers, chunks shrink so that each reader's chunk stays in the block cache, but not below a typical fetch.
+/// With many readers, chunks shrink so that each reader's chunk stays in the block cache, but not below a
+/// typical fetch.
 const CHUNK_BYTES_MIN: u64 = 1 << 20;
 
 /// A topic ID, a partition, and the offset at which a consumer's next fetch would begin.
@@ -96,15 +99,16 @@ impl Prefetches {
         (self.block_cache_bytes / 2 / readers).max(CHUNK_BYTES_MIN).min(self.read_ahead_bytes)
     }
 
-    /// Whether a chunk contains the page. A consumer is approaching that chunk, however slowly, so it does not expire.
+    /// Whether a chunk contains the page. A consumer is approaching that chunk, however slowly, so it does
+    /// not expire.
     pub(super) fn covers(&self, object: ObjectId, page: &PageInfo, now: Duration) -> bool {
         let mut state = self.state.lock();
         let chunk = state.chunk_with(object, page).and_then(|key| state.chunks.get_mut(&key));
         chunk.map(|chunk| chunk.wanted_at = now).is_some()
     }
 
-    /// Waits for the chunk that contains `page`, and returns its pages. `None` also if its request failed: the caller's own
-    /// request then finds the current error.
+    /// Waits for the chunk that contains `page`, and returns its pages. `None` also if its request failed:
+    /// the caller's own request then finds the current error.
     pub(super) async fn take(
         &self,
         object: ObjectId,
@@ -121,8 +125,8 @@ impl Prefetches {
         Some((chunk.pages, chunk.contents.await.ok()?.ok()?))
     }
 
-    /// Records a fetch. If it continued an earlier one, returns how many bytes may be prefetched for its consumer. A client that
-    /// only reads a record here and there causes no prefetching.
+    /// Records a fetch. If it continued an earlier one, returns how many bytes may be prefetched for its
+    /// consumer. A client that only reads a record here and there causes no prefetching.
     fn fetched(&self, before: Reader, after: Reader, now: Duration) -> Option<u64> {
         let mut state = self.state.lock();
         state.expire(now);
@@ -144,8 +148,8 @@ impl SegmentStore {
         self.prefetches.bytes_metric.set(state.bytes as i64);
     }
 
-    /// Prefetches for a consumer whose fetch began at `from` and ended before `next`. `ahead` are the partition's ranges from `next`
-    /// on that are not in the tail cache.
+    /// Prefetches for a consumer whose fetch began at `from` and ended before `next`. `ahead` are the
+    /// partition's ranges from `next` on that are not in the tail cache.
     pub(crate) fn prefetch(
         self: &Arc<Self>,
         (topic_id, partition): (Uuid, i32),
@@ -164,7 +168,8 @@ impl SegmentStore {
         };
         let chunk_bytes = self.prefetches.chunk_bytes();
         let window = share.max(chunk_bytes);
-        // Indexes are requested beyond the window, so that the window does not stall at the start of each object.
+        // Indexes are requested beyond the window, so that the window does not stall at the start of each
+        // object.
         let ranges: Vec<SegmentRange> = ahead.iter().take(RANGES_AHEAD_MAX).copied().collect();
         let segments = self.clone();
         tokio::spawn(async move {
@@ -184,7 +189,8 @@ impl SegmentStore {
         let mut ahead = 0;
         for range in ranges {
             let Ok(pages) = self.pages(range).await else { return };
-            // Pages that a consumer is waiting for are neither cached nor listed here, and would be requested twice.
+            // Pages that a consumer is waiting for are neither cached nor listed here, and would be requested
+            // twice.
             let _not_fetching = self.lane(range).lock().await;
             let mut pages = &pages[pages.partition_point(|page| page.last_offset < next)..];
             while let Some(first) = pages.first() {

@@ -45,8 +45,8 @@ impl SegmentStore {
         self.read_pages(range, &pages, from, end, limits).await
     }
 
-    /// As [`SegmentStore::read`], for batches that are only sent to a client: if the store is a folder, complete
-    /// pages stay in its files until they are sent.
+    /// As [`SegmentStore::read`], for batches that are only sent to a client: if the store is a folder,
+    /// complete pages stay in its files until they are sent.
     pub async fn fetch(
         &self,
         range: &SegmentRange,

@@ -6,12 +6,12 @@ use std::ops::Range;
 
 use rustix::fs::{Advice, fadvise};
 
-/// How far to read ahead. The kernel's own read-ahead requests up to `read_ahead_kb` at once, on some machines 8 MB,
-/// and the `fdatasync` of an acknowledgement queues behind it. With this amount a full replay is as fast and hardly
-/// delays producers.
+/// How far to read ahead. The kernel's own read-ahead requests up to `read_ahead_kb` at once, on some
+/// machines 8 MB, and the `fdatasync` of an acknowledgement queues behind it. With this amount a full replay
+/// is as fast and hardly delays producers.
 const AHEAD_BYTES: u64 = 512 * 1024;
-/// Read-ahead is requested in pieces of this size: a device may accept no more in one request, and the rest would be
-/// dropped.
+/// Read-ahead is requested in pieces of this size: a device may accept no more in one request, and the rest
+/// would be dropped.
 const PIECE_BYTES: u64 = 128 * 1024;
 
 /// The read-ahead of one file, requested piece by piece.

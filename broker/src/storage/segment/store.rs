@@ -113,9 +113,9 @@ impl SegmentStore {
         self.cache.put((object, None), Block::Index(Arc::new(index)), footer_bytes * 2);
     }
 
-    /// Puts an object under a unique name, retrying until it succeeds. Since no other writer uses the name, repeating
-    /// a put with an unknown outcome is safe. (With put-if-absent it would not be: S3 also answers "already exists"
-    /// when two puts collide and neither wins.)
+    /// Puts an object under a unique name, retrying until it succeeds. Since no other writer uses the name,
+    /// repeating a put with an unknown outcome is safe. (With put-if-absent it would not be: S3 also answers
+    /// "already exists" when two puts collide and neither wins.)
     pub async fn put(&self, key: &str, chunks: Vec<Bytes>) {
         let payload = PutPayload::from_iter(chunks);
         let result = retry(&self.env, RetryPolicy::FOREVER, || async {
@@ -123,8 +123,8 @@ impl SegmentStore {
             let mut options = PutOptions::default();
             options.extensions.insert(self.disk_pace.clone());
             let put = async move { store.put_opts(&path, payload, options).await };
-            // A folder is written by blocking threads. An S3 client hashes the whole object in one poll, which would
-            // stall acknowledgements, and it shares its connections with urgent requests.
+            // A folder is written by blocking threads. An S3 client hashes the whole object in one poll,
+            // which would stall acknowledgements, and it shares its connections with urgent requests.
             let put = match &self.files {
                 Some(_) => self.env.bulk().enter(put).await,
                 None => self.env.bulk().offload(put).await,
@@ -141,7 +141,8 @@ impl SegmentStore {
         let _ = result.await;
     }
 
-    /// As [`SegmentStore::put`], for an object that an acknowledgement waits for: it is neither paced nor bulk work.
+    /// As [`SegmentStore::put`], for an object that an acknowledgement waits for: it is neither paced nor
+    /// bulk work.
     pub(crate) async fn put_urgently(&self, key: &str, chunks: Vec<Bytes>) -> Result<(), SegmentError> {
         let (path, payload) = (Path::from(key), PutPayload::from_iter(chunks));
         self.with_retries(|| self.store.put(&path, payload.clone()))
@@ -248,7 +249,8 @@ impl SegmentStore {
             && !self.prefetches.covers(object, page, self.env.elapsed())
     }
 
-    /// The bytes of consecutive pages with one request, bypassing the cache: for work that reads everything once.
+    /// The bytes of consecutive pages with one request, bypassing the cache: for work that reads everything
+    /// once.
     pub async fn pages_uncached(
         &self,
         range: &SegmentRange,
@@ -289,8 +291,8 @@ impl SegmentStore {
         self.get_range(object, GetRange::Bounded(bytes)).await
     }
 
-    /// The pages of a range, out of `bytes` that begin at byte `start` of its object. Each page is checked, and all
-    /// of them against the metadata.
+    /// The pages of a range, out of `bytes` that begin at byte `start` of its object. Each page is checked,
+    /// and all of them against the metadata.
     pub(crate) fn verified(
         &self,
         range: &SegmentRange,
@@ -371,7 +373,8 @@ impl SegmentStore {
         self.with_retries(find).await.map_err(|error| failed(path.as_ref(), error))
     }
 
-    /// Retries a read until the store answers, the error is permanent, or the time of [`READ_RETRIES`] is over.
+    /// Retries a read until the store answers, the error is permanent, or the time of [`READ_RETRIES`] is
+    /// over.
     async fn with_retries<T, F, Fut>(&self, mut read: F) -> Result<T, StoreError>
     where
         F: FnMut() -> Fut,

@@ -7,9 +7,10 @@
 //!         | covered 4 | body crc 4 | head | body | zeros to a multiple of 8
 //! ```
 //!
-//! `crc` covers the frame from `length` on, the head and the first `covered` bytes of the body; `body crc` the rest
-//! of the body. A batch's own verified CRC serves as body crc, so that no byte is checksummed twice. CRCs are seeded
-//! with WAL id and file number: neither an earlier use of the file nor a client's payload can pass for a frame.
+//! `crc` covers the frame from `length` on, the head and the first `covered` bytes of the body; `body crc`
+//! the rest of the body. A batch's own verified CRC serves as body crc, so that no byte is checksummed twice.
+//! CRCs are seeded with WAL id and file number: neither an earlier use of the file nor a client's payload can
+//! pass for a frame.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -111,8 +112,8 @@ pub(super) fn encode_front(
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The positions from `position` on at which a frame may begin. None begins in a page of zeros: its first [`ALIGN`]
-/// bytes hold its length.
+/// The positions from `position` on at which a frame may begin. None begins in a page of zeros: its first
+/// [`ALIGN`] bytes hold its length.
 pub(super) fn possible_starts(content: &[u8], position: usize) -> impl Iterator<Item = usize> {
     let first = position.next_multiple_of(ALIGN);
     let pages = content.get(first..).unwrap_or_default().chunks(ZEROS.len());
@@ -120,8 +121,8 @@ pub(super) fn possible_starts(content: &[u8], position: usize) -> impl Iterator<
     written.flat_map(|(page, start)| (start..start + page.len()).step_by(ALIGN))
 }
 
-/// The head and the body of every frame that `content` still contains, also from an earlier use of the file. Checksums are not
-/// verified, because their seed may be unknown.
+/// The head and the body of every frame that `content` still contains, also from an earlier use of the file.
+/// Checksums are not verified, because their seed may be unknown.
 pub(crate) fn remaining_frames(content: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     possible_starts(content, 0).filter_map(|position| {
         let at = content.get(position..).filter(|at| u32_at(at, 8) == Some(FRAME_MAGIC))?;

@@ -1,8 +1,10 @@
-//! The lease: how long a broker may respond from its state without a new proof that no other broker has taken over.
+//! The lease: how long a broker may respond from its state without a new proof that no other broker has taken
+//! over.
 //!
-//! A proof counts from the moment its request began. So a successor that waits one lease after it has fenced its predecessor
-//! never serves while the predecessor still returns stale responses. The lease is renewed on demand only: a check that finds less
-//! than half of it left requests a proof, and one that finds it expired waits for the proof.
+//! A proof counts from the moment its request began. So a successor that waits one lease after it has fenced
+//! its predecessor never serves while the predecessor still returns stale responses. The lease is renewed on
+//! demand only: a check that finds less than half of it left requests a proof, and one that finds it expired
+//! waits for the proof.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,8 +111,8 @@ impl Lease {
         self.inner.as_ref().is_some_and(|inner| inner.state.receiver_count() > 0)
     }
 
-    /// Renews the lease: a request that began then (by [`Env::elapsed`]) has proved that no other broker had taken
-    /// over.
+    /// Renews the lease: a request that began then (by [`Env::elapsed`]) has proved that no other broker had
+    /// taken over.
     pub(super) fn proved(&self, began: Duration) {
         let Some(inner) = &self.inner else { return };
         let until = began + inner.length;

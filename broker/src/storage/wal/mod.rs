@@ -1,8 +1,9 @@
 //! The write-ahead log: a record in it is durable and may be acknowledged.
 //!
-//! Owns order and durability of records, not their meaning: a record is a small head, a body that is never copied,
-//! and the owner to notify. [`Wal`] is the handle that appenders hold. Its queue feeds one of two writers: [`disk`]
-//! writes to this node's disk, [`object`] to the object store. Both pass the same tests (`conformance`).
+//! Owns order and durability of records, not their meaning: a record is a small head, a body that is never
+//! copied, and the owner to notify. [`Wal`] is the handle that appenders hold. Its queue feeds one of two
+//! writers: [`disk`] writes to this node's disk, [`object`] to the object store. Both pass the same tests
+//! (`conformance`).
 //!
 //! ```text
 //! append ─▶ queue ─┬▶ disk: a thread; one vectored write, one fdatasync ───────┬▶ Owner::durable, in order
@@ -81,14 +82,15 @@ impl Wal {
         self.shared.queued_bytes()
     }
 
-    /// Queues one record and returns its sequence number. Never waits. If the WAL has failed, the owner is notified.
+    /// Queues one record and returns its sequence number. Never waits. If the WAL has failed, the owner is
+    /// notified.
     pub fn append(&self, record: WalRecord) -> u64 {
         self.shared.append(record)
     }
 
-    /// Delays the next write until the result is dropped, so that the records appended meanwhile need one sync. Never hold the
-    /// result across an `await`. The records are not atomic: a crash may keep a prefix of them. They are a step of
-    /// a transaction, so they do not wait for the put budget.
+    /// Delays the next write until the result is dropped, so that the records appended meanwhile need one
+    /// sync. Never hold the result across an `await`. The records are not atomic: a crash may keep a prefix
+    /// of them. They are a step of a transaction, so they do not wait for the put budget.
     pub fn group_writes(&self) -> WriteGroup<'_> {
         WriteGroup { shared: &self.shared, first_sequence: self.shared.open_group() }
     }
@@ -103,8 +105,9 @@ impl Wal {
         self.shared.expedite(below, urgency);
     }
 
-    /// Ends acknowledgements and the lease without a request to the WAL's store. The broker's memory then has every acknowledged
-    /// record, so the next upload can seal the WAL. Puts in flight may still land, so no broker may continue the WAL after that seal.
+    /// Ends acknowledgements and the lease without a request to the WAL's store. The broker's memory then has
+    /// every acknowledged record, so the next upload can seal the WAL. Puts in flight may still land, so no
+    /// broker may continue the WAL after that seal.
     pub fn detach(&self, cause: &WalError) {
         self.lease.revoke();
         let mut queue = self.shared.queue.lock();
@@ -137,7 +140,8 @@ impl Wal {
         self.shared.durable()
     }
 
-    /// Releases the records below this sequence number. The metadata must already say that they are in segments.
+    /// Releases the records below this sequence number. The metadata must already say that they are in
+    /// segments.
     pub fn trim(&self, below: u64) {
         self.shared.trim(below);
     }

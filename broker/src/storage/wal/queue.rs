@@ -38,7 +38,8 @@ pub(super) struct Queue {
     pub waiting_bytes: usize,
     /// How many appenders are in the middle of a group of records.
     open_groups: usize,
-    /// A complete group is waiting. It is written although others are open, so that overlapping groups cannot starve the writer.
+    /// A complete group is waiting. It is written although others are open, so that overlapping groups cannot
+    /// starve the writer.
     has_closed_group: bool,
     next_sequence: u64,
     closed: Vec<oneshot::Sender<()>>,
@@ -55,8 +56,8 @@ pub(super) enum Health {
     Failed(WalError),
 }
 
-/// Tells an owner on another thread: it holds its own lock while it appends. The thread never ends, because glibc's `pthread_detach`
-/// may read the freed stack of one that ends at once.
+/// Tells an owner on another thread: it holds its own lock while it appends. The thread never ends, because
+/// glibc's `pthread_detach` may read the freed stack of one that ends at once.
 fn fail_later(owner: Arc<dyn Owner>, error: WalError) {
     type Failure = (Arc<dyn Owner>, WalError);
     static FAILURES: LazyLock<mpsc::Sender<Failure>> = LazyLock::new(|| {
@@ -220,8 +221,8 @@ impl Shared {
         }
     }
 
-    /// Notifies the owners of a durable group, in order, and publishes `durable_below`. Once the WAL has failed, it
-    /// acknowledges nothing.
+    /// Notifies the owners of a durable group, in order, and publishes `durable_below`. Once the WAL has
+    /// failed, it acknowledges nothing.
     pub fn acknowledge(&self, group: VecDeque<WalRecord>, durable_below: u64) -> Result<(), WalError> {
         if let Health::Failed(error) = &self.queue.lock().health {
             let error = error.clone();

@@ -117,8 +117,8 @@ fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Puts an apostrophe before what a spreadsheet would run as a formula. Where the list separator is a semicolon, a cell can
-/// also begin after a semicolon or a line break inside a quoted field.
+/// Puts an apostrophe before what a spreadsheet would run as a formula. Where the list separator is a
+/// semicolon, a cell can also begin after a semicolon or a line break inside a quoted field.
 fn inert(text: &str) -> String {
     let (mut safe, mut is_at_start) = (String::new(), true);
     for c in text.chars() {

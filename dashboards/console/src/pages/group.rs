@@ -21,7 +21,8 @@ use crate::visit::Visit;
 const MEMBERS_PER_PAGE: usize = 20;
 const FAMILY_ALARMS_MAX: usize = 3;
 
-/// Without `family`, the group is searched in all plans, so that a link needs only the name that the owner knows.
+/// Without `family`, the group is searched in all plans, so that a link needs only the name that the owner
+/// knows.
 pub async fn page(visit: Visit) -> Response {
     let name = visit.query.get("group");
     let family =

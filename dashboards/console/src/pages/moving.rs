@@ -1,4 +1,5 @@
-//! A move as it happens: the step of each group, its pause against the limit, the waves, Abort, and the reverse move afterwards.
+//! A move as it happens: the step of each group, its pause against the limit, the waves, Abort, and the
+//! reverse move afterwards.
 
 use towpath_api::outcome::MoveResult;
 use towpath_api::{GroupStatus, OperationState, OperationView, Outcome};

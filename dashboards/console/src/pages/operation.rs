@@ -1,4 +1,5 @@
-//! One operation: a dry run with its review, a move in progress, or the record of an operation that has ended.
+//! One operation: a dry run with its review, a move in progress, or the record of an operation that has
+//! ended.
 
 use axum::extract::Path;
 use axum::response::Response;

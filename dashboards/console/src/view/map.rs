@@ -1,4 +1,5 @@
-//! The map of a family: its writers, topics, groups and their principals in columns, and the relations between them.
+//! The map of a family: its writers, topics, groups and their principals in columns, and the relations
+//! between them.
 
 use std::collections::BTreeMap;
 

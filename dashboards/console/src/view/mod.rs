@@ -1,4 +1,5 @@
-//! The parts of a page, each with its template. Only a template can produce [`Html`], so every text is escaped.
+//! The parts of a page, each with its template. Only a template can produce [`Html`], so every text is
+//! escaped.
 
 mod chart;
 mod figures;

@@ -29,7 +29,8 @@ pub struct LinkOutcome {
     /// The ACLs and users that the link copies; present if the plan has `security: copy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<AccessCopied>,
-    /// Groups that consume the plan's topics on the source cluster and that no plan moves. Not sent by version 0.1.0.
+    /// Groups that consume the plan's topics on the source cluster and that no plan moves. Not sent by
+    /// version 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unplanned: Option<UnplannedGroups>,
 }

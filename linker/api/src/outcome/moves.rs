@@ -21,7 +21,8 @@ pub struct MovesOutcome {
     pub family: String,
     /// Whether the command was a dry run.
     pub dry_run: bool,
-    /// One entry per group that was attempted, in order; null for a group whose move was rejected before it started.
+    /// One entry per group that was attempted, in order; null for a group whose move was rejected before it
+    /// started.
     pub moves: Vec<Option<GroupOutcome>>,
     /// The group IDs of each wave; present if the plan configures waves and the command was for all groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -141,7 +142,8 @@ pub struct ExecutedMove {
     pub because: String,
     /// The family's clusters.
     pub clusters: ClusterPair,
-    /// The time from the last observed delivery on one cluster until the group could consume on the other, in milliseconds.
+    /// The time from the last observed delivery on one cluster until the group could consume on the other, in
+    /// milliseconds.
     #[schema(required)]
     pub pause_ms: Option<u64>,
     /// The time from the start of the pause until the group was seen consuming again, in milliseconds.
@@ -154,7 +156,8 @@ pub struct ExecutedMove {
     pub pause_max_ms: u64,
     /// Members that the move removed from the group.
     pub evicted: Vec<EvictedMember>,
-    /// How many records the move can have delivered twice; absent if the group did not move, or the cluster that it left did not respond.
+    /// How many records the move can have delivered twice; absent if the group did not move, or the cluster
+    /// that it left did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redelivery: Option<Redelivery>,
     /// The committed offsets at which the group switched clusters.

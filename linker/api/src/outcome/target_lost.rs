@@ -21,7 +21,8 @@ pub struct TargetLostOutcome {
     /// Records that may exist only on the lost cluster; present if the producers had moved there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unwritten: Option<UnwrittenRecords>,
-    /// The groups with `redeploy: rolling` that may have instances with the lost cluster's address. Their owners must redeploy them.
+    /// The groups with `redeploy: rolling` that may have instances with the lost cluster's address. Their
+    /// owners must redeploy them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub to_redeploy: Vec<String>,
 }

@@ -94,7 +94,8 @@ fn describe(
     client: &Client,
     request: DescribeAclsRequest,
 ) -> BoxFuture<'_, Result<Option<Vec<Acl>>, ClientError>> {
-    // Without this filter, Confluent Cloud lists each account by an integer ID instead of the resource ID that its users know.
+    // Without this filter, Confluent Cloud lists each account by an integer ID instead of the resource ID
+    // that its users know.
     let is_confluent = client.managed_service() == Some(ManagedService::ConfluentCloud);
     let request = request.with_principal_filter(is_confluent.then(|| text("UserV2:*")));
     let is_of_cluster = request.resource_type_filter == ResourceType::Cluster as i8;
@@ -138,8 +139,8 @@ fn parse_all(answer: &DescribeAclsResponse) -> Vec<Acl> {
     found
 }
 
-/// Kafka accepts an ACL with any operation on any resource, such as ClusterAction on a topic. Such an ACL has no effect
-/// and is not copied. The operations of a topic include those of a group.
+/// Kafka accepts an ACL with any operation on any resource, such as ClusterAction on a topic. Such an ACL has
+/// no effect and is not copied. The operations of a topic include those of a group.
 fn applies_to_family(operation: &Operation) -> bool {
     *operation == Operation::All || ResourceType::Topic.operations().contains(operation)
 }

@@ -1,4 +1,5 @@
-//! Finds out which cluster each bootstrap address leads to, because a change in DNS or at a load balancer can switch it.
+//! Finds out which cluster each bootstrap address leads to, because a change in DNS or at a load balancer can
+//! switch it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,7 +114,8 @@ async fn locate_all(
     addresses.iter().cloned().zip(destinations).collect()
 }
 
-/// The two clusters may need different logins. The login of the `expected` side comes first, because brokers log each failure.
+/// The two clusters may need different logins. The login of the `expected` side comes first, because brokers
+/// log each failure.
 pub async fn locate(address: &str, source: &Cluster, target: &Cluster, expected: Side) -> Destination {
     let clusters = match expected {
         Side::Source => [source, target],
@@ -144,7 +146,8 @@ async fn switched_in_broker(source: &Cluster, target: &Cluster) -> Option<Vec<St
     if !target.client.supports(LINK_GROUP, FORWARDS_SINCE) {
         return Some(Vec::new());
     }
-    // The broker waits for the source before it responds. On a shared connection, that would delay the requests of a move.
+    // The broker waits for the source before it responds. On a shared connection, that would delay the
+    // requests of a move.
     let client = Client::connect(target.config.clone(), target.client.env().clone()).await.ok()?;
     let access = forwarding_access(&client, &source.id).await.ok()?;
     Some(access.map(|access| access.switched_addresses).unwrap_or_default())

@@ -1,4 +1,5 @@
-//! Whether a cluster's ACLs are its only source of permissions. Only then do they prove that an application has no access.
+//! Whether a cluster's ACLs are its only source of permissions. Only then do they prove that an application
+//! has no access.
 
 use towpath_wire::client::admin::{ConfigResource, describe_configs, describe_topic_configs};
 use towpath_wire::client::{Client, ManagedService};
@@ -35,7 +36,8 @@ pub struct OtherGrants {
 }
 
 impl Authorizer {
-    /// Also recognizes Confluent Server by the configs of a linked topic, which the service may always describe.
+    /// Also recognizes Confluent Server by the configs of a linked topic, which the service may always
+    /// describe.
     pub async fn of_source(client: &Client, linked: &[String]) -> Authorizer {
         let authorizer = Authorizer::of(client).await;
         if !matches!(authorizer, Authorizer::Unidentified) {

@@ -1,4 +1,5 @@
-//! Queries a bundled broker about the brokers of its store, and evaluates the result for the CLI and the console.
+//! Queries a bundled broker about the brokers of its store, and evaluates the result for the CLI and the
+//! console.
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,

@@ -25,8 +25,8 @@ pub struct StopCheck<'a> {
     kind: ResourceType,
     /// Towpath's principals, as far as its logins show them.
     own: Vec<String>,
-    /// Whether Towpath also has a login without a known name. A listener may map a certificate to any name, and
-    /// `User:ANONYMOUS` is not only Towpath.
+    /// Whether Towpath also has a login without a known name. A listener may map a certificate to any name,
+    /// and `User:ANONYMOUS` is not only Towpath.
     has_unknown_login: bool,
 }
 
@@ -34,7 +34,8 @@ pub struct StopCheck<'a> {
 pub struct Stopped {
     /// A description for the operation's steps and the evidence.
     pub how: String,
-    /// Whether a deny ACL for `User:*` does it, so that no application can share an allowed principal with Towpath.
+    /// Whether a deny ACL for `User:*` does it, so that no application can share an allowed principal with
+    /// Towpath.
     pub denies_everybody: bool,
 }
 
@@ -59,7 +60,8 @@ impl<'a> StopCheck<'a> {
 
     fn new(source: &'a Cluster, kind: ResourceType) -> StopCheck<'a> {
         let service = source.config.security.sasl.as_ref().and_then(Sasl::principal);
-        // The subject is Towpath's principal unless the listener maps it, so the login still counts as unknown in the advice.
+        // The subject is Towpath's principal unless the listener maps it, so the login still counts as
+        // unknown in the advice.
         let security = &source.config.security;
         let subject = security.tls.as_ref().filter(|_| security.sasl.is_none()).and_then(|tls| tls.subject());
         let own = Vec::from_iter(subject.map(|subject| format!("User:{subject}")));

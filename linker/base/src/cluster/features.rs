@@ -1,4 +1,5 @@
-//! What differs between the bundled broker and a Kafka cluster as the target. Other modules test a feature, never the kind.
+//! What differs between the bundled broker and a Kafka cluster as the target. Other modules test a feature,
+//! never the kind.
 
 use kafka_protocol::messages::ApiKey;
 use towpath_api::outcome::TargetKind;
@@ -12,22 +13,23 @@ use crate::error::{LinkerError, Side};
 pub struct TargetFeatures {
     /// For reports and the API.
     pub kind: TargetKind,
-    /// The target stores batches unchanged at the source's offsets (MirrorAppend). Otherwise the link writes committed records as
-    /// an ordinary producer, and keeps an offset map.
+    /// The target stores batches unchanged at the source's offsets (MirrorAppend). Otherwise the link writes
+    /// committed records as an ordinary producer, and keeps an offset map.
     pub keeps_offsets: bool,
-    /// A topic's configs name its link and its source topic, and only the link writes to it or deletes from it. Otherwise the
-    /// offset map records which topics are the link's.
+    /// A topic's configs name its link and its source topic, and only the link writes to it or deletes from
+    /// it. Otherwise the offset map records which topics are the link's.
     pub has_mirror_topics: bool,
-    /// The target accepts every topic config of the source. Otherwise configs that describe how a cluster runs, such as
-    /// `segment.bytes`, stay as the target's operators set them.
+    /// The target accepts every topic config of the source. Otherwise configs that describe how a cluster
+    /// runs, such as `segment.bytes`, stay as the target's operators set them.
     pub copies_cluster_configs: bool,
-    /// The durability of a record depends on its partition's replicas and leader elections, not on an object store.
+    /// The durability of a record depends on its partition's replicas and leader elections, not on an object
+    /// store.
     pub relies_on_replicas: bool,
-    /// The target holds consumers by a group's route, and can move a share of its partitions (LinkGroup). Otherwise the link
-    /// joins the group as a holder.
+    /// The target holds consumers by a group's route, and can move a share of its partitions (LinkGroup).
+    /// Otherwise the link joins the group as a holder.
     pub routes_groups: bool,
-    /// The target forwards produce requests to the source, and switches all topics at once (LinkTopics). Otherwise producers
-    /// change clusters by themselves, and the link mirrors in both directions meanwhile.
+    /// The target forwards produce requests to the source, and switches all topics at once (LinkTopics).
+    /// Otherwise producers change clusters by themselves, and the link mirrors in both directions meanwhile.
     pub forwards_producers: bool,
     /// Producers can run transactions on the target, and commit a group's offsets in them.
     pub has_transactions: bool,

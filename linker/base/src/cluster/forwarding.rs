@@ -12,7 +12,8 @@ use super::acls::acls_on;
 use crate::cluster::permissions::cluster_operations;
 use crate::error::{LinkerError, Side};
 
-/// Checks the target's version and its `sources:`, but not the authorizers. `target` has sent a request before.
+/// Checks the target's version and its `sources:`, but not the authorizers. `target` has sent a request
+/// before.
 ///
 /// # Errors
 /// The target does not respond, or rejects the service's private requests.
@@ -81,7 +82,8 @@ async fn has_authorizer(cluster: &Client) -> Result<bool, ClientError> {
     }
     match acls_on(cluster, (ResourceType::Group, "towpath")).await {
         Ok(acls) => Ok(acls.is_some()),
-        // An old or managed cluster does not show its ACLs. If it requires a login, it is assumed to restrict access.
+        // An old or managed cluster does not show its ACLs. If it requires a login, it is assumed to restrict
+        // access.
         Err(ClientError::Unsupported { .. }) => {
             let security = &cluster.config().security;
             Ok(security.sasl.is_some()

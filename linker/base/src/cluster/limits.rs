@@ -1,4 +1,5 @@
-//! What a source cluster cannot guarantee, as `discover`, `doctor` and `link` report it before anything is changed.
+//! What a source cluster cannot guarantee, as `discover`, `doctor` and `link` report it before anything is
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -110,7 +111,8 @@ const ROWS: &[Row] = &[
     },
 ];
 
-/// Empty for a current Apache Kafka and for the bundled broker. Boxed, because the commands that await it are nested deeply.
+/// Empty for a current Apache Kafka and for the bundled broker. Boxed, because the commands that await it are
+/// nested deeply.
 pub fn limits(client: &Client) -> BoxFuture<'_, Vec<ClusterLimit>> {
     Box::pin(async move {
         if client.supports(MIRROR_APPEND, 0) {

@@ -1,6 +1,7 @@
-//! Checks whether clusters are reachable. Each cluster is probed every two seconds over a dedicated connection, so that an outage
-//! is detected within seconds even if other requests are blocked. Status, `/readyz`, metrics, alerts and the log report the
-//! result. The same connection queries bundled brokers for their status.
+//! Checks whether clusters are reachable. Each cluster is probed every two seconds over a dedicated
+//! connection, so that an outage is detected within seconds even if other requests are blocked. Status,
+//! `/readyz`, metrics, alerts and the log report the result. The same connection queries bundled brokers for
+//! their status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -159,8 +160,8 @@ impl Reachability {
         self.clusters.iter().filter_map(unreachable).collect()
     }
 
-    /// Whether the cluster could not be reached at some time since `start`, on the monotonic clock: that explains
-    /// requests that failed since then.
+    /// Whether the cluster could not be reached at some time since `start`, on the monotonic clock: that
+    /// explains requests that failed since then.
     pub fn was_unreachable_since(&self, cluster: &str, start: Duration) -> bool {
         self.clusters.get(cluster).is_some_and(|asked| {
             let history = asked.history.lock();

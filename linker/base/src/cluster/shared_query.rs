@@ -11,7 +11,8 @@ use towpath_wire::client::ClientError;
 
 use super::Cluster;
 
-/// A value for each cluster. Two names of one cluster have separate values, because their logins may have different permissions.
+/// A value for each cluster. Two names of one cluster have separate values, because their logins may have
+/// different permissions.
 #[derive(Default)]
 pub struct PerCluster<T>(Mutex<BTreeMap<(String, String), Arc<T>>>);
 
@@ -21,7 +22,8 @@ impl<T: Default> PerCluster<T> {
     }
 }
 
-/// A query serves the callers that were waiting when it began. Its result is therefore as current as that of their own queries.
+/// A query serves the callers that were waiting when it began. Its result is therefore as current as that of
+/// their own queries.
 pub struct SharedQuery<T> {
     /// The number of queries that have begun.
     begun: AtomicU64,

@@ -14,8 +14,8 @@ use crate::error::LinkerError;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CatalogConfig {
-    /// Without `url`: the folder or bucket of the tables, written like `store` and separate from it. With `url`: the name of the
-    /// warehouse, if the REST catalog needs one.
+    /// Without `url`: the folder or bucket of the tables, written like `store` and separate from it. With
+    /// `url`: the name of the warehouse, if the REST catalog needs one.
     #[serde(default)]
     pub warehouse: Option<String>,
     /// The base URL of an Iceberg REST catalog, without `/v1`.
@@ -36,7 +36,8 @@ pub struct CatalogConfig {
     /// The references, as `env:NAME` or `file:PATH`, that a table file may use as its `mask.secret`.
     #[serde(default = "default_mask_secrets")]
     pub mask_secrets: Vec<String>,
-    /// Regular expressions for the topics whose tables the role `operator` may draft and apply. Other topics need an `approver`.
+    /// Regular expressions for the topics whose tables the role `operator` may draft and apply. Other topics
+    /// need an `approver`.
     #[serde(default)]
     pub operator_topics: Vec<TopicPattern>,
 }
@@ -113,7 +114,8 @@ pub(super) fn check(config: &ServiceConfig, place: &str) -> Result<(), LinkerErr
                 "use file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX, or set the `url` of a REST catalog",
             );
         };
-        // Maintenance deletes every unknown file below a table, so a table named `linker.journal` would destroy the journal.
+        // Maintenance deletes every unknown file below a table, so a table named `linker.journal` would
+        // destroy the journal.
         if let Some((other, _)) =
             taken.iter().find(|(_, url)| url.as_ref().is_some_and(|url| overlap(url, &warehouse)))
         {

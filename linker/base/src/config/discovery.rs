@@ -9,15 +9,15 @@ use crate::error::LinkerError;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DiscoveryConfig {
-    /// The clusters to scan, beginning at the start of the service. If the list is empty, the service scans the source of each
-    /// linked or completed family, beginning one interval after its start.
+    /// The clusters to scan, beginning at the start of the service. If the list is empty, the service scans
+    /// the source of each linked or completed family, beginning one interval after its start.
     pub clusters: Vec<String>,
     /// The time between two scans of a cluster. 0 disables the scans.
     pub interval_ms: u64,
     /// The maximum number of requests per second that a scan sends to one broker.
     pub requests_per_s_max: u32,
-    /// Whether a scan fetches records, to find schema IDs, connectors and the last commits of groups. These fetches count
-    /// against the quota of the mirror's principal.
+    /// Whether a scan fetches records, to find schema IDs, connectors and the last commits of groups. These
+    /// fetches count against the quota of the mirror's principal.
     pub reads_records: bool,
 }
 

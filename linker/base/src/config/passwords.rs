@@ -1,4 +1,5 @@
-//! `clusters.NAME.users`: the passwords of the users that a cluster's consumers authenticate as, always given by reference.
+//! `clusters.NAME.users`: the passwords of the users that a cluster's consumers authenticate as, always given
+//! by reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

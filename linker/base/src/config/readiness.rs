@@ -23,12 +23,14 @@ pub const ENTITY_AS_NUMBER: &str = "{entity:number}";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProbeConfig {
-    /// Where a record has its entity: `key`, `header:NAME`, or a JSON pointer into the value. If unset, this is the key.
+    /// Where a record has its entity: `key`, `header:NAME`, or a JSON pointer into the value. If unset, this
+    /// is the key.
     pub entity: Option<RecordField>,
     /// The topics whose records update the features. If the list is empty, all of the group's topics do.
     #[serde(default)]
     pub topics: Vec<String>,
-    /// Samples only records whose fields have these values, such as `/type: click`. Set it if the application skips other records.
+    /// Samples only records whose fields have these values, such as `/type: click`. Set it if the application
+    /// skips other records.
     #[serde(default)]
     pub only: BTreeMap<RecordField, String>,
     /// Reads from Redis.
@@ -41,7 +43,8 @@ pub struct ProbeConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisProbeConfig {
-    /// `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS, without credentials. For a Redis Cluster, this is any node.
+    /// `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS, without credentials. For a Redis Cluster, this
+    /// is any node.
     pub url: String,
     /// The ACL user.
     pub username: Option<String>,
@@ -91,9 +94,11 @@ pub enum FeastValueType {
 pub struct HttpProbeConfig {
     /// The server and its credentials.
     pub server: RestConfig,
-    /// The template of the path and the query, such as `/features/{entity}?debug=true`, without percent-encoding.
+    /// The template of the path and the query, such as `/features/{entity}?debug=true`, without
+    /// percent-encoding.
     pub path: String,
-    /// The template of a JSON body, which makes the request a POST. The string `{entity:number}` becomes a number.
+    /// The template of a JSON body, which makes the request a POST. The string `{entity:number}` becomes a
+    /// number.
     pub body: Option<Value>,
     /// A JSON pointer to the event time in the response.
     pub pointer: String,
@@ -105,10 +110,11 @@ pub struct HttpProbeConfig {
 pub struct FailureConfig {
     /// The component that fails: `broker`, `consumer`, `connector` or `processor`.
     pub kind: FailureKind,
-    /// The program that causes the failure, and its arguments. The service runs it without a shell, for at most a minute.
+    /// The program that causes the failure, and its arguments. The service runs it without a shell, for at
+    /// most a minute.
     pub command: Vec<String>,
-    /// The program that ends the failure, and its arguments. It also runs if the drill is aborted. Omit it if a supervisor restarts
-    /// the component.
+    /// The program that ends the failure, and its arguments. It also runs if the drill is aborted. Omit it if
+    /// a supervisor restarts the component.
     #[serde(default)]
     pub restore: Vec<String>,
     /// The time between the two programs. If unset, `restore` runs immediately.

@@ -23,8 +23,8 @@ pub struct RestConfig {
     /// A bearer token, instead of `username` and `password`. It is read again for each request.
     #[serde(default)]
     pub token: Option<Secret>,
-    /// A PEM file with the CA certificates that the server's certificate is verified against. If unset, the system's trust
-    /// store is used.
+    /// A PEM file with the CA certificates that the server's certificate is verified against. If unset, the
+    /// system's trust store is used.
     #[serde(default)]
     pub ca: Option<PathBuf>,
     /// A PEM file with the client's certificate chain for mutual TLS.

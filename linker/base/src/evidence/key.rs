@@ -1,12 +1,12 @@
 //! The keys that sign evidence.
 //!
-//! A key must be kept apart from the store: anyone who has both can rewrite a chain and sign it. So the service's own key,
-//! generated when none is configured, is in its data folder (`signing-key.pem`, mode 0600; the public half for auditors in
-//! `signing-key.pub.pem`), not beside the chains that it signs. If the folder is lost, so is the key. The service then generates
-//! a new key, and the chain records at which entry it replaced the old one without a signature of the old key
-//! ([`towpath_plans::evidence::Body::KeyReplaced`]); verifying with the old key shows which entries that key covers. To keep
-//! trust across lost folders, configure `signing_key`. When a key is configured later, the service's own key signs the key
-//! rotation.
+//! A key must be kept apart from the store: anyone who has both can rewrite a chain and sign it. So the
+//! service's own key, generated when none is configured, is in its data folder (`signing-key.pem`, mode 0600;
+//! the public half for auditors in `signing-key.pub.pem`), not beside the chains that it signs. If the folder
+//! is lost, so is the key. The service then generates a new key, and the chain records at which entry it
+//! replaced the old one without a signature of the old key ([`towpath_plans::evidence::Body::KeyReplaced`]);
+//! verifying with the old key shows which entries that key covers. To keep trust across lost folders,
+//! configure `signing_key`. When a key is configured later, the service's own key signs the key rotation.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};

@@ -2,9 +2,10 @@
 //!
 //! - [`Ledger`] extends the chain of one family; one service does so at a time.
 //! - [`Archive`] reads the chain of a family that this service does not extend.
-//! - [`signer`] and [`former_signer`] read the keys that sign it; a service without a configured key generates one.
-//! - The pseudonym secret is stored beside the chains, one object per family, so that it outlives the service's folder and can be
-//!   destroyed on its own.
+//! - [`signer`] and [`former_signer`] read the keys that sign it; a service without a configured key
+//!   generates one.
+//! - The pseudonym secret is stored beside the chains, one object per family, so that it outlives the
+//!   service's folder and can be destroyed on its own.
 //!
 //! What entries mean, how they are linked and how a bundle is checked is decided in `plans`.
 

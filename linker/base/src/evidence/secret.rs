@@ -1,8 +1,9 @@
 //! The secret of a family's pseudonyms: 32 random bytes in an object of their own, `evidence-secrets/FAMILY`.
 //!
-//! It is in the store, not in the service's folder, because the folder may be lost, and a record key must keep its
-//! pseudonym for years. It is not part of a chain, because chains are permanent and the secret must be destroyable:
-//! once the object is deleted, the pseudonyms in all bundles cannot be traced to keys any more.
+//! It is in the store, not in the service's folder, because the folder may be lost, and a record key must
+//! keep its pseudonym for years. It is not part of a chain, because chains are permanent and the secret must
+//! be destroyable: once the object is deleted, the pseudonyms in all bundles cannot be traced to keys any
+//! more.
 
 use std::time::Duration;
 

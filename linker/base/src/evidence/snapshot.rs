@@ -1,7 +1,8 @@
-//! The state at a recent slot of a chain, so that the start of a family does not take longer with each day of its evidence.
+//! The state at a recent slot of a chain, so that the start of a family does not take longer with each day of
+//! its evidence.
 //!
-//! A snapshot is only a cache. It counts if this version has signed it with the present key, and if the stored chain leads to its head.
-//! Otherwise the whole chain is replayed, as it is for every export.
+//! A snapshot is only a cache. It counts if this version has signed it with the present key, and if the
+//! stored chain leads to its head. Otherwise the whole chain is replayed, as it is for every export.
 
 use std::time::Duration;
 

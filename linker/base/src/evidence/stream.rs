@@ -1,7 +1,8 @@
 //! A bundle as a stream, so that an export holds only one read of the log in memory.
 //!
-//! The caller has checked the chain in a first pass, because the header names its head, and because a response that has begun
-//! cannot report which entry is invalid. If the store changes an entry between the passes, the bundle fails its verification.
+//! The caller has checked the chain in a first pass, because the header names its head, and because a
+//! response that has begun cannot report which entry is invalid. If the store changes an entry between the
+//! passes, the bundle fails its verification.
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};

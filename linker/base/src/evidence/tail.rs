@@ -78,8 +78,8 @@ impl Tail {
         self.plan
     }
 
-    /// Makes the next lines without adding them to the chain, since their append may fail. From here on they are
-    /// recognised as this service's own.
+    /// Makes the next lines without adding them to the chain, since their append may fail. From here on they
+    /// are recognised as this service's own.
     pub(super) fn draft(&mut self, make: impl FnOnce(&mut Chain) -> Vec<Line>) -> Vec<Line> {
         let lines = make(&mut self.chain.clone());
         self.in_doubt.extend(lines.iter().map(|line| line.hash));

@@ -1,7 +1,7 @@
 //! The local cache, on sled: the diff's progress.
 //!
-//! It may be deleted at any time: everything in it is rebuilt from the two clusters. Flushing it protects against
-//! a crash of the process, not against power loss. sled keeps an exclusive lock on its folder.
+//! It may be deleted at any time: everything in it is rebuilt from the two clusters. Flushing it protects
+//! against a crash of the process, not against power loss. sled keeps an exclusive lock on its folder.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Lookups in the journal's state whose cost does not depend on the number of families. Every family polls, so a poll that visited
-//! all families would make an idle service quadratic.
+//! Lookups in the journal's state whose cost does not depend on the number of families. Every family polls,
+//! so a poll that visited all families would make an idle service quadratic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;

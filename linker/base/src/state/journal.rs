@@ -1,7 +1,7 @@
 //! The journal: decisions in the order they were made, in the target's object store by put-if-absent.
 //!
-//! One service writes it at a time. Each entry goes into the slot that this service expects to be next; a taken slot means that
-//! another service has opened the journal, and this one stops permanently.
+//! One service writes it at a time. Each entry goes into the slot that this service expects to be next; a
+//! taken slot means that another service has opened the journal, and this one stops permanently.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! The lease: a small object that the active service renews while a standby watches it, so that the standby sees when
-//! the service is gone.
+//! The lease: a small object that the active service renews while a standby watches it, so that the standby
+//! sees when the service is gone.
 //!
-//! The lease only determines when to take over. The journal makes a takeover safe: a service that has lost it cannot record
-//! decisions.
+//! The lease only determines when to take over. The journal makes a takeover safe: a service that has lost it
+//! cannot record decisions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +80,8 @@ impl LeaseHolder {
         LeaseHolder { store, env, by: instance.to_owned(), who }
     }
 
-    /// Writes the lease once, then renews it while a standby asks for it, until `stop`. Without a standby that costs one
-    /// small read each time.
+    /// Writes the lease once, then renews it while a standby asks for it, until `stop`. Without a standby
+    /// that costs one small read each time.
     pub async fn keep(&self, stop: &CancellationToken) {
         let mut request = None;
         let mut asked_at = None;

@@ -1,4 +1,5 @@
-//! What the journal records for `towpath migrate`: its options, the stages that remain, and the moves that were rolled back.
+//! What the journal records for `towpath migrate`: its options, the stages that remain, and the moves that
+//! were rolled back.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +79,8 @@ impl Recorded {
             .collect()
     }
 
-    /// Runs before `entry` is applied. A rollback counts from its first entry, so that no move follows while it is in progress.
+    /// Runs before `entry` is applied. A rollback counts from its first entry, so that no move follows while
+    /// it is in progress.
     pub(super) fn track_rollbacks(&mut self, entry: &Entry) {
         let (family, part, is_rolled_back) = match entry {
             Entry::Group(it) if it.verb == Some(MoveKind::Rollback) || it.state == GroupState::SourceOnly => {

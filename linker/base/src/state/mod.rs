@@ -1,4 +1,5 @@
-//! The state of the service. The journal in the target's object store is the source of truth; the cache may be lost.
+//! The state of the service. The journal in the target's object store is the source of truth; the cache may
+//! be lost.
 
 mod armed;
 pub mod cache;

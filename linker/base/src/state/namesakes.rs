@@ -12,8 +12,8 @@ impl Linked {
 }
 
 impl Recorded {
-    /// Whether the group has moved to its target. If one of the clusters has a group with this ID, only that group counts.
-    /// Otherwise, every linked group with this ID must have moved.
+    /// Whether the group has moved to its target. If one of the clusters has a group with this ID, only that
+    /// group counts. Otherwise, every linked group with this ID must have moved.
     pub fn has_group_moved(&self, group: &str, cluster_ids: [&str; 2]) -> bool {
         let mut families = Vec::from_iter(self.with_group(group));
         if families.iter().any(|it| it.linked.uses_any(cluster_ids)) {

@@ -50,7 +50,8 @@ pub enum Entry {
     Together(Vec<Entry>),
     /// Where a connector may run. Version 0.1.0 rejects a journal that has one.
     Connector(Box<ConnectorMove>),
-    /// A move waits until its groups are ready. Versions without `--when-ready` reject a journal that has one.
+    /// A move waits until its groups are ready. Versions without `--when-ready` reject a journal that has
+    /// one.
     Armed(Box<Armed>),
     /// An armed move has ended.
     Disarmed { id: String },
@@ -83,7 +84,8 @@ pub struct Linked {
     /// groups until it is linked again.
     #[serde(default)]
     pub holds_members: bool,
-    /// Identifies this journal as the family's owner on the target. Older journals lack it, and have generation 0.
+    /// Identifies this journal as the family's owner on the target. Older journals lack it, and have
+    /// generation 0.
     #[serde(default)]
     pub tenure: FamilyTenure,
     /// The records before the plan's `start`. Later versions of the plan keep the ranges of the first.

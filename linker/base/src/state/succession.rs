@@ -1,9 +1,9 @@
 //! Waits until the journal's owner is gone, and takes the journal over.
 //!
-//! The owner counts as gone when it has released its lease, or when neither lease nor journal changed over several consecutive
-//! polls. Polls are counted instead of comparing clocks, so that neither a standby that was paused nor a store that was
-//! unavailable makes an owner look dead. A service of version 0.1.0 renews no lease, so its silence means nothing: it never
-//! counts as gone.
+//! The owner counts as gone when it has released its lease, or when neither lease nor journal changed over
+//! several consecutive polls. Polls are counted instead of comparing clocks, so that neither a standby that
+//! was paused nor a store that was unavailable makes an owner look dead. A service of version 0.1.0 renews no
+//! lease, so its silence means nothing: it never counts as gone.
 
 use std::sync::Arc;
 use std::time::Duration;

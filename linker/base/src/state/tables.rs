@@ -38,7 +38,8 @@ pub enum TableChange {
         ends: Vec<i64>,
     },
     Paused,
-    /// Also acknowledges these numbers of invalid records, and of records with a masked field of another type.
+    /// Also acknowledges these numbers of invalid records, and of records with a masked field of another
+    /// type.
     Resumed {
         invalid: u64,
         #[serde(default)]
@@ -78,7 +79,8 @@ pub struct TableRecord {
     pub applied_by: Option<Actor>,
     pub moving: Option<(TableMove, Actor)>,
     pub left_behind_by: Option<String>,
-    /// By family, the end offsets of its remaining cluster when it left the table behind. Later records there may not be copies.
+    /// By family, the end offsets of its remaining cluster when it left the table behind. Later records there
+    /// may not be copies.
     #[serde(default)]
     pub last_mirrored: BTreeMap<String, Vec<i64>>,
     pub invalid_acknowledged: u64,

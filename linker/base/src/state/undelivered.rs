@@ -1,5 +1,6 @@
-//! Decisions that are not yet in the journal because its store is unavailable: a file in the service's `data` directory, with one
-//! group record per line. They are written to the journal first as soon as the store is available.
+//! Decisions that are not yet in the journal because its store is unavailable: a file in the service's `data`
+//! directory, with one group record per line. They are written to the journal first as soon as the store is
+//! available.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};

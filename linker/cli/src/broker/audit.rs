@@ -27,7 +27,8 @@ pub struct Arguments {
     /// Also read every segment in full and verify its checksums
     #[arg(long)]
     checksums: bool,
-    /// The broker's storage.delete_grace_ms; an object that is unreferenced for twice as long is reported as an orphan
+    /// The broker's storage.delete_grace_ms; an object that is unreferenced for twice as long is reported as
+    /// an orphan
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
     grace_ms: u64,
     /// Print one JSON document instead of text

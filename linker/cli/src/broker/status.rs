@@ -1,4 +1,5 @@
-//! `towpath broker status`: the brokers of a store, their load and the latest transfers, as a running broker reports them.
+//! `towpath broker status`: the brokers of a store, their load and the latest transfers, as a running broker
+//! reports them.
 
 use clap::Args;
 use comfy_table::Cell;

@@ -1,4 +1,5 @@
-//! `towpath broker unpin`: returns reassigned partitions to the balancer. Kafka's tool can cancel only a reassignment in progress.
+//! `towpath broker unpin`: returns reassigned partitions to the balancer. Kafka's tool can cancel only a
+//! reassignment in progress.
 
 use clap::Args;
 use serde_json::json;

@@ -5,7 +5,8 @@ use std::ffi::OsStr;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use towpath_plans::gates::{Acceptance, GatedCommand, RISKS};
 
-/// Parses the option for a subcommand that stands for these commands. The service checks which of them a name applies to.
+/// Parses the option for a subcommand that stands for these commands. The service checks which of them a name
+/// applies to.
 #[derive(Clone)]
 pub struct AcceptParser(pub &'static [GatedCommand]);
 

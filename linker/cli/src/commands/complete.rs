@@ -79,7 +79,8 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         }
         families::Asked::Several(selected) => selected,
     };
-    // A shared group depends on the links of the families whose topics it uses, so its own family is completed first.
+    // A shared group depends on the links of the families whose topics it uses, so its own family is
+    // completed first.
     let known: Names = api.get(&["v1", "families"], &[]).await?;
     selected
         .sort_by_key(|family| !known.families.iter().any(|it| it.family == *family && !it.uses.is_empty()));

@@ -1,5 +1,5 @@
-//! `towpath completion SHELL`: shell completion of commands and options, and of the names of families, groups and operations,
-//! which come from the linking service.
+//! `towpath completion SHELL`: shell completion of commands and options, and of the names of families, groups
+//! and operations, which come from the linking service.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -110,7 +110,8 @@ fn words() -> Vec<String> {
     std::env::args().skip_while(|word| word != "--").skip(1).collect()
 }
 
-/// Asks the service that the command line or the environment names. Whatever fails: there is nothing to offer.
+/// Asks the service that the command line or the environment names. Whatever fails: there is nothing to
+/// offer.
 fn ask<T: DeserializeOwned>(path: &[&str], query: &[(&str, String)]) -> Option<T> {
     #[derive(Parser)]
     struct Where {
@@ -127,8 +128,8 @@ fn ask<T: DeserializeOwned>(path: &[&str], query: &[(&str, String)]) -> Option<T
     runtime.block_on(api.get_within(ANSWER_MAX, path, query)).ok()
 }
 
-/// The value of an option on an unfinished command line. Bash hands `http://host:1` over in pieces, cut at each `:`
-/// and `=`.
+/// The value of an option on an unfinished command line. Bash hands `http://host:1` over in pieces, cut at
+/// each `:` and `=`.
 fn value_of(words: &[String], option: &str) -> Option<String> {
     let at = words.iter().position(|word| word.split('=').next() == Some(option))?;
     if let Some((_, value)) = words[at].split_once('=') {

@@ -1,4 +1,5 @@
-//! `towpath discover`: scans a cluster, or fetches the service's latest scan, and proposes families and plans.
+//! `towpath discover`: scans a cluster, or fetches the service's latest scan, and proposes families and
+//! plans.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -65,8 +66,8 @@ pub struct Arguments {
     /// The target cluster's name in plans [default: the only other configured cluster, or else target]
     #[arg(long, value_name = "CLUSTER")]
     target: Option<String>,
-    /// Write the plan of each family to DIR/FAMILY.yaml. With --bootstrap or --command-config, also write the configuration to
-    /// DIR/setup, unless --target names a cluster whose address is not given
+    /// Write the plan of each family to DIR/FAMILY.yaml. With --bootstrap or --command-config, also write the
+    /// configuration to DIR/setup, unless --target names a cluster whose address is not given
     #[arg(long, value_name = "DIR")]
     plans: Option<PathBuf>,
     /// Replace plan files that exist; DIR/setup is never replaced
@@ -162,7 +163,8 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let plans = arguments.plans.as_deref().map(|folder| write_plans(folder, &discovery, arguments.overwrite));
     let plans = plans.transpose()?;
     let mut setup = None;
-    // A scan that sees no family usually lacks permissions, and the next scan would keep what this one configures.
+    // A scan that sees no family usually lacks permissions, and the next scan would keep what this one
+    // configures.
     if let Some((login, folder)) = configured
         && !discovery.proposal.families.is_empty()
     {

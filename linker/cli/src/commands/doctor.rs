@@ -24,7 +24,8 @@ use crate::show::{self, Tone};
 /// Arguments of `towpath doctor`.
 #[derive(Args)]
 pub struct Arguments {
-    /// Also check these plans and table files: their syntax, their permissions, and what `link` or `table apply` checks
+    /// Also check these plans and table files: their syntax, their permissions, and what `link` or
+    /// `table apply` checks
     #[arg(value_name = "PLAN")]
     files: Vec<PathBuf>,
     /// Service configuration file to check [default: setup/service.yaml beside the plan]

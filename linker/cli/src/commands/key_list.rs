@@ -1,6 +1,7 @@
 //! Reads the file of `table erase --keys`, as editors and spreadsheets save it.
 //!
-//! The erasure of a misread key would pass and leave the intended key in the table, so nothing is guessed. No message quotes a key.
+//! The erasure of a misread key would pass and leave the intended key in the table, so nothing is guessed. No
+//! message quotes a key.
 
 use towpath_env::Problem;
 
@@ -113,7 +114,8 @@ fn decoded(bytes: &[u8]) -> Result<String, Problem> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// The rows that are not empty, split at the delimiter that reveals a header, or else at the one that gives the most cells.
+/// The rows that are not empty, split at the delimiter that reveals a header, or else at the one that gives
+/// the most cells.
 fn rows(text: &str, is_header: &dyn Fn(&String) -> bool) -> Result<Vec<Row>, Problem> {
     // The commas of a composite key separate no columns.
     if text.lines().any(is_composite)

@@ -112,7 +112,8 @@ fn refusal(refused: PlanError) -> Failure {
     Failure::new("caller", LinkerError::Plan(refused).problem(), exit::FAILED)
 }
 
-/// Every plan of a folder, in order of names. Other YAML files, such as the service's own, are named and skipped.
+/// Every plan of a folder, in order of names. Other YAML files, such as the service's own, are named and
+/// skipped.
 fn plans_in(folder: &Path) -> Result<Vec<PlanText>, Failure> {
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)?
         .filter_map(|entry| Some(entry.ok()?.path()))

@@ -1,4 +1,5 @@
-//! `towpath migrate PLAN…`: checks all plans, links them, and starts a migration of each family in the service.
+//! `towpath migrate PLAN…`: checks all plans, links them, and starts a migration of each family in the
+//! service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -86,7 +87,8 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         if body.request.dry_run {
             return checks.then(for_real(&arguments)).show(&output);
         }
-        // All plans are linked before any migration starts, so that each family knows the shared groups that read its topics.
+        // All plans are linked before any migration starts, so that each family knows the shared groups that
+        // read its topics.
         let mut links = Parts::new("link");
         for batch in set.batches(unlinked) {
             link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;

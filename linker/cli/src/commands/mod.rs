@@ -28,5 +28,6 @@ pub mod strays;
 pub mod table;
 pub mod watch;
 
-/// Stack of each thread that runs the linking service: without optimization a move needs more than the usual 2 MiB.
+/// Stack of each thread that runs the linking service: without optimization a move needs more than the usual
+/// 2 MiB.
 pub const SERVICE_STACK_BYTES: usize = 16 << 20;

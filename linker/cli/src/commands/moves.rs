@@ -23,7 +23,8 @@ pub struct Arguments {
     /// Move only this consumer group [default: all groups, until a move fails]
     #[arg(long, value_name = "GROUP", add = ArgValueCandidates::new(completion::groups))]
     group: Option<String>,
-    /// Arm the move: wait until the gates pass, and until enough members of each group are on the destination cluster; expires after DURATION [default: 24h]
+    /// Arm the move: wait until the gates pass, and until enough members of each group are on the destination
+    /// cluster; expires after DURATION [default: 24h]
     #[arg(long, value_name = "DURATION", require_equals = true, value_parser = parse_duration)]
     when_ready: Option<Option<u64>>,
     #[arg(long, hide = true)]
@@ -71,7 +72,8 @@ pub struct RollbackArguments {
     /// Proceed although this gate blocks the command, and record that in the evidence; may be repeated
     #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::Rollback, GatedCommand::RollbackProducers]))]
     accept: Vec<Acceptance>,
-    /// Roll back without the target and its store; consumers resume from the offsets last committed to the source
+    /// Roll back without the target and its store; consumers resume from the offsets last committed to the
+    /// source
     #[arg(long, conflicts_with_all = ["when_ready", "accept"])]
     target_lost: bool,
     /// With --target-lost: confirm that the target is stopped and serves no consumers

@@ -28,7 +28,8 @@ pub struct Arguments {
 /// Arguments of `towpath resume`.
 #[derive(Args)]
 pub struct ResumeArguments {
-    /// loss=TOPIC-PARTITION: resume a partition although records were deleted before they were mirrored; may be repeated
+    /// loss=TOPIC-PARTITION: resume a partition although records were deleted before they were mirrored; may
+    /// be repeated
     #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::Resume]))]
     accept: Vec<Acceptance>,
     #[arg(long, hide = true, value_name = "TOPIC-PARTITION")]

@@ -23,7 +23,8 @@ pub struct Arguments {
     /// Show every check of this domain with its findings; the exit code is then this domain's
     #[arg(long, value_name = "DOMAIN", value_parser = one_of(Domain::NAMED))]
     domain: Option<Domain>,
-    /// Also write a printable HTML page, which is the whole evidence report if the token may read the evidence
+    /// Also write a printable HTML page, which is the whole evidence report if the token may read the
+    /// evidence
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Where the service is.

@@ -27,11 +27,12 @@ pub struct Arguments {
     /// Also run the bundled broker with this configuration file, for a trial on one machine
     #[arg(long, value_name = "FILE", conflicts_with = "standby")]
     broker: Option<PathBuf>,
-    /// Wait while another linking service is active on the same store, and take over within 10 s after it stops. Without
-    /// this option, the service takes over immediately
+    /// Wait while another linking service is active on the same store, and take over within 10 s after it
+    /// stops. Without this option, the service takes over immediately
     #[arg(long)]
     standby: bool,
-    /// Exit code to use when another linking service takes over, so that a supervisor does not restart this service
+    /// Exit code to use when another linking service takes over, so that a supervisor does not restart this
+    /// service
     #[arg(long, value_name = "CODE", default_value_t = exit::FAILED)]
     exit_code_if_taken_over: u8,
     /// Print one JSON document on exit, with the cause of a failure
@@ -56,8 +57,8 @@ async fn serve(
     standby: bool,
     exit_code_if_taken_over: u8,
 ) -> ExitResult {
-    // Before anything is opened: what is wrong with the file leaves everything as it is, and a service that runs
-    // already keeps its journal.
+    // Before anything is opened: what is wrong with the file leaves everything as it is, and a service that
+    // runs already keeps its journal.
     let registry = Registry::new();
     let api = Api::new(&config, &registry, crate::evidence::report)?.with_console(towpath_console::console());
     let address = config.http;

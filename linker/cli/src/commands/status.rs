@@ -96,8 +96,8 @@ fn text(seen: &Seen, arguments: &Arguments, output: &Output) -> String {
     }
 }
 
-/// Until interrupted, or the reader of stdout has gone. A service that does not respond for a while is reported and
-/// waited for; one that refuses, or was never there, ends the watch.
+/// Until interrupted, or the reader of stdout has gone. A service that does not respond for a while is
+/// reported and waited for; one that refuses, or was never there, ends the watch.
 async fn watch(api: &Api, arguments: &Arguments, output: &Output) -> ExitResult {
     let env = Env::real();
     let screen = output.is_live().then(screen);

@@ -1,5 +1,5 @@
-//! The clusters of the demo: the bundled broker as the target, and a source. All topic and group names begin with
-//! `towpath-demo-`.
+//! The clusters of the demo: the bundled broker as the target, and a source. All topic and group names begin
+//! with `towpath-demo-`.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -35,7 +35,8 @@ pub const TOPICS: [Topic; 3] = [
     Topic { name: "towpath-demo-carts", partitions: 3 },
     Topic { name: "towpath-demo-searches", partitions: 2 },
 ];
-/// Index in [`GROUPS`] of the group that moves with a rolling redeploy. The other group has a second deployment.
+/// Index in [`GROUPS`] of the group that moves with a rolling redeploy. The other group has a second
+/// deployment.
 pub const RANKER: usize = 0;
 /// The family's groups.
 pub const GROUPS: [Group; 2] = [
@@ -81,7 +82,8 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    /// Starts the target, and the stand-in unless `legacy` names a real Kafka. If it `is_secure`, both serve only who logs in.
+    /// Starts the target, and the stand-in unless `legacy` names a real Kafka. If it `is_secure`, both serve
+    /// only who logs in.
     ///
     /// # Errors
     /// A broker does not start, or the legacy cluster does not answer.
@@ -189,7 +191,8 @@ impl Clusters {
         self.source.cluster_id()
     }
 
-    /// Names of the demo that the source knows: left behind by a demo that could not clean up, or made by this one.
+    /// Names of the demo that the source knows: left behind by a demo that could not clean up, or made by
+    /// this one.
     ///
     /// # Errors
     /// The source does not answer.

@@ -1,5 +1,5 @@
-//! One consumer of a group, as a consumer owner runs it: a thread with a librdkafka consumer that reads, commits as
-//! it goes, and records all of it in the ledger.
+//! One consumer of a group, as a consumer owner runs it: a thread with a librdkafka consumer that reads,
+//! commits as it goes, and records all of it in the ledger.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -111,7 +111,8 @@ impl Member {
         self.controls.restarts.load(Ordering::Acquire)
     }
 
-    /// librdkafka reports a lost connection as an error, and reconnects by itself. From now on, such reports do not count.
+    /// librdkafka reports a lost connection as an error, and reconnects by itself. From now on, such reports
+    /// do not count.
     pub fn expect_disconnects(&self) {
         self.controls.expects_disconnects.store(true, Ordering::Release);
     }
@@ -277,8 +278,8 @@ impl Owner {
                 }
             }
             Err(error) => {
-                // A rebalance: the next commit takes them along. Or evicted from the group: what was read and not
-                // committed comes again elsewhere.
+                // A rebalance: the next commit takes them along. Or evicted from the group: what was read and
+                // not committed comes again elsewhere.
                 tracing::debug!("{}: commit: {error}", spec.name);
                 let mut held = self.positions.lock();
                 for (at, offset) in positions {

@@ -19,7 +19,8 @@ use crate::show::counted;
 /// The scan fails, or proposes another family.
 pub async fn family(clusters: &Clusters, env: &Env) -> Result<String> {
     let client = ClientConfig::new(clusters.bootstrap(Side::Source), clusters.security(ADMIN));
-    // With --legacy, the cluster has the records and the groups of other applications. The demo reads and moves none of them.
+    // With --legacy, the cluster has the records and the groups of other applications. The demo reads and
+    // moves none of them.
     let options =
         ScanOptions { sample: Duration::from_millis(200), requests_per_s_max: 200, reads_records: false };
     let mut inventory = Box::pin(scan("legacy", client, env, options, ScanHooks::default())).await?;

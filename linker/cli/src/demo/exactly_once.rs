@@ -1,5 +1,5 @@
-//! A second family, whose application writes one receipt for each payment in transactions. It runs on both clusters, and moves to the
-//! target and back together with its topics.
+//! A second family, whose application writes one receipt for each payment in transactions. It runs on both
+//! clusters, and moves to the target and back together with its topics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 /// The time between two payments.
 const PAYMENT_EVERY: Duration = Duration::from_millis(50);
-/// The payer waits while this many payments have no receipt. A busy machine commits transactions more slowly than payments arrive.
+/// The payer waits while this many payments have no receipt. A busy machine commits transactions more slowly
+/// than payments arrive.
 const BACKLOG_MAX: u64 = 100;
 
 /// A thread that counts the records which it has written. It stops when it is dropped.

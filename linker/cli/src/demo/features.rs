@@ -1,5 +1,6 @@
-//! Stand-ins for a recommendation system. The feature builder is one of the demo's groups: it writes each key's latest event time
-//! to an online store in memory. The ranker serves what the store has. The service probes both over HTTP.
+//! Stand-ins for a recommendation system. The feature builder is one of the demo's groups: it writes each
+//! key's latest event time to an online store in memory. The ranker serves what the store has. The service
+//! probes both over HTTP.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! The demo's ledger: which records were acknowledged, which each group received, which were lost or duplicated.
+//! The demo's ledger: which records were acknowledged, which each group received, which were lost or
+//! duplicated.
 //!
-//! Pure: producers and consumers enter what they saw, [`Ledger::totals`] evaluates it. A group's life is a sequence of *stints*,
-//! one for each time that it ran on one side; a move begins the next. A record that is delivered again is *duplicated* when the
-//! group had committed past it (in an earlier stint, or before in the same one), and *redelivered* when it had not: that is
-//! Kafka's at-least-once, with or without a migration.
+//! Pure: producers and consumers enter what they saw, [`Ledger::totals`] evaluates it. A group's life is a
+//! sequence of *stints*, one for each time that it ran on one side; a move begins the next. A record that is
+//! delivered again is *duplicated* when the group had committed past it (in an earlier stint, or before in
+//! the same one), and *redelivered* when it had not: that is Kafka's at-least-once, with or without a
+//! migration.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -70,8 +72,8 @@ pub struct GroupTotals {
 /// The pause of a move, as the consumers measured it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
-    /// From the last delivery on the side that was left, of a record that was not delivered again, to the first on
-    /// the other side. After a rolling redeploy: the longest time without a delivery.
+    /// From the last delivery on the side that was left, of a record that was not delivered again, to the
+    /// first on the other side. After a rolling redeploy: the longest time without a delivery.
     pub pause: Duration,
     /// How long evicted consumers read on after the first delivery on the other side.
     pub overlap: Duration,
@@ -188,7 +190,8 @@ impl Ledger {
         self.groups[group].stints.push(stint);
     }
 
-    /// A move to `via` begins. The move back begins with the first delivery on the other side after one on `via`.
+    /// A move to `via` begins. The move back begins with the first delivery on the other side after one on
+    /// `via`.
     pub fn round_trip_begins(&mut self, group: usize, via: Side) {
         self.groups[group].returns_to = self.groups[group].stints.last().map(|stint| stint.side);
         self.move_begins(group, via);
@@ -246,8 +249,9 @@ impl Ledger {
         self.of_topics(group).all(|(number, _)| group.seen.contains_key(number))
     }
 
-    /// How a move of the group looked, the first with number 0; `None` until something was delivered after it. Final
-    /// once the demo has ended: records may be delivered again later, and evicted consumers may read on.
+    /// How a move of the group looked, the first with number 0; `None` until something was delivered after
+    /// it. Final once the demo has ended: records may be delivered again later, and evicted consumers may
+    /// read on.
     pub fn pause(&self, group: usize, number: usize) -> Option<Pause> {
         let group = &self.groups[group];
         if let Some(moved) = group.coordinator_moves.get(number) {

@@ -1,5 +1,6 @@
-//! The linking service of the demo, and how a user drives it: a service configuration, a plan file, the HTTP API that the
-//! commands of `towpath` talk to, and an evidence bundle that is verified offline with a public key.
+//! The linking service of the demo, and how a user drives it: a service configuration, a plan file, the HTTP
+//! API that the commands of `towpath` talk to, and an evidence bundle that is verified offline with a public
+//! key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,8 +38,8 @@ const PLAN_FILE: &str = "product-views.yaml";
 const VERB_MAX: Duration = Duration::from_secs(60);
 /// How long requests under way may take to be answered at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-/// A legacy Kafka's `group.initial.rebalance.delay.ms` (3 s by default) is part of a pause, twice when an evicted
-/// consumer comes back before the fence stands.
+/// A legacy Kafka's `group.initial.rebalance.delay.ms` (3 s by default) is part of a pause, twice when an
+/// evicted consumer comes back before the fence stands.
 const PAUSE_MAX: &str = "15s";
 /// A mirror with at most this lag has caught up.
 const CAUGHT_UP_MS: i64 = 1_000;
@@ -246,8 +247,8 @@ impl LinkingService {
         Ok(moved.moves.iter().flatten().find_map(|group| group.executed()?.pause_ms))
     }
 
-    /// `towpath cutover` or `rollback` of the producers, to its end; returns for how long they waited. They wrote to the source
-    /// directly a moment ago, which is accepted.
+    /// `towpath cutover` or `rollback` of the producers, to its end; returns for how long they waited. They
+    /// wrote to the source directly a moment ago, which is accepted.
     ///
     /// # Errors
     /// A gate refuses, or the move fails.
@@ -276,7 +277,8 @@ impl LinkingService {
         self.done("complete", &begun.id).await.map(drop)
     }
 
-    /// `towpath evidence export`, then `evidence verify` of the file: the verdict, and how many entries it holds.
+    /// `towpath evidence export`, then `evidence verify` of the file: the verdict, and how many entries it
+    /// holds.
     ///
     /// # Errors
     /// The bundle cannot be had; one that does not hold is a verdict.

@@ -1,4 +1,5 @@
-//! `--secure`: brokers with certificates and ACLs, and a user for each client. `docs/guides/security.md` does the same by hand.
+//! `--secure`: brokers with certificates and ACLs, and a user for each client. `docs/guides/security.md` does
+//! the same by hand.
 
 use std::path::{Path, PathBuf};
 
@@ -64,7 +65,8 @@ impl Logins {
         Ok(logins)
     }
 
-    /// The configuration of a broker on a free port that serves only who logs in, and allows each only what an ACL says.
+    /// The configuration of a broker on a free port that serves only who logs in, and allows each only what
+    /// an ACL says.
     ///
     /// # Errors
     /// None: the broker knows these keys.
@@ -113,8 +115,9 @@ impl Logins {
     }
 }
 
-/// Lets the shop write the topics, and the linking service and the consumers do what `towpath plan permissions` names. The
-/// consumers' rights at the target are left to the link, which copies them.
+/// Lets the shop write the topics, and the linking service and the consumers do what
+/// `towpath plan permissions` names. The consumers' rights at the target are left to the link, which copies
+/// them.
 ///
 /// # Errors
 /// A broker refuses.
@@ -130,8 +133,8 @@ pub async fn grant(plan: &Plan, source: &Client, target: &Client) -> Result<()> 
     let of_shop = TOPICS
         .iter()
         .map(|topic| (SHOP, right(Side::Source, Resource::Topic(topic.name.into()), "Write", "produce")));
-    // librdkafka looks for the coordinator of the diff's readers, although they join no group. A refusal does no harm, but is
-    // logged.
+    // librdkafka looks for the coordinator of the diff's readers, although they join no group. A refusal does
+    // no harm, but is logged.
     let of_readers = [Side::Source, Side::Target].map(|side| {
         right(side, Resource::Group(DIFF_READERS.into()), "Describe", "find a coordinator that is never used")
     });

@@ -1,6 +1,7 @@
 //! `towpath demo`: a complete migration on one machine, verified by the demo's own consumers.
 //!
-//! - [`clusters`]: source and target, with the family's topics and groups. [`broker_processes`]: the target with `--brokers`.
+//! - [`clusters`]: source and target, with the family's topics and groups. [`broker_processes`]: the target
+//!   with `--brokers`.
 //! - [`produce`]: the shop that writes events. [`consume`]: the groups' members.
 //! - [`logins`]: certificates, users and their permissions, with `--secure`.
 //! - [`discover`]: the scan that finds the family.
@@ -56,7 +57,8 @@ pub struct Arguments {
     /// Run an estate of several families until Ctrl-C, and migrate it yourself in the web console
     #[arg(long, conflicts_with_all = ["legacy", "secure"])]
     console: bool,
-    /// Number of brokers of the target; with more than one, the demo kills a broker under load (not with --console)
+    /// Number of brokers of the target; with more than one, the demo kills a broker under load (not with
+    /// --console)
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "secure")]
     brokers: u8,
     /// Print one JSON document and do not prompt

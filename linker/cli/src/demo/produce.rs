@@ -1,7 +1,7 @@
 //! The shop: idempotent producers that keep producing during the whole demo.
 //!
-//! They first write a history at full speed, then live events. The shop's clock runs faster than real time, so that its sessions,
-//! batches and idle periods fit into a demo.
+//! They first write a history at full speed, then live events. The shop's clock runs faster than real time,
+//! so that its sessions, batches and idle periods fit into a demo.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use towpath_workload::{Event, Kind, Workload, WorkloadOptions};
 
 /// So many minutes of the shop pass in one minute of the demo.
 const SHOP_CLOCK: u32 = 60;
-/// Session starts in a mean hour of the shop: in its evening some 200 events a second of the demo, batches apart.
+/// Session starts in a mean hour of the shop: in its evening some 200 events a second of the demo, batches
+/// apart.
 const SESSIONS_PER_HOUR: f64 = 600.0;
 /// Feeds and campaigns in a day of the shop: a few in a demo.
 const BATCHES_PER_DAY: f64 = 72.0;
@@ -141,7 +142,8 @@ const EVENING_MS: i64 = 8 * 60 * 60 * 1_000;
 /// Every demo is the same shop on the same day: one with a batch half a minute after the history.
 const SEED: u64 = 6;
 
-/// The topic of an event: views with the impressions before them, carts with the orders they become, searches.
+/// The topic of an event: views with the impressions before them, carts with the orders they become,
+/// searches.
 fn topic_of(kind: Kind) -> usize {
     match kind {
         Kind::View | Kind::Impression => VIEWS,

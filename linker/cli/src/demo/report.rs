@@ -66,8 +66,8 @@ pub struct MoveReport {
     pub group: String,
     /// `cutover` or `rollback`.
     pub verb: String,
-    /// From the last delivery that counted on the side that was left to the first on the other, as the consumers
-    /// measured it.
+    /// From the last delivery that counted on the side that was left to the first on the other, as the
+    /// consumers measured it.
     pub pause_ms: u64,
     /// The pause as the linking service measured it.
     pub service_pause_ms: Option<u64>,

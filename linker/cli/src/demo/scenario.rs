@@ -39,7 +39,8 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>
     moves.extend(there_back_and_there(stage, progress, BUILDER).await?);
     drills::run(stage, progress, MEMBERS[BUILDER]).await?;
     let application = async {
-        // A transactional ID cannot be deleted from a real cluster, and the demo's users have permissions for one family.
+        // A transactional ID cannot be deleted from a real cluster, and the demo's users have permissions for
+        // one family.
         match legacy.is_some() || stage.clusters.is_secure() {
             true => Ok(Vec::new()),
             false => Box::pin(exactly_once::run(stage, linking_service(stage)?)).await,
@@ -241,7 +242,8 @@ impl Moved {
     }
 }
 
-/// The shop closes; every group gets the rest; all is compared once more; the migration ends, and its evidence is checked.
+/// The shop closes; every group gets the rest; all is compared once more; the migration ends, and its
+/// evidence is checked.
 async fn check_totals(
     stage: &mut Stage,
     progress: &ProgressLog,

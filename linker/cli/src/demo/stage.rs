@@ -113,7 +113,8 @@ impl Stage {
         end_all(stopping).await;
     }
 
-    /// Ends everything in order: producers, consumers, the linking service, what the source keeps, the brokers.
+    /// Ends everything in order: producers, consumers, the linking service, what the source keeps, the
+    /// brokers.
     ///
     /// # Errors
     /// The source could not be cleaned.

@@ -1,4 +1,5 @@
-//! `towpath evidence report` without a bundle: exports, verifies and renders the evidence of every family and table.
+//! `towpath evidence report` without a bundle: exports, verifies and renders the evidence of every family and
+//! table.
 
 use std::path::Path;
 

@@ -85,7 +85,8 @@ pub async fn export(arguments: ExportArguments, output: Output) -> ExitResult {
 }
 
 pub async fn export_to(api: &Api, names: &Names, family: &str, file: &Path) -> Result<Verified, Failure> {
-    // An auditor may not start a diff, and evidence matters most when a cluster is down. The report then says what is not compared.
+    // An auditor may not start a diff, and evidence matters most when a cluster is down. The report then says
+    // what is not compared.
     if names.families.iter().any(|one| one.family == family && one.linked)
         && let Some(failure) = compare(api, family).await.unwrap_or_else(Some)
     {

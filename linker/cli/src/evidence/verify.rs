@@ -1,4 +1,5 @@
-//! `towpath evidence verify` and `towpath evidence report`: the auditor's commands, which need only a bundle file.
+//! `towpath evidence verify` and `towpath evidence report`: the auditor's commands, which need only a bundle
+//! file.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};

@@ -1,4 +1,5 @@
-//! Follows many migrations by polling the list of operations. The service allows too few event streams to open one for each.
+//! Follows many migrations by polling the list of operations. The service allows too few event streams to
+//! open one for each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::sheets::{MigrationSheets, save_changed};
 use crate::waiting;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Recovery sheets are saved after each new step, and once in this many polls, because another command may move a group.
+/// Recovery sheets are saved after each new step, and once in this many polls, because another command may
+/// move a group.
 const POLLS_PER_SAVE: usize = 30;
 
 #[derive(Deserialize)]
@@ -37,7 +39,8 @@ impl Followed {
     }
 }
 
-/// Follows each family's operation until all have ended or the person detaches, and saves the recovery sheets meanwhile.
+/// Follows each family's operation until all have ended or the person detaches, and saves the recovery sheets
+/// meanwhile.
 pub async fn poll_migrations(
     api: &Api,
     begun: Vec<(String, Result<ReceivedOperation, Failure>)>,

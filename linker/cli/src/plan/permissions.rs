@@ -1,5 +1,5 @@
-//! `towpath plan permissions`: the commands that grant what Towpath and a family's applications need, as a shell
-//! script in the order of the stages.
+//! `towpath plan permissions`: the commands that grant what Towpath and a family's applications need, as a
+//! shell script in the order of the stages.
 
 mod apply;
 mod tables;
@@ -46,7 +46,8 @@ pub struct Arguments {
     /// With --apply: print the commands for the missing ACLs, and change nothing
     #[arg(long, requires = "apply")]
     dry_run: bool,
-    /// Service configuration file, for the addresses and the service's principals [default: setup/service.yaml beside the plan]
+    /// Service configuration file, for the addresses and the service's principals
+    /// [default: setup/service.yaml beside the plan]
     #[arg(long, value_name = "SERVICE_FILE")]
     config: Option<PathBuf>,
     /// Print only the ACLs for this consumer group
@@ -203,8 +204,9 @@ fn clusters_of(plan: &Plan, config: Option<&ServiceConfig>, arguments: &Argument
     Ok(clusters)
 }
 
-/// An ACL on `*` matches every resource, and so ends `allow.everyone.if.no.acl.found` for the whole cluster. The script must be safe
-/// to run as it is, so that command is a comment. `--apply` finds out how the cluster is set up.
+/// An ACL on `*` matches every resource, and so ends `allow.everyone.if.no.acl.found` for the whole cluster.
+/// The script must be safe to run as it is, so that command is a comment. `--apply` finds out how the cluster
+/// is set up.
 const WILDCARD_WARNING: &str = "# Run the next command only if allow.everyone.if.no.acl.found is false; otherwise it denies every \
                                 application without ACLs.";
 
@@ -367,8 +369,8 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
     grants
 }
 
-/// Whether `security: copy` gives an application this permission. It copies the ACLs of mirrored topics, and of the plan's groups
-/// and their transactional IDs.
+/// Whether `security: copy` gives an application this permission. It copies the ACLs of mirrored topics, and
+/// of the plan's groups and their transactional IDs.
 fn is_copied(plan: &Plan, right: &Right) -> bool {
     let is_known = match &right.resource {
         Resource::Topic(name) => plan.mirrors(name) || plan.uses.contains(name),

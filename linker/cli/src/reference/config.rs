@@ -1,5 +1,5 @@
-//! The keys of both configuration files: names, types and descriptions from the structs that serde reads, and defaults from a
-//! minimal file after it has been parsed.
+//! The keys of both configuration files: names, types and descriptions from the structs that serde reads, and
+//! defaults from a minimal file after it has been parsed.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +133,8 @@ impl Sources {
         Shape::Plain(kind.to_owned())
     }
 
-    /// Where the type is defined that the file `user` calls `name`. Several crates have a `TlsFiles` or a `Limits`.
+    /// Where the type is defined that the file `user` calls `name`. Several crates have a `TlsFiles` or a
+    /// `Limits`.
     fn defining_file(&self, user: &str, name: &str) -> String {
         let defines =
             |text: &str| ["struct", "enum"].iter().any(|kind| text.contains(&format!("{kind} {name} {{")));

@@ -1,7 +1,7 @@
 //! The metrics, from the calls that create them.
 //!
-//! A registry does not list a metric with labels before its first sample, so the page is generated from the sources. A test
-//! compares the result with what a broker and the parts of a linking service export.
+//! A registry does not list a metric with labels before its first sample, so the page is generated from the
+//! sources. A test compares the result with what a broker and the parts of a linking service export.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use towpath_env::Env;
 use super::markdown::{code, code_list, description, table};
 use super::source;
 
-/// A call creates a metric if the name of the function contains one of these words, and its first argument is a metric name.
+/// A call creates a metric if the name of the function contains one of these words, and its first argument is
+/// a metric name.
 const CONSTRUCTORS: [&str; 6] = ["counter", "gauge", "histogram", "float", "seconds", "opts"];
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Generates the pages in `docs/reference` from the code, and checks that they are current.
 //!
-//! A page starts with an introduction that is edited in place. Everything below [`MARKER`] is generated. This module is part of
-//! the binary's tests because only the binary has the definition of the command line.
+//! A page starts with an introduction that is edited in place. Everything below [`MARKER`] is generated. This
+//! module is part of the binary's tests because only the binary has the definition of the command line.
 
 mod alerts;
 mod commands;

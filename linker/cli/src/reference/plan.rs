@@ -1,6 +1,7 @@
 //! The keys of a plan: descriptions from the fields of [`Plan`], and defaults from [`Plan::explain`].
 //!
-//! The plan reader is not derived from those fields, so every key and value on the page is also passed through the reader.
+//! The plan reader is not derived from those fields, so every key and value on the page is also passed
+//! through the reader.
 
 use std::collections::BTreeMap;
 

@@ -55,7 +55,8 @@ pub fn doc_comment(attributes: &[Attribute]) -> String {
     lines.map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned()).collect::<Vec<_>>().join("\n")
 }
 
-/// The options in attributes such as `#[serde(default, rename = "x")]`. An option without a value maps to an empty string.
+/// The options in attributes such as `#[serde(default, rename = "x")]`. An option without a value maps to an
+/// empty string.
 pub fn options(attributes: &[Attribute], name: &str) -> BTreeMap<String, String> {
     let mut options = BTreeMap::new();
     let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());

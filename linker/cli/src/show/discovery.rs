@@ -1,4 +1,5 @@
-//! The proposed families of a cluster, and the stages of an estate. Every name from a cluster passes through `printable`.
+//! The proposed families of a cluster, and the stages of an estate. Every name from a cluster passes through
+//! `printable`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What results look like: text of at most 100 columns, the verdict first, the next command last. Nothing here
-//! prints.
+//! What results look like: text of at most 100 columns, the verdict first, the next command last. Nothing
+//! here prints.
 
 pub mod connectors;
 pub mod cost;

@@ -47,8 +47,8 @@ pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> S
     trimmed(&format!("{verdict}\n\n{lines}\n\n{next}"))
 }
 
-/// What is under way in all families: operations, and moves that the service took up again when it started, which have
-/// none.
+/// What is under way in all families: operations, and moves that the service took up again when it started,
+/// which have none.
 pub fn under_way(status: &ServiceStatus, colours: bool) -> Option<String> {
     let moving = status.families.iter().flat_map(|family| &family.groups).map(|group| &group.record);
     let without_operation = moving.filter(|record| {

@@ -16,7 +16,8 @@ use crate::failure::Failure;
 use crate::received::{ReceivedOperation, outcome_of};
 use crate::rendered::sanitized;
 
-/// The whole text. Fields that a newer service sends and this version does not know are left out; `--json` prints them.
+/// The whole text. Fields that a newer service sends and this version does not know are left out; `--json`
+/// prints them.
 pub fn text(view: &ReceivedOperation, colours: bool) -> String {
     text_with_note(view, "", colours)
 }
@@ -171,7 +172,8 @@ fn for_real(view: &ReceivedOperation) -> String {
         Ok(Some(Outcome::FamilyCompleted(completed))) => {
             completed.groups.iter().map(|one| one.group.as_str()).collect()
         }
-        // Without the result, the scope of the dry run is unknown, and a guess might move more than was checked.
+        // Without the result, the scope of the dry run is unknown, and a guess might move more than was
+        // checked.
         Err(_) => return format!("towpath status {}", view.family),
         Ok(_) => Vec::new(),
     };

@@ -239,7 +239,8 @@ fn groups(status: &FamilyStatus, view: View) -> String {
     format!("{lines}{}\n{note}", more(status.groups.len(), "groups"))
 }
 
-/// The mirror learns the offsets of a partition from its fetches, so they are not current while it does not fetch.
+/// The mirror learns the offsets of a partition from its fetches, so they are not current while it does not
+/// fetch.
 fn outdated(status: &FamilyStatus) -> Option<String> {
     let mut partitions = status.topics.iter().flat_map(|topic| &topic.partitions);
     let which = if status.link.state == "paused" || !status.outages.is_empty() {
@@ -473,7 +474,8 @@ pub fn families(status: &ServiceStatus, view: View) -> String {
 
 /// A line per family.
 pub fn service(status: &ServiceStatus, view: View) -> String {
-    // An outage, or an alarm of the service, is an alarm of every family that it concerns, and one alarm here.
+    // An outage, or an alarm of the service, is an alarm of every family that it concerns, and one alarm
+    // here.
     let others = status.families.iter().map(|family| {
         let own = family.alarms.iter().filter(|alarm| !status.alarms.contains(alarm));
         own.count().saturating_sub(family.outages.len())

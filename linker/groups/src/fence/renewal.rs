@@ -1,8 +1,8 @@
 //! Maintains the fence member's membership: heartbeats, commits, and rebalances.
 //!
-//! A rebalance that keeps the fence in its group leaves no gap: while it is a member, no consumer can join. Kafka 4 begins one
-//! when an evicted client that had requested a new member id disconnects. The fence then joins again with the member id that it
-//! has, and continues with the new generation.
+//! A rebalance that keeps the fence in its group leaves no gap: while it is a member, no consumer can join.
+//! Kafka 4 begins one when an evicted client that had requested a new member id disconnects. The fence then
+//! joins again with the member id that it has, and continues with the new generation.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl Fence {
         let answer = self.client.send(To::Coordinator(self.group.clone()), request).await;
         let answer = answer.map_err(|error| self.failed("heartbeat", error))?;
         match ResponseError::try_from_code(answer.error_code) {
-            None => Ok(Membership::Stands),
+            None => Ok(Membership::Present),
             Some(code) if is_another_generation(code) => self.renew(hold, generation).await,
             Some(code) => self.membership_after_error("Heartbeat", code),
         }
@@ -44,7 +44,7 @@ impl Fence {
         }
         let generation = self.generation(hold);
         let Some(code) = self.try_commit(hold, generation, offsets).await? else {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         };
         if !is_another_generation(code) {
             return self.membership_after_error("OffsetCommit", code);
@@ -53,7 +53,7 @@ impl Fence {
             return Ok(gone);
         }
         match self.try_commit(hold, self.generation(hold), offsets).await? {
-            None => Ok(Membership::Stands),
+            None => Ok(Membership::Present),
             // Another rebalance has started. The caller's next attempt commits the offsets.
             Some(code) => Err(self.failed("commit", self.kafka("OffsetCommit", code))),
         }
@@ -96,7 +96,7 @@ impl Fence {
     async fn renew(&self, hold: &FenceHold, generation: i32) -> Result<Membership, LinkerError> {
         let _renewing = self.renewing.lock().await;
         if self.generation(hold) != generation {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
         let to = To::Coordinator(self.group.clone());
         let failed = |error| self.failed("rejoin after a rebalance", error);
@@ -131,7 +131,7 @@ impl Fence {
         tracing::info!(group = self.group, generation, "the fence rejoined after a rebalance");
         *self.renewed.lock() = Some(renewed);
         *self.connection.lock() = None;
-        Ok(Membership::Stands)
+        Ok(Membership::Present)
     }
 
     fn membership_after_error(

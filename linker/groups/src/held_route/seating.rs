@@ -1,5 +1,5 @@
-//! Chooses between the holder and seats on a Kafka target. The group is held there before its consumers and topics exist, so the
-//! group on the source shows which protocol and which partitions to expect.
+//! Chooses between the holder and seats on a Kafka target. The group is held there before its consumers and
+//! topics exist, so the group on the source shows which protocol and which partitions to expect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -87,13 +87,14 @@ impl HeldRoute {
         Ok((is_required || is_possible()).then_some(partitions))
     }
 
-    /// If the brokers' configs cannot be read, the coordinator may reject the seats. A plan that fences the group avoids that.
+    /// If the brokers' configs cannot be read, the coordinator may reject the seats. A plan that fences the
+    /// group avoids that.
     fn may_try(&self, observed: &SeatsObserved) -> bool {
         observed.is_held || observed.assignors.is_some() || self.plan.held().is_some()
     }
 
-    /// Adds seats for the topics that the group has begun to consume on the source. If the group there has changed to KIP-848, replaces
-    /// a holder without consumers, because it would reject the new ones.
+    /// Adds seats for the topics that the group has begun to consume on the source. If the group there has
+    /// changed to KIP-848, replaces a holder without consumers, because it would reject the new ones.
     pub(super) async fn follow_source(&self, hold: &mut Option<FenceHold>) -> Result<(), LinkerError> {
         let now = self.client.env().elapsed();
         let Some(known) = hold.clone() else { return Ok(()) };
@@ -127,8 +128,9 @@ impl HeldRoute {
         Ok(())
     }
 
-    /// Removes a holder without consumers that would reject the source's assignor, or send its members an assignment that they cannot
-    /// decode. The group may have been stopped or rebalancing when that holder joined. The caller holds the group again.
+    /// Removes a holder without consumers that would reject the source's assignor, or send its members an
+    /// assignment that they cannot decode. The group may have been stopped or rebalancing when that holder
+    /// joined. The caller holds the group again.
     async fn follow_assignor(
         &self,
         known: &FenceHold,
@@ -152,8 +154,8 @@ impl HeldRoute {
         self.leave(hold).await
     }
 
-    /// The partitions that the group consumes on the source. `None` if the source is unavailable, or if the group is classic there and
-    /// `of_any_protocol` is not set.
+    /// The partitions that the group consumes on the source. `None` if the source is unavailable, or if the
+    /// group is classic there and `of_any_protocol` is not set.
     async fn on_source(
         &self,
         of_any_protocol: bool,
@@ -169,7 +171,8 @@ impl HeldRoute {
         let Ok(Some(mut partitions)) = tokio::time::timeout(SOURCE_MAX, described).await else {
             return Ok(None);
         };
-        // A seat for a topic that the service may not describe would make the coordinator deny the description of the whole group.
+        // A seat for a topic that the service may not describe would make the coordinator deny the
+        // description of the whole group.
         let topics: BTreeSet<String> = partitions.iter().map(|id| id.topic.clone()).collect();
         let here = self.client.metadata(&Vec::from_iter(topics)).await;
         let here = here.map_err(LinkerError::cluster(

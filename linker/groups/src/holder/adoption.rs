@@ -1,8 +1,9 @@
 //! How the holder becomes the leader of a group whose members the bundled broker is about to adopt.
 //!
-//! The broker buffers the requests of these *frozen* members, so they notice neither the rebalance nor their removal, and continue to
-//! consume. No other member may therefore get a partition. A *late* member, which joins on the source meanwhile, could be elected when
-//! the old leader is removed. So an unused member ID (KIP-394) keeps the rebalance open until the holder has been the only member.
+//! The broker buffers the requests of these *frozen* members, so they notice neither the rebalance nor their
+//! removal, and continue to consume. No other member may therefore get a partition. A *late* member, which
+//! joins on the source meanwhile, could be elected when the old leader is removed. So an unused member ID
+//! (KIP-394) keeps the rebalance open until the holder has been the only member.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::LeaveGroupRequest;
@@ -26,8 +27,8 @@ impl Holder {
         self.client.supports(LeaveGroupRequest::KEY, BATCH_LEAVE_VERSION)
     }
 
-    /// Removes the `frozen` members, and leads the group. They are added to `removed` first, because this may fail or be dropped.
-    /// `None`: the holder does not lead, so the members must be thawed and stopped.
+    /// Removes the `frozen` members, and leads the group. They are added to `removed` first, because this may
+    /// fail or be dropped. `None`: the holder does not lead, so the members must be thawed and stopped.
     ///
     /// # Errors
     /// The coordinator does not respond, or rejects a request.

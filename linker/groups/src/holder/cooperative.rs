@@ -1,11 +1,12 @@
-//! Makes the holder the leader of a group whose members keep their partitions while they join (KIP-429), if `vacate` is not
-//! possible. Without static membership, this is also the last resort for eager members.
+//! Makes the holder the leader of a group whose members keep their partitions while they join (KIP-429), if
+//! `vacate` is not possible. Without static membership, this is also the last resort for eager members.
 //!
-//! Only their leader can make them revoke, and it has to be removed for the holder to lead. Kafka then elects the first member of
-//! a hash map, which DescribeGroups lists in the same order (`GroupMetadata.remove` in 2.8 and 3.9, `ClassicGroup.remove` in
-//! 4.1). So the holder requests new member ids until it is at the front, and removes the leader and any member that is still
-//! ahead. All others revoke in order. The bundled broker elects and lists the newest static member first. Only the number of
-//! removed members depends on that order: the next JoinGroup response names the leader.
+//! Only their leader can make them revoke, and it has to be removed for the holder to lead. Kafka then elects
+//! the first member of a hash map, which DescribeGroups lists in the same order (`GroupMetadata.remove` in
+//! 2.8 and 3.9, `ClassicGroup.remove` in 4.1). So the holder requests new member ids until it is at the
+//! front, and removes the leader and any member that is still ahead. All others revoke in order. The bundled
+//! broker elects and lists the newest static member first. Only the number of removed members depends on that
+//! order: the next JoinGroup response names the leader.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ impl Holder {
         // The leader's partitions are paused until all members have rejoined. librdkafka would delay its
         // join, so its join interval must pass first.
         if stopping.round < ROUNDS_WITH_WAIT {
-            let wait = JOINS_EVERY.min(stopping.patience / 2).saturating_sub(SYNCED_WITHIN);
+            let wait = JOINS_EVERY.min(stopping.stop_timeout / 2).saturating_sub(SYNCED_WITHIN);
             self.next_rebalance(&self.hold_of(joined, &stopping.assignors), self.env.elapsed() + wait)
                 .await?;
         }
@@ -67,7 +68,7 @@ impl Holder {
         failpoint::reach(|| "holder:after:evict".into());
         failpoint::wait(&self.env, "holder:after:evict").await;
         let mut known: Vec<String> = all.into_iter().map(|member| member.member_id).collect();
-        let until = self.env.elapsed() + stopping.patience;
+        let until = self.env.elapsed() + stopping.stop_timeout;
         while late.len() > earlier && self.env.elapsed() < until {
             self.env.sleep(POLL_INTERVAL).await;
             for member in self.describe_group(&self.instance_ids()).await?.live {
@@ -107,7 +108,7 @@ impl Holder {
             // A static member of a stable group gets a new id without a rebalance.
             let join = self.join("", &stopping.assignors, self.subscription());
             let join = self.begin(&connection, join).await?;
-            let answer = self.answered(join, Some(stopping.patience), &mut stopping.removed.late).await?;
+            let answer = self.answered(join, Some(stopping.stop_timeout), &mut stopping.removed.late).await?;
             if let Some(code) = ResponseError::try_from_code(answer.error_code) {
                 stopping.member_id.clear();
                 return self.again(code, "JoinGroup").map(|()| None);
@@ -117,7 +118,8 @@ impl Holder {
                 return Ok(None);
             }
             // A slow or distant coordinator leaves time for fewer ids.
-            let spent = (self.env.elapsed() - began).div_duration_f64(stopping.patience) / ID_SEARCH_FRACTION;
+            let spent =
+                (self.env.elapsed() - began).div_duration_f64(stopping.stop_timeout) / ID_SEARCH_FRACTION;
             ids = ((spent * IDS_MAX as f64) as usize).clamp(ids + 1, IDS_MAX);
         }
     }

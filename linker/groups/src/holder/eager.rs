@@ -82,8 +82,8 @@ enum Round {
 /// The group after the second JoinGroup request of the rebalance trigger.
 pub(super) struct SecondJoin {
     pub now: Members,
-    /// Whether the group had left `CompletingRebalance` before. The leader may then have assigned partitions, and a member may have
-    /// started the current rebalance.
+    /// Whether the group had left `CompletingRebalance` before. The leader may then have assigned partitions,
+    /// and a member may have started the current rebalance.
     pub was_late: bool,
 }
 
@@ -163,7 +163,8 @@ impl Holder {
     async fn park_eager(&self, stopping: &mut Stopping<'_>) -> Result<Round, LinkerError> {
         let Some((first, queued)) = self.await_members(stopping).await? else { return Ok(Round::Unknown) };
         let until = self.env.elapsed() + PARKED_MAX;
-        // The descriptions begin at once: while the coordinator is slow to read the queued requests, a whole generation can pass.
+        // The descriptions begin at once: while the coordinator is slow to read the queued requests, a whole
+        // generation can pass.
         let second_join = if first.error_code != 0
             || first.protocol_name.as_deref() != stopping.eager.as_deref()
         {
@@ -202,7 +203,8 @@ impl Holder {
         })
     }
 
-    /// Waits until the trigger has replaced its membership `first_id`. `None`: the coordinator has not processed that request.
+    /// Waits until the trigger has replaced its membership `first_id`. `None`: the coordinator has not
+    /// processed that request.
     pub(super) async fn await_second_join(&self, first_id: &str) -> Result<Option<SecondJoin>, LinkerError> {
         let (until, mut was_late) = (self.env.elapsed() + JOIN_VISIBLE_WITHIN, false);
         while self.env.elapsed() < until {
@@ -226,11 +228,11 @@ impl Holder {
     ) -> Result<Option<(JoinGroupResponse, Queued)>, LinkerError> {
         let mut connection = self.connection().await?;
         let trigger = self.join_as_trigger(&stopping.assignors, &stopping.trigger_topics);
-        let late_at = self.env.elapsed() + stopping.patience;
+        let late_at = self.env.elapsed() + stopping.stop_timeout;
         let first = self.begin(&connection, trigger.clone()).await?;
         failpoint::delay(&self.env, "holder:before:second-join").await;
         let mut queued = self.queue(&connection, &trigger, None).await?;
-        let mut first = self.answered(first, Some(stopping.patience), &mut stopping.removed.late).await?;
+        let mut first = self.answered(first, Some(stopping.stop_timeout), &mut stopping.removed.late).await?;
         let (mut idle, mut has_evicted) = (None, false);
         while first.error_code == ResponseError::FencedInstanceId.code()
             && let Some(pending) = queued.pending_id().await
@@ -320,7 +322,8 @@ impl Holder {
             let Some(seen) = seen.filter(|seen| seen.state == PREPARING && self.env.elapsed() < until) else {
                 return Ok(None);
             };
-            // The response can arrive after the description. A success means that a member, and not the trigger, began this rebalance.
+            // The response can arrive after the description. A success means that a member, and not the
+            // trigger, began this rebalance.
             let second = self.kept.lock().queued.clone().and_then(|queued| queued.second.now_or_never());
             if second.is_some_and(is_success) {
                 return Ok(None);

@@ -1,5 +1,5 @@
-//! Decides whether the members of a stable group can be made to revoke their partitions (`vacate`). The gate `orderly-stop` and the
-//! stop itself use the same checks.
+//! Decides whether the members of a stable group can be made to revoke their partitions (`vacate`). The gate
+//! `orderly-stop` and the stop itself use the same checks.
 
 use std::collections::BTreeSet;
 
@@ -113,7 +113,8 @@ fn assignor_obstacle(seen: &Members, has_static_membership: bool) -> Option<Obst
         "range" | "roundrobin" => return None,
         // The clients of older clusters may ignore the generation of a claim (KIP-341).
         "sticky" if has_static_membership => return None,
-        // Cooperative members send version 1 or later. The client substitutes version 0 if the broker does not show it.
+        // Cooperative members send version 1 or later. The client substitutes version 0 if the broker does
+        // not show it.
         "cooperative-sticky" if members().all(|member| member.metadata.starts_with(&[0, 0])) => (
             "the broker does not show which partitions the members own, as in Kafka 2.3: KAFKA-9150".into(),
             USE_EAGER,

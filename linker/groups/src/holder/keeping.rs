@@ -22,7 +22,7 @@ pub enum Parking {
     Ready,
     /// The rebalance trigger could not join. Contains the coordinator's error code, if any. The members stay
     /// held, and notice only at their next heartbeat that the holder has left.
-    NoBell(Option<ResponseError>),
+    NoTrigger(Option<ResponseError>),
     /// The members were parked for too long and are held again. They also resume only at their next
     /// heartbeat.
     Expired,
@@ -40,7 +40,7 @@ impl Holder {
         }
         let present = self.present(hold);
         match self.beat(&present).await? {
-            None => Ok(Membership::Stands),
+            None => Ok(Membership::Present),
             Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
             Some(code) => self.membership_after_error("Heartbeat", code),
         }
@@ -58,14 +58,15 @@ impl Holder {
         }
         let present = self.present(hold);
         match self.beat(&present).await? {
-            None => Ok(Membership::Stands),
-            Some(ResponseError::RebalanceInProgress) if self.may_wait(&present) => Ok(Membership::Stands),
+            None => Ok(Membership::Present),
+            Some(ResponseError::RebalanceInProgress) if self.may_wait(&present) => Ok(Membership::Present),
             Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
             Some(code) => self.membership_after_error("Heartbeat", code),
         }
     }
 
-    /// Whether the members may continue to wait in the rebalance that follows this generation. The first call starts the clock.
+    /// Whether the members may continue to wait in the rebalance that follows this generation. The first call
+    /// starts the clock.
     pub(super) fn may_wait(&self, hold: &FenceHold) -> bool {
         let now = self.env.elapsed();
         let mut kept = self.kept.lock();
@@ -98,7 +99,9 @@ impl Holder {
         }
         for _ in 0..2 {
             let present = self.present(hold);
-            let Some(code) = self.try_commit(&present, offsets).await? else { return Ok(Membership::Stands) };
+            let Some(code) = self.try_commit(&present, offsets).await? else {
+                return Ok(Membership::Present);
+            };
             if !is_another_generation(code) {
                 return self.membership_after_error("OffsetCommit", code);
             }
@@ -228,10 +231,11 @@ impl Holder {
                 async { ResponseError::try_from_code(trigger.wait_within(JOIN_MAX).await.ok()?.error_code) };
             let parking = tokio::select! {
                 biased;
-                code @ Some(_) = refusal => Parking::NoBell(code),
-                // A heartbeat would not show this: Redpanda returns REBALANCE_IN_PROGRESS until the leader has assigned.
+                code @ Some(_) = refusal => Parking::NoTrigger(code),
+                // A heartbeat would not show this: Redpanda returns REBALANCE_IN_PROGRESS until the leader
+                // has assigned.
                 seen = self.await_join(&self.trigger_id, "") => {
-                    if seen?.is_some() { Parking::Ready } else { Parking::NoBell(None) }
+                    if seen?.is_some() { Parking::Ready } else { Parking::NoTrigger(None) }
                 }
             };
             return Ok((answer, gathered, parking));
@@ -245,7 +249,7 @@ impl Holder {
     /// The coordinator is unavailable, or rejects the request.
     pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if !std::mem::take(&mut self.kept.lock().is_parked) && !self.must_reassign() {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
         self.renew(&self.present(hold)).await
     }
@@ -314,25 +318,25 @@ impl Holder {
         let _joining = self.joining.lock().await;
         let is_parked = self.kept.lock().is_parked;
         if self.present(seen).generation != seen.generation || (is_parked && self.may_wait(seen)) {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
         if is_parked {
             let mut kept = self.kept.lock();
             (kept.is_parked, kept.has_parking_expired) = (false, true);
         }
         // Members that consume a share are not removed for being slow. Only their own timeouts apply.
-        let patience = self.share.lock().map_or(HELD_REJOIN_TIMEOUT, |_| None);
+        let stop_timeout = self.share.lock().map_or(HELD_REJOIN_TIMEOUT, |_| None);
         let mut leads = false;
         for _ in 0..RENEWALS_MAX {
-            match self.withhold(&seen.member_id, &seen.assignors, patience).await {
+            match self.withhold(&seen.member_id, &seen.assignors, stop_timeout).await {
                 // Revoked partitions are reassigned in the next generation, which starts immediately.
                 Ok(Some(hold)) if !self.revoking().is_empty() => {
                     leads = true;
                     if !self.await_revocation(&hold, self.env.elapsed() + REVOKED_MAX).await? {
-                        return Ok(Membership::Stands);
+                        return Ok(Membership::Present);
                     }
                 }
-                Ok(Some(_)) => return Ok(Membership::Stands),
+                Ok(Some(_)) => return Ok(Membership::Present),
                 Ok(None) => {}
                 Err(error) => {
                     let lost = error.code().filter(|code| is_lost(*code));
@@ -341,7 +345,7 @@ impl Holder {
             }
         }
         if leads {
-            Ok(Membership::Stands)
+            Ok(Membership::Present)
         } else {
             Ok(Membership::Gone("another member leads the group".into()))
         }
@@ -359,7 +363,8 @@ impl Holder {
     }
 }
 
-/// How long members wait in their JoinGroup for the holder. Two of its heartbeat intervals may be added, and Sarama times out after 30 s.
+/// How long members wait in their JoinGroup for the holder. Two of its heartbeat intervals may be added, and
+/// Sarama times out after 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The maximum number of consecutive rebalances in one renewal.

@@ -1,9 +1,10 @@
-//! Holds a group whose assignments have user data in an unknown format, such as a Faust application. Its members would fail on any
-//! assignment of the holder's, so they get none: the group stays in a rebalance that waits for the holder.
+//! Holds a group whose assignments have user data in an unknown format, such as a Faust application. Its
+//! members would fail on any assignment of the holder's, so they get none: the group stays in a rebalance
+//! that waits for the holder.
 //!
-//! A coordinator stores a group only with an assignment. So the holder first joins a generation of the members' own leader, and keeps
-//! that member ID. The next coordinator loads that generation, and waits for the holder too. The members have new IDs by then, so
-//! their stored assignments are void.
+//! A coordinator stores a group only with an assignment. So the holder first joins a generation of the
+//! members' own leader, and keeps that member ID. The next coordinator loads that generation, and waits for
+//! the holder too. The members have new IDs by then, so their stored assignments are void.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,14 +30,16 @@ use crate::members::Members;
 
 /// The last of such a holder's assignors, which marks its membership in the journal.
 const MARKER: &str = "towpath-opaque";
-/// Followed by the assignor, this is the holder's client ID. The description of a rebalancing group shows no assignor otherwise.
+/// Followed by the assignor, this is the holder's client ID. The description of a rebalancing group shows no
+/// assignor otherwise.
 const CLIENT_ID_PREFIX: &str = "towpath-holder:";
 /// A new generation restarts the rebalance timeout, which must not end before the holder's session would.
 const GENERATION_EVERY: Duration = Duration::from_secs(600);
 
 /// The group's assignor, if its assignments are opaque, or if the group is held for that reason.
 pub fn opaque_assignor(seen: &Members) -> Option<String> {
-    // KafkaJS, whose assignors are spelled this way, ignores that data, and would run out of retries in an open rebalance.
+    // KafkaJS, whose assignors are spelled this way, ignores that data, and would run out of retries in an
+    // open rebalance.
     match !seen.protocol.ends_with("Assigner") && seen.live.iter().any(|member| member.has_opaque_assignment)
     {
         true => Some(seen.protocol.clone()),
@@ -98,8 +101,9 @@ impl Holder {
                 let join = self
                     .begin(&connection, self.join(&hold.member_id, &hold.assignors, self.subscription()))
                     .await?;
-                let patience = if before.live.is_empty() { HELD_REJOIN_TIMEOUT } else { Some(how.patience) };
-                let joined = self.answered(join, patience, &mut removed.late).await?;
+                let stop_timeout =
+                    if before.live.is_empty() { HELD_REJOIN_TIMEOUT } else { Some(how.stop_timeout) };
+                let joined = self.answered(join, stop_timeout, &mut removed.late).await?;
                 if let Some(code) = ResponseError::try_from_code(joined.error_code) {
                     self.again(code, "JoinGroup")?;
                     self.env.sleep(JOIN_AGAIN).await;
@@ -110,7 +114,7 @@ impl Holder {
                 is_stored = !leads && self.sync(&connection, &hold, Vec::new()).await?;
                 leads
             } else if in_order {
-                self.park_opaque(&hold, &before, how.patience, &mut removed.late).await?
+                self.park_opaque(&hold, &before, how.stop_timeout, &mut removed.late).await?
             } else {
                 removed.late.extend(before.live.clone());
                 true
@@ -133,12 +137,13 @@ impl Holder {
         Err(self.not_stopped(rounds, self.env.elapsed() - began))
     }
 
-    /// One race as in `eager`, in which the absent holder keeps the next rebalance open. Returns whether no member has a partition.
+    /// One race as in `eager`, in which the absent holder keeps the next rebalance open. Returns whether no
+    /// member has a partition.
     async fn park_opaque(
         &self,
         hold: &FenceHold,
         before: &Members,
-        patience: Duration,
+        stop_timeout: Duration,
         late: &mut Vec<GroupMember>,
     ) -> Result<bool, LinkerError> {
         let failed = |error| self.failed("join", error);
@@ -149,7 +154,7 @@ impl Holder {
         self.await_join(&self.trigger_id, "").await?.ok_or_else(|| self.group_full_error())?;
         let join = self.begin(&own, self.join(&hold.member_id, &hold.assignors, self.subscription())).await?;
         let mut second = self.begin(&own, trigger.clone()).await?;
-        let joined = self.answered(join, Some(patience), late).await?;
+        let joined = self.answered(join, Some(stop_timeout), late).await?;
         let mut first = first.wait_within(JOIN_MAX).await.map_err(failed)?;
         if first.error_code == ResponseError::FencedInstanceId.code() {
             // A broker that reads ahead has replaced the first join with the second.
@@ -197,14 +202,16 @@ impl Holder {
                 return Ok(Membership::Gone("another member leads the group".into()));
             }
         } else if !self.may_wait(&hold) {
-            // Their requests would time out. Clients rejoin after UNKNOWN_MEMBER_ID without notifying the application.
+            // Their requests would time out. Clients rejoin after UNKNOWN_MEMBER_ID without notifying the
+            // application.
             self.evict_these(&seen.live).await?;
             self.kept.lock().waiting = None;
         }
-        Ok(Membership::Stands)
+        Ok(Membership::Present)
     }
 
-    /// Removes all members, and passes through a generation in which none gets an assignment. `false`: a new member has led it.
+    /// Removes all members, and passes through a generation in which none gets an assignment. `false`: a new
+    /// member has led it.
     async fn next_generation(&self, hold: &FenceHold) -> Result<bool, LinkerError> {
         let connection = self.connection().await?;
         let seen = self.describe_group(&self.instance_ids()).await?;

@@ -1,9 +1,9 @@
 //! Prevents a Java group leader from assigning partitions to the holder.
 //!
-//! Its sticky assignors treat an empty subscription as equal to all others if it comes first in their hash map of member ids
-//! (`AbstractStickyAssignor.allSubscriptionsEqual`, in the clients 2.8 to 4.1). While the holder's join waits for the members'
-//! next heartbeat, DescribeGroups shows its id, and another join replaces it. If that comes too late, `cooperative` limits the
-//! harm.
+//! Its sticky assignors treat an empty subscription as equal to all others if it comes first in their hash
+//! map of member ids (`AbstractStickyAssignor.allSubscriptionsEqual`, in the clients 2.8 to 4.1). While the
+//! holder's join waits for the members' next heartbeat, DescribeGroups shows its id, and another join
+//! replaces it. If that comes too late, `cooperative` limits the harm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,14 +25,14 @@ impl Holder {
     pub(super) async fn join_members(
         &self,
         stopping: &mut Stopping<'_>,
-        patience: Option<Duration>,
+        stop_timeout: Option<Duration>,
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
         // A rebalancing group shows no assignor: check the one from the start of the stop, and the latest.
         let mut shown = stopping.assignors.first().into_iter().chain([&stopping.seen.protocol]);
         let is_sticky = shown.any(|assignor| is_cooperative(assignor));
         let is_static = self.is_static().await?;
         let chooses =
-            is_sticky && stopping.member_id.is_empty() && patience != Some(Duration::ZERO) && is_static;
+            is_sticky && stopping.member_id.is_empty() && stop_timeout != Some(Duration::ZERO) && is_static;
         let before = if chooses { self.describe_group(&[&self.instance_id]).await?.fence } else { None };
         let mut old = before.map(|holder| holder.member_id).unwrap_or_default();
         let (began, mut ids) = (self.env.elapsed(), 0);
@@ -46,16 +46,19 @@ impl Holder {
             };
             let join = self.join(&stopping.member_id, &stopping.assignors, subscription);
             let joined = self.begin(&connection, join).await?;
-            // The members of a group that was stable until this join are not waiting in a JoinGroup request yet.
-            if patience == Some(Duration::ZERO) && !self.can_remove_joining() && stopping.seen.state == STABLE
+            // The members of a group that was stable until this join are not waiting in a JoinGroup request
+            // yet.
+            if stop_timeout == Some(Duration::ZERO)
+                && !self.can_remove_joining()
+                && stopping.seen.state == STABLE
             {
                 self.await_join(&self.instance_id, "").await?;
                 stopping.removed.late.extend(self.evict().await?);
             }
             // The members' timeout counts from the holder's first join, which started the rebalance.
             let spent = self.env.elapsed() - began;
-            let left = patience.map(|patience| patience.saturating_sub(spent));
-            let has_time = ids < IDS_MAX && spent < stopping.patience.mul_f64(ID_SEARCH_FRACTION);
+            let left = stop_timeout.map(|stop_timeout| stop_timeout.saturating_sub(spent));
+            let has_time = ids < IDS_MAX && spent < stopping.stop_timeout.mul_f64(ID_SEARCH_FRACTION);
             old = tokio::select! {
                 biased;
                 answer = self.answered(joined, left, &mut stopping.removed.late) => return Ok((answer?, connection)),

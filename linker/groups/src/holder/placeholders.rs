@@ -1,5 +1,5 @@
-//! Temporary members to which the members' own leader assigns one partition each (`vacate`). Each needs a connection of its own,
-//! because a JoinGroup request blocks its connection.
+//! Temporary members to which the members' own leader assigns one partition each (`vacate`). Each needs a
+//! connection of its own, because a JoinGroup request blocks its connection.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::identity::DYNAMIC_JOIN_VERSION;
 use crate::members::{self, PLACEHOLDER};
 
 const PLACEHOLDERS_MAX: usize = 256;
-/// The coordinator stores the group in one record, which is limited to 1 MB by default. If that write fails, every consumer gets an error.
+/// The coordinator stores the group in one record, which is limited to 1 MB by default. If that write fails,
+/// every consumer gets an error.
 const RECORD_BYTES_MAX: usize = 600_000;
 /// What that record holds of a member besides its subscription and assignment: IDs, host and timeouts.
 pub(super) const MEMBER_BYTES: usize = 200;
@@ -78,7 +79,8 @@ impl Holder {
         Err(Obstacle { reason, fix: fix.into() })
     }
 
-    /// Connects the placeholders while the members consume in the generation of `hold`. The error is the reason why there are none.
+    /// Connects the placeholders while the members consume in the generation of `hold`. The error is the
+    /// reason why there are none.
     pub(super) async fn connect_placeholders(
         &self,
         count: usize,

@@ -1,8 +1,10 @@
-//! Prevents an exception in the `roundrobin` assignor of kafka-python 3.0, which fails unless all members subscribe to the same topics.
+//! Prevents an exception in the `roundrobin` assignor of kafka-python 3.0, which fails unless all members
+//! subscribe to the same topics.
 //!
-//! The rebalance trigger avoids it by subscribing to the members' topics. That has a cost: if the leader is faster than the trigger, the
-//! trigger's partitions are not consumed until the next attempt. So it subscribes only if a member may be kafka-python, which sends
-//! version 0 of the subscription. Current versions of the Java client and of librdkafka send a later one.
+//! The rebalance trigger avoids it by subscribing to the members' topics. That has a cost: if the leader is
+//! faster than the trigger, the trigger's partitions are not consumed until the next attempt. So it
+//! subscribes only if a member may be kafka-python, which sends version 0 of the subscription. Current
+//! versions of the Java client and of librdkafka send a later one.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +18,11 @@ const ASSIGNOR: &str = "roundrobin";
 const VERSION_0: [u8; 2] = [0, 0];
 
 impl Holder {
-    /// The topics that the rebalance trigger subscribes to while it stops a stable group: none, or all of the members' topics.
+    /// The topics that the rebalance trigger subscribes to while it stops a stable group: none, or all of the
+    /// members' topics.
     pub(super) async fn trigger_topics(&self, seen: &Members) -> Result<Vec<String>, LinkerError> {
-        // Without static membership, the holder subscribes instead, and its partitions always pause for a rebalance. Version 0 is
-        // common on such a cluster, so only kafka-python's default client ID counts.
+        // Without static membership, the holder subscribes instead, and its partitions always pause for a
+        // rebalance. Version 0 is common on such a cluster, so only kafka-python's default client ID counts.
         let is_named = seen.live.iter().any(|member| member.client_id.starts_with("kafka-python-3"));
         if seen.protocol != ASSIGNOR || !(is_named || self.is_static().await?) {
             return Ok(Vec::new());

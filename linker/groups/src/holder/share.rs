@@ -1,5 +1,5 @@
-//! A group that is split between both clusters: the holder assigns its members the partitions from a given number up. The lower
-//! partitions are consumed on the target.
+//! A group that is split between both clusters: the holder assigns its members the partitions from a given
+//! number up. The lower partitions are consumed on the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ pub(super) struct GroupAssignment {
 impl Holder {
     /// Sets the lowest partition number that the members are assigned, from the next generation on. `None`:
     /// they get no partitions.
-    pub fn gives(&self, from: Option<i32>) {
+    pub fn assign_from(&self, from: Option<i32>) {
         *self.share.lock() = from;
     }
 

@@ -1,8 +1,9 @@
 //! How the holder becomes the leader of a group whose members are consuming.
 //!
-//! Kafka elects a new leader only when the old one is gone. Members of an eager assignor own nothing while they join, and are all
-//! removed in that moment (`eager`). Cooperative members are first made to revoke everything (`vacate`), as are eager members on a
-//! cluster without static membership. If that is not possible, as few members as possible are removed while they consume (`cooperative`).
+//! Kafka elects a new leader only when the old one is gone. Members of an eager assignor own nothing while
+//! they join, and are all removed in that moment (`eager`). Cooperative members are first made to revoke
+//! everything (`vacate`), as are eager members on a cluster without static membership. If that is not
+//! possible, as few members as possible are removed while they consume (`cooperative`).
 
 use std::time::Duration;
 
@@ -24,11 +25,13 @@ use crate::members::Members;
 /// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its
 /// coordinator's machine has been faster than the trigger twelve times in a row.
 const ROUNDS_MAX: usize = 20;
-/// This many rebalances are allowed even if they take longer than `pause_max` together. With default settings, two heartbeat intervals
-/// exceed `pause_max`, and a cooperative or custom assignor needs several rebalances, in which the members continue to consume.
+/// This many rebalances are allowed even if they take longer than `pause_max` together. With default
+/// settings, two heartbeat intervals exceed `pause_max`, and a cooperative or custom assignor needs several
+/// rebalances, in which the members continue to consume.
 pub(super) const ROUNDS_MIN: usize = 5;
-/// This many races that the members' leader wins do not count towards `ROUNDS_MIN`. They are a matter of chance: a Java leader on its
-/// coordinator's busy machine wins 40 % of them, so one stop in a hundred loses five in a row.
+/// This many races that the members' leader wins do not count towards `ROUNDS_MIN`. They are a matter of
+/// chance: a Java leader on its coordinator's busy machine wins 40 % of them, so one stop in a hundred loses
+/// five in a row.
 pub(super) const FREE_RACES: usize = 7;
 
 /// How members are stopped.
@@ -38,8 +41,9 @@ pub struct Stop {
     pub in_order: bool,
     /// How long the members may take to process their last poll. They are then removed, and their uncommitted
     /// records are redelivered.
-    pub patience: Duration,
-    /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances besides the `FREE_RACES`.
+    pub stop_timeout: Duration,
+    /// The stop is not repeated after this time, once it has caused `ROUNDS_MIN` rebalances besides the
+    /// `FREE_RACES`.
     pub pause_max: Duration,
 }
 
@@ -63,7 +67,7 @@ pub struct Removed {
 /// When the members were consuming between the rebalances of a stop, on the monotonic clock. The default
 /// means never.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ReadOn {
+pub struct ResumeTimes {
     /// When their last pause ended.
     pub from: Duration,
     /// The latest time at which their next pause had not begun.
@@ -94,14 +98,15 @@ pub(super) struct Stopping<'a> {
     pub removed: &'a mut Removed,
     /// Whether cooperative members may have lost partitions in the round before this one.
     pub has_paused_partitions: bool,
-    /// As [`Stop::patience`], in each rebalance.
-    pub patience: Duration,
+    /// As [`Stop::stop_timeout`], in each rebalance.
+    pub stop_timeout: Duration,
 }
 
 impl Holder {
     /// Revokes the partitions of all members. They stay in the group, without partitions or with the share
-    /// that [`Holder::gives`] has set. An earlier holder with the same instance ID is replaced. A member that
-    /// does not stop in order is added to `removed` immediately, because the stop may fail or be cancelled.
+    /// that [`Holder::assign_from`] has set. An earlier holder with the same instance ID is replaced. A
+    /// member that does not stop in order is added to `removed` immediately, because the stop may fail or be
+    /// cancelled.
     ///
     /// # Errors
     /// The coordinator is unavailable, or returns a non-retriable error; or the members keep getting
@@ -138,7 +143,7 @@ impl Holder {
             member_id: String::new(),
             removed,
             has_paused_partitions: false,
-            patience: how.patience,
+            stop_timeout: how.stop_timeout,
         };
         let began = self.env.elapsed();
         let spent = || self.env.elapsed() - began;
@@ -183,7 +188,7 @@ impl Holder {
     }
 
     /// Reports when the members last resumed consuming during a stop.
-    pub fn read_on(&self) -> watch::Receiver<ReadOn> {
+    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
         self.read_on.subscribe()
     }
 
@@ -196,13 +201,13 @@ impl Holder {
     ) -> Result<Option<FenceHold>, LinkerError> {
         self.remove_trigger().await?;
         let (joined, connection) = loop {
-            let patience = match at_once {
+            let stop_timeout = match at_once {
                 // The coordinator delays the first join.
                 _ if stopping.seen.live.is_empty() => HELD_REJOIN_TIMEOUT,
                 true => Some(Duration::ZERO),
-                false => Some(stopping.patience),
+                false => Some(stopping.stop_timeout),
             };
-            let (joined, connection) = self.join_members(stopping, patience).await?;
+            let (joined, connection) = self.join_members(stopping, stop_timeout).await?;
             match ResponseError::try_from_code(joined.error_code) {
                 Some(code) => self.again(code, "JoinGroup")?,
                 None => break (joined, connection),
@@ -224,7 +229,8 @@ impl Holder {
         Ok(None)
     }
 
-    /// Another member has led a generation with the holder in it. That shows who leads, and whether the members revoke before they join.
+    /// Another member has led a generation with the holder in it. That shows who leads, and whether the
+    /// members revoke before they join.
     async fn follow(
         &self,
         stopping: &mut Stopping<'_>,
@@ -288,7 +294,8 @@ impl Holder {
             stopping.extra_rounds += 1;
             return Ok(());
         }
-        // An eager leader is removed only for an obstacle that the gate `orderly-stop` reports before the move.
+        // An eager leader is removed only for an obstacle that the gate `orderly-stop` reports before the
+        // move.
         if joined.protocol_name.as_deref().is_some_and(is_eager) {
             let Some(obstacle) = &stopping.removed.obstacle else { return Ok(()) };
             if stopping.method.is_none() {
@@ -310,6 +317,6 @@ impl Holder {
     /// Records that the pause has ended, because the members' own leader has assigned partitions.
     pub(super) fn end_pause(&self) {
         let now = self.env.elapsed();
-        self.read_on.send_replace(ReadOn { from: now, until: now });
+        self.read_on.send_replace(ResumeTimes { from: now, until: now });
     }
 }

@@ -1,12 +1,14 @@
 //! Stops a Kafka Streams application in order, and keeps its held instances warm.
 //!
-//! A thread that is removed while it has active tasks cannot commit, so its input would be applied to the state twice. The holder
-//! therefore cannot remove the leader, as it does for other cooperative groups. It sends a SyncGroup under the leader's member ID
-//! instead, which assigns no tasks. The leader is usually slower, because it first queries the cluster for topics and offsets. If the
-//! leader is faster, the rebalance is an ordinary one, and the holder tries again.
+//! A thread that is removed while it has active tasks cannot commit, so its input would be applied to the
+//! state twice. The holder therefore cannot remove the leader, as it does for other cooperative groups. It
+//! sends a SyncGroup under the leader's member ID instead, which assigns no tasks. The leader is usually
+//! slower, because it first queries the cluster for topics and offsets. If the leader is faster, the
+//! rebalance is an ordinary one, and the holder tries again.
 //!
-//! A thread may miss a generation, so only its next subscription proves that it has committed and revoked. Such a thread is removed.
-//! It cannot have received a task in between, because no generation forms without the holder.
+//! A thread may miss a generation, so only its next subscription proves that it has committed and revoked.
+//! Such a thread is removed. It cannot have received a task in between, because no generation forms without
+//! the holder.
 //!
 //! Kafka keeps one waiting SyncGroup request per member. If the holder's request arrives while the
 //! coordinator writes the leader's assignment, the two *collide*: the leader gets no response, and rejoins
@@ -37,7 +39,8 @@ use super::{Holder, STABLE, SYNC_VERSION, SYNCED_WITHIN, static_member, text};
 use crate::fence::JOIN_AGAIN;
 use crate::members::Members;
 
-/// The time that threads get to fetch their assignment before the holder starts the next rebalance. The leader computes its own first.
+/// The time that threads get to fetch their assignment before the holder starts the next rebalance. The
+/// leader computes its own first.
 const REVOKED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The default `request.timeout.ms` is 30 s for a consumer, and 40 s for Kafka Streams.
@@ -77,7 +80,8 @@ impl Holder {
         *self.standby.lock() = tasks;
     }
 
-    /// Becomes the leader without removing a thread that has active tasks. `member_id` is empty unless the holder has joined.
+    /// Becomes the leader without removing a thread that has active tasks. `member_id` is empty unless the
+    /// holder has joined.
     pub(super) async fn stop_streams(
         &self,
         seen: &Members,
@@ -95,7 +99,8 @@ impl Holder {
         self.remove_trigger().await?;
         while rounds < ROUNDS_MIN || self.env.elapsed() < until {
             rounds += 1;
-            // Kafka responds to only one of two SyncGroup requests of a member, and the other one blocks its connection.
+            // Kafka responds to only one of two SyncGroup requests of a member, and the other one blocks its
+            // connection.
             let (own, leaders) = tokio::try_join!(self.connection(), self.connection())?;
             let subscription = if leads { self.leader_subscription() } else { self.subscription() };
             let join = self.begin(&own, self.join(&member_id, &assignors, subscription)).await?;
@@ -171,7 +176,8 @@ impl Holder {
         })
     }
 
-    /// The lowest version among the threads, in which the holder subscribes from now on. Only a stable group shows it.
+    /// The lowest version among the threads, in which the holder subscribes from now on. Only a stable group
+    /// shows it.
     fn adopt_version(&self, seen: &Members) -> Option<i32> {
         let versions = seen.live.iter().map(|member| member.streams.as_ref().map(|thread| thread.version));
         versions.min().flatten().inspect(|version| self.streams_version.store(*version, Ordering::Relaxed))
@@ -230,7 +236,8 @@ impl Holder {
         Some(Preemption { no_tasks, synced, described })
     }
 
-    /// Removes the threads without active tasks. They would delay the next rebalance until their next heartbeat.
+    /// Removes the threads without active tasks. They would delay the next rebalance until their next
+    /// heartbeat.
     async fn remove_stopped_threads(&self, seen: Members, hold: &FenceHold) -> Result<(), LinkerError> {
         // In other states, Kafka shows neither subscriptions nor assignments.
         if seen.state != STABLE {

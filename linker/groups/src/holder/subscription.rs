@@ -1,6 +1,7 @@
 //! The subscription that the holder sends in its JoinGroup, in the form that each assignor parses.
 //!
-//! Another member may lead a generation that contains the holder, and its assignor then reads the holder's user data:
+//! Another member may lead a generation that contains the holder, and its assignor then reads the holder's
+//! user data:
 //!
 //! | assignor | reads | if the bytes are invalid |
 //! | --- | --- | --- |
@@ -20,7 +21,8 @@ pub(super) const UNREADABLE: &[u8] = &[0];
 
 #[derive(Clone, Copy)]
 pub(super) enum OwnSubscription<'a> {
-    /// A consumer that subscribes to no topic and owns no partition. `random` makes it differ from the previous subscription.
+    /// A consumer that subscribes to no topic and owns no partition. `random` makes it differ from the
+    /// previous subscription.
     NoTopics { random: i32 },
     /// A consumer of these topics, for the rebalance trigger (`round_robin`).
     Topics(&'a [String]),
@@ -82,14 +84,16 @@ impl OwnSubscription<'_> {
             // The previous assignment has no topics.
             user_data.put_i32(0);
         }
-        // The generation is negative: before KAFKA-14639, a higher one than the members' own voids all that they own.
+        // The generation is negative: before KAFKA-14639, a higher one than the members' own voids all that
+        // they own.
         user_data.put_i32(random | i32::MIN);
 
         begin(0, topics, &user_data).freeze()
     }
 }
 
-/// Version 2 has a field for the generation (KIP-792). The Java client before 3.4 reads the generation from the user data.
+/// Version 2 has a field for the generation (KIP-792). The Java client before 3.4 reads the generation from
+/// the user data.
 fn encode_owner(topics: &[String], owned: &[TopicPartition], generation: i32, user_data: &[u8]) -> Bytes {
     let mut metadata = begin(2, topics, user_data);
     put_claim(&mut metadata, owned, generation);
@@ -135,7 +139,8 @@ pub(super) enum Dialect {
     Java,
     /// The user data is an assignment, and the rack is not the empty string that librdkafka sends by default.
     FranzGo,
-    /// An old Java client or librdkafka, whose assignor cannot tell which of two claims to a partition is the later one.
+    /// An old Java client or librdkafka, whose assignor cannot tell which of two claims to a partition is the
+    /// later one.
     WithoutGeneration,
     Other,
 }

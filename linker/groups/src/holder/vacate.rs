@@ -1,9 +1,11 @@
-//! Makes the members' own leader take all partitions from its members, itself included. They revoke and commit as in any rebalance,
-//! and are removed once a stable generation shows that they neither own nor are assigned a partition.
+//! Makes the members' own leader take all partitions from its members, itself included. They revoke and
+//! commit as in any rebalance, and are removed once a stable generation shows that they neither own nor are
+//! assigned a partition.
 //!
-//! Cooperative members need this because they keep their partitions while they join. Eager members need it on a cluster without static
-//! membership, where nothing else shows that they have stopped, and if their leader is always faster than the rebalance trigger.
-//! The leader's assignor decides only whether an attempt succeeds.
+//! Cooperative members need this because they keep their partitions while they join. Eager members need it on
+//! a cluster without static membership, where nothing else shows that they have stopped, and if their leader
+//! is always faster than the rebalance trigger. The leader's assignor decides only whether an attempt
+//! succeeds.
 
 use std::time::Duration;
 
@@ -42,11 +44,13 @@ const RETURNED_WITHIN: Duration = Duration::from_millis(3_200);
 /// How the leader is brought to assign its members nothing, in the order of the attempts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
-    /// The holder claims to own all partitions, from a later generation than the members. The Java client's assignor believes the later
-    /// claim, and withholds a partition from its next owner until the holder has revoked it (KIP-429).
+    /// The holder claims to own all partitions, from a later generation than the members. The Java client's
+    /// assignor believes the later claim, and withholds a partition from its next owner until the holder has
+    /// revoked it (KIP-429).
     Claims,
-    /// There is one placeholder for each partition. A sticky assignor leaves each the partition that it claims, because that is
-    /// balanced. `range` and `roundrobin` serve the members in the order of their IDs, in which the placeholders come first.
+    /// There is one placeholder for each partition. A sticky assignor leaves each the partition that it
+    /// claims, because that is balanced. `range` and `roundrobin` serve the members in the order of their
+    /// IDs, in which the placeholders come first.
     Placeholders,
     /// Kafka 2.3 has static members, but does not show them. Most assignors serve static members first.
     StaticPlaceholders,
@@ -57,7 +61,8 @@ struct Vacating {
     is_cooperative: bool,
     has_franz_go: bool,
     sticky: StickyFormat,
-    /// Whether the members consume until the next generation begins. A single eager member does, because no other member delays it.
+    /// Whether the members consume until the next generation begins. A single eager member does, because no
+    /// other member delays it.
     consumes_until_joined: bool,
     /// Whether some partitions have no consumer already.
     is_paused: bool,
@@ -80,8 +85,9 @@ impl Vacating {
 }
 
 impl Holder {
-    /// Makes one attempt, after the generation that the holder has `joined` as a follower. The next rebalance is then either led by the
-    /// holder, or returns the partitions to the members. `false`: no attempt is possible, and the group is unchanged.
+    /// Makes one attempt, after the generation that the holder has `joined` as a follower. The next rebalance
+    /// is then either led by the holder, or returns the partitions to the members. `false`: no attempt is
+    /// possible, and the group is unchanged.
     pub(super) async fn vacate(
         &self,
         stopping: &mut Stopping<'_>,
@@ -160,7 +166,7 @@ impl Holder {
         vacating: &mut Vacating,
     ) -> Result<bool, LinkerError> {
         let connection = self.connection().await?;
-        let mut late_at = self.env.elapsed() + stopping.patience;
+        let mut late_at = self.env.elapsed() + stopping.stop_timeout;
         for _ in 0..GENERATIONS_MAX {
             let Some(joined) = self.join_with_placeholders(&connection, stopping, vacating, late_at).await?
             else {
@@ -169,7 +175,7 @@ impl Holder {
             vacating.generation = joined.generation_id;
             if !std::mem::replace(&mut vacating.is_paused, true) && vacating.consumes_until_joined {
                 self.postpone_pause();
-                late_at = self.env.elapsed() + stopping.patience;
+                late_at = self.env.elapsed() + stopping.stop_timeout;
             }
             let joined_at = self.env.elapsed();
             let Some(group) = self.sync_and_describe(&connection, &joined).await? else { continue };
@@ -195,15 +201,18 @@ impl Holder {
             // Each member fetches its empty assignment first.
             self.env.sleep(SYNCED_WITHIN).await;
             if vacating.has_franz_go {
-                // franz-go reports its removal to the application, unless it is waiting in a JoinGroup request.
+                // franz-go reports its removal to the application, unless it is waiting in a JoinGroup
+                // request.
                 self.remove_placeholders().await?;
-                // If this rebalance began too late for that first heartbeat, the members notice it with a regular one.
+                // If this rebalance began too late for that first heartbeat, the members notice it with a
+                // regular one.
                 let now = self.env.elapsed();
                 let awaits_regular =
                     now + SYNCED_WITHIN > joined_at + FRANZ_GO_HEARTBEAT && now + RETURNED_WITHIN < late_at;
                 self.env.sleep(if awaits_regular { RETURNED_WITHIN } else { FRANZ_GO_REJOINS_WITHIN }).await;
             } else if stopping.avoids_race && self.env.elapsed() + RETURNED_WITHIN < late_at {
-                // An eager subscription does not reveal franz-go, but a leader that is this fast often is franz-go.
+                // An eager subscription does not reveal franz-go, but a leader that is this fast often is
+                // franz-go.
                 self.remove_placeholders().await?;
                 self.env.sleep(RETURNED_WITHIN).await;
             } else if !self.can_remove_joining() && self.beat(&self.hold_of(&joined, &[])).await?.is_some() {
@@ -247,7 +256,7 @@ impl Holder {
             let sent = async { own.begin(&join, own.version_up_to::<JoinGroupRequest>(version)?).await };
             joins.push(sent.await.map_err(|error| self.failed("add a placeholder", error))?);
         }
-        let limit = JOIN_MAX + stopping.patience;
+        let limit = JOIN_MAX + stopping.stop_timeout;
         let mut responses = std::pin::pin!(try_join_all(joins.into_iter().map(|join| accepted(join, limit))));
         // The rebalance waits for the holder, so the holder joins last.
         let count = vacating.placeholders.each.len();
@@ -261,8 +270,8 @@ impl Holder {
         let owned = if count == 0 { &vacating.partitions[..] } else { &[] };
         let join = self.join(&stopping.member_id, &stopping.assignors, vacating.subscription(owned));
         let join = self.begin(connection, join).await?;
-        let patience = Some(late_at.saturating_sub(self.env.elapsed()));
-        let joined = self.answered(join, patience, &mut stopping.removed.late).await?;
+        let stop_timeout = Some(late_at.saturating_sub(self.env.elapsed()));
+        let joined = self.answered(join, stop_timeout, &mut stopping.removed.late).await?;
         if let Some(code) = ResponseError::try_from_code(joined.error_code) {
             self.client.forget_route(&self.coordinator());
             return Err(self.failed("join", self.kafka("JoinGroup", code)));
@@ -289,7 +298,8 @@ impl Holder {
         Ok(true)
     }
 
-    /// Sends the SyncGroup request of one of Towpath's members. If that member has become the leader, it assigns no partitions.
+    /// Sends the SyncGroup request of one of Towpath's members. If that member has become the leader, it
+    /// assigns no partitions.
     async fn begin_empty_sync(
         &self,
         connection: &Connection,
@@ -306,7 +316,8 @@ impl Holder {
         connection.begin(&request, connection.version_up_to::<SyncGroupRequest>(SYNC_VERSION)?).await
     }
 
-    /// The generation with its subscriptions and assignments. `None`: the next rebalance has begun, which hides them.
+    /// The generation with its subscriptions and assignments. `None`: the next rebalance has begun, which
+    /// hides them.
     async fn sync_and_describe(
         &self,
         connection: &Connection,
@@ -314,7 +325,8 @@ impl Holder {
     ) -> Result<Option<DescribedGroup>, LinkerError> {
         let exchange = async {
             let synced = self.begin_empty_sync(connection, joined).await?;
-            // Kafka reads this request directly after the assignment, usually before the first member has revoked and rejoined.
+            // Kafka reads this request directly after the assignment, usually before the first member has
+            // revoked and rejoined.
             let version = connection.version::<DescribeGroupsRequest>()?;
             let described = connection.begin(&self.describe_request(), version).await?;
             if synced.wait().await?.error_code != 0 {

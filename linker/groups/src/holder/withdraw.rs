@@ -1,5 +1,5 @@
-//! Revokes partitions from the members of a group that the holder leads. Cooperative members need two generations for it: one
-//! tells them to revoke, and the next shows that they have.
+//! Revokes partitions from the members of a group that the holder leads. Cooperative members need two
+//! generations for it: one tells them to revoke, and the next shows that they have.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use super::stop::Stopping;
 use super::{Holder, Removed};
 
 impl Holder {
-    /// Reduces the members' partitions to the share that [`Holder::gives`] has set. They finish their last
-    /// poll and commit first. Members that take longer than `patience` are removed.
+    /// Reduces the members' partitions to the share that [`Holder::assign_from`] has set. They finish their
+    /// last poll and commit first. Members that take longer than `stop_timeout` are removed.
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
     pub async fn narrow(
         &self,
         hold: &FenceHold,
-        patience: Duration,
+        stop_timeout: Duration,
         removed: &mut Removed,
     ) -> Result<FenceHold, LinkerError> {
         let _joining = self.joining.lock().await;
-        self.withdraw(&self.present(hold), None, patience, &mut removed.late).await
+        self.withdraw(&self.present(hold), None, stop_timeout, &mut removed.late).await
     }
 
     /// Ends a stop, once the holder has `joined` as the leader.
@@ -39,20 +39,20 @@ impl Holder {
     ) -> Result<FenceHold, LinkerError> {
         let leader = self.hold_of(joined, &stopping.assignors);
         let completed = self.assign(joined, connection, &stopping.assignors).await?;
-        self.withdraw(&leader, completed, stopping.patience, &mut stopping.removed.late).await
+        self.withdraw(&leader, completed, stopping.stop_timeout, &mut stopping.removed.late).await
     }
 
     /// Leads generations until no member owns a partition outside its assignment. `completed` is the first
-    /// generation, if it is already complete. Members that take longer than `patience` are removed and added
-    /// to `late`.
+    /// generation, if it is already complete. Members that take longer than `stop_timeout` are removed and
+    /// added to `late`.
     async fn withdraw(
         &self,
         leader: &FenceHold,
         mut completed: Option<FenceHold>,
-        patience: Duration,
+        stop_timeout: Duration,
         late: &mut Vec<GroupMember>,
     ) -> Result<FenceHold, LinkerError> {
-        let until = self.env.elapsed() + patience;
+        let until = self.env.elapsed() + stop_timeout;
         loop {
             if let Some(hold) = completed {
                 let GroupAssignment { revoking, mut idle, .. } =

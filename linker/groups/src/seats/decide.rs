@@ -7,7 +7,8 @@ use towpath_wire::client::TopicPartition;
 use super::role::{ABSTAINER, Role};
 use super::roster::{Entry, Roster};
 
-/// With one seat per partition ahead of all consumers, this assignor gives each seat its partition, and the consumers none.
+/// With one seat per partition ahead of all consumers, this assignor gives each seat its partition, and the
+/// consumers none.
 pub(super) const RANGE: &str = "range";
 /// A topic can double, and grow by at least this many partitions, before a consumer gets a new partition.
 const SPARES_MIN: usize = 8;
@@ -34,13 +35,14 @@ impl Withheld {
     }
 }
 
-/// Seats that own a partition which they are supposed to revoke, by member ID, with their epoch. No description shows that partition.
+/// Seats that own a partition which they are supposed to revoke, by member ID, with their epoch. No
+/// description shows that partition.
 #[derive(Default)]
 pub(super) struct Pinned(BTreeMap<String, i32>);
 
 impl Pinned {
-    /// Records the response to a JoinGroup that followed `roster`. The coordinator leaves a member at an old epoch only if the member
-    /// claims a partition that it must revoke, and a seat claims only its own.
+    /// Records the response to a JoinGroup that followed `roster`. The coordinator leaves a member at an old
+    /// epoch only if the member claims a partition that it must revoke, and a seat claims only its own.
     pub(super) fn note(&mut self, roster: &Roster, member_id: String, epoch: i32) {
         if epoch < roster.assignment_epoch {
             self.0.insert(member_id, epoch);
@@ -62,9 +64,11 @@ pub(super) enum Step {
     /// The target assignment is older than the group.
     AwaitAssignment,
     Join(Vec<Joining>),
-    /// The target assignment is not that of `range`. A vote alone does not make the coordinator compute another.
+    /// The target assignment is not that of `range`. A vote alone does not make the coordinator compute
+    /// another.
     Reassign,
-    /// The consumers must revoke. These members rejoin to get what has been revoked, or to give up another seat's partition.
+    /// The consumers must revoke. These members rejoin to get what has been revoked, or to give up another
+    /// seat's partition.
     Collect(Vec<Joining>),
     /// The members with these IDs leave.
     Release(Vec<String>),
@@ -112,7 +116,8 @@ impl Goal<'_> {
         // record for each member.
         if roster.assignor != RANGE {
             let voters = roster.ours.keys().filter(|role| matches!(role, Role::Voter(_))).count();
-            // The votes of the consumers are not visible. The abstainer, and one voter more than all consumers, always suffice.
+            // The votes of the consumers are not visible. The abstainer, and one voter more than all
+            // consumers, always suffice.
             let more = voters.min((roster.consumers.len() + 2).saturating_sub(voters));
             return Step::Vote(roster.free_voters().take(more).collect());
         }
@@ -134,7 +139,8 @@ impl Goal<'_> {
         Step::Collect(must_rejoin.map(rejoin).collect())
     }
 
-    /// Only the seats of withheld partitions stay. They unsubscribe, so that all other partitions are assigned to the consumers.
+    /// Only the seats of withheld partitions stay. They unsubscribe, so that all other partitions are
+    /// assigned to the consumers.
     fn share(&self, roster: &Roster) -> Step {
         let surplus = roster.ours.iter().filter(|(role, entry)| match role {
             Role::Seat(id) => !self.withheld.contains(id.partition) || !self.owns(id, entry),
@@ -149,7 +155,8 @@ impl Goal<'_> {
         join(still_subscribed.map(|(id, _)| unsubscribed(id))).unwrap_or(Step::Done)
     }
 
-    /// Whether each withheld partition is owned by its seat, or does not exist and has a seat that waits for it.
+    /// Whether each withheld partition is owned by its seat, or does not exist and has a seat that waits for
+    /// it.
     pub(super) fn is_secured(&self, roster: &Roster) -> bool {
         let targeted = roster.targeted();
         self.partitions(roster).iter().filter(|id| self.withheld.contains(id.partition)).all(|id| {
@@ -160,7 +167,8 @@ impl Goal<'_> {
         })
     }
 
-    /// All partitions of the group. There are no gaps, because `range` gives the n-th seat the n-th partition.
+    /// All partitions of the group. There are no gaps, because `range` gives the n-th seat the n-th
+    /// partition.
     fn partitions(&self, roster: &Roster) -> Vec<TopicPartition> {
         let seated = roster.seats().map(|(id, _)| id);
         // A topic that only the spares subscribe to needs no seats.
@@ -184,7 +192,8 @@ pub(super) fn rejoins(roster: &Roster) -> Vec<Joining> {
     roster.ours.iter().filter(|(role, _)| !matches!(role, Role::Voter(_))).map(rejoin).collect()
 }
 
-/// The spares that are missing or lack a topic. They also subscribe to the consumers' topics that do not exist yet.
+/// The spares that are missing or lack a topic. They also subscribe to the consumers' topics that do not
+/// exist yet.
 pub(super) fn missing_spares(roster: &Roster, guarded: &BTreeMap<String, usize>) -> Vec<Joining> {
     let mut topics = roster.subscribed();
     topics.extend(guarded.keys());

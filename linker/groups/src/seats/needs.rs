@@ -1,4 +1,5 @@
-//! Observes whether a cluster allows seats in a group. `towpath_plans::gates::SeatsObserved` evaluates the result.
+//! Observes whether a cluster allows seats in a group. `towpath_plans::gates::SeatsObserved` evaluates the
+//! result.
 
 use std::collections::BTreeSet;
 

@@ -22,7 +22,8 @@ use crate::positions::Committed;
 use crate::session::SessionTimeout;
 use crate::static_member::{JOIN_VERSION, Join, text};
 
-/// The longest rebalance timeout, 24 days. Seats neither follow rebalances nor send SyncGroup; each JoinGroup restarts both timers.
+/// The longest rebalance timeout, 24 days. Seats neither follow rebalances nor send SyncGroup; each JoinGroup
+/// restarts both timers.
 const REBALANCE_MS: i32 = i32::MAX;
 /// A broker handles one request of a connection at a time, and each join waits for replication.
 const LANES_MAX: usize = 8;
@@ -106,7 +107,8 @@ impl Requests {
                 session_ms,
                 rebalance_ms: REBALANCE_MS,
                 protocol_type: PROTOCOL_TYPE,
-                // All classic members of a group need a common assignor, although the coordinator does not use it.
+                // All classic members of a group need a common assignor, although the coordinator does not
+                // use it.
                 protocols: ASSIGNORS.map(|name| (name, metadata.clone())).into(),
             }
             .request();
@@ -165,8 +167,8 @@ impl Requests {
         self.remove(&[&Role::Voter(voter).name(&self.anchor_id)], "requests a new assignment").await
     }
 
-    /// Sends a heartbeat for each member, and returns the heartbeat interval if a voter has learned it. The next description shows
-    /// whether a member is gone.
+    /// Sends a heartbeat for each member, and returns the heartbeat interval if a voter has learned it. The
+    /// next description shows whether a member is gone.
     pub(super) async fn beat(&self, roster: &Roster) -> Result<Option<Duration>, LinkerError> {
         let (mut interval, mut requests) = (None, Vec::new());
         for (role, Entry { member, epoch, .. }) in &roster.ours {
@@ -247,8 +249,8 @@ pub(super) fn is_transient(error: &LinkerError) -> bool {
     is_outdated || error.is_retriable() || error.is_outcome_unknown()
 }
 
-/// `ConsumerProtocolSubscription`, version 1. A seat always claims its own partition, and so never revokes it. The coordinator ignores
-/// the claim while the seat does not own the partition.
+/// `ConsumerProtocolSubscription`, version 1. A seat always claims its own partition, and so never revokes
+/// it. The coordinator ignores the claim while the seat does not own the partition.
 fn subscription(joining: &Joining) -> Bytes {
     let put_name = |bytes: &mut BytesMut, name: &str| {
         bytes.put_i16(name.len() as i16);

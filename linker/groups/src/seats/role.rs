@@ -1,13 +1,15 @@
-//! The names of Towpath's members in a KIP-848 group. A name states the member's purpose, so no other record of it is needed.
+//! The names of Towpath's members in a KIP-848 group. A name states the member's purpose, so no other record
+//! of it is needed.
 
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 
-/// The assignor `range` serves static members first, in the order of their instance IDs. `!` precedes every character that the Java
-/// client allows in one.
+/// The assignor `range` serves static members first, in the order of their instance IDs. `!` precedes every
+/// character that the Java client allows in one.
 const PREFIX: &str = FenceHold::SEATS_PREFIX;
-/// The voter that requests no assignor. Kafka downgrades a group without KIP-848 members, in which a seat's JoinGroup would block.
+/// The voter that requests no assignor. Kafka downgrades a group without KIP-848 members, in which a seat's
+/// JoinGroup would block.
 pub(super) const ABSTAINER: usize = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,10 +18,11 @@ pub(super) enum Role {
     Anchor,
     /// Owns this partition.
     Seat(TopicPartition),
-    /// Subscribes to all topics and sorts after the seats, so a new partition is assigned to it instead of a consumer.
+    /// Subscribes to all topics and sorts after the seats, so a new partition is assigned to it instead of a
+    /// consumer.
     Spare(usize),
-    /// A KIP-848 member without topics that requests the assignor `range`. All other roles are static classic members, which may have
-    /// a long session.
+    /// A KIP-848 member without topics that requests the assignor `range`. All other roles are static classic
+    /// members, which may have a long session.
     Voter(usize),
 }
 

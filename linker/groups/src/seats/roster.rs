@@ -16,7 +16,8 @@ const CLOSED_EPOCH: i32 = -2;
 pub(super) struct Roster {
     pub group_epoch: i32,
     pub assignment_epoch: i32,
-    /// The assignor that most members request. It computes the next assignment, but may not have computed the current one.
+    /// The assignor that most members request. It computes the next assignment, but may not have computed the
+    /// current one.
     pub assignor: String,
     pub ours: BTreeMap<Role, Entry>,
     pub consumers: Vec<Entry>,
@@ -58,7 +59,8 @@ impl Roster {
         })
     }
 
-    /// The partitions of all subscribed topics, as the coordinator knows them: each is in the target of one member.
+    /// The partitions of all subscribed topics, as the coordinator knows them: each is in the target of one
+    /// member.
     pub(super) fn targeted(&self) -> BTreeSet<&TopicPartition> {
         self.ours.values().chain(&self.consumers).flat_map(|entry| &entry.target).collect()
     }
@@ -82,7 +84,8 @@ impl Roster {
         (1..).filter(|number| !self.ours.contains_key(&Role::Voter(*number)))
     }
 
-    /// Updates the IDs of the consumers that own nothing. A consumer reaches the assignment's epoch only after it has revoked.
+    /// Updates the IDs of the consumers that own nothing. A consumer reaches the assignment's epoch only
+    /// after it has revoked.
     pub(super) fn note_revoked(&self, revoked: &mut BTreeSet<String>) {
         for Entry { member, epoch, target } in &self.consumers {
             if !member.assigned.is_empty() || !target.is_empty() {

@@ -75,7 +75,7 @@ fn members_do_not_wait_in_their_join_until_they_time_out() {
             loop {
                 env.sleep(HEARTBEAT).await;
                 let kept = if is_paused { holder.stands(&hold).await } else { holder.heartbeat(&hold).await };
-                assert_eq!(kept.unwrap(), Membership::Stands);
+                assert_eq!(kept.unwrap(), Membership::Present);
                 within(env.elapsed() - began, JOIN_WAIT_MAX, "the wait in JoinGroup")?;
                 if schedule.group.describe_group().await.unwrap().state == "Stable" {
                     break;
@@ -113,11 +113,11 @@ fn a_removed_member_that_claims_its_lost_partitions_gets_its_share() {
         simulate(seed, async |mut schedule| {
             start_members(&mut schedule, Make::KafkaPython, true, 1).await;
             schedule.share = Some(1);
-            schedule.group.holder.gives(schedule.share);
+            schedule.group.holder.assign_from(schedule.share);
             let hold = schedule.stop(false).await?;
             for _ in 0..4 {
                 schedule.env.sleep(HEARTBEAT).await;
-                assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Stands);
+                assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Present);
             }
             schedule.env.sleep(SLACK).await;
             assert_eq!(schedule.world.owned(), schedule.world.partitions - 1);

@@ -169,14 +169,17 @@ pub struct Consumer {
     pub poll_max_ms: u64,
     /// When the consumer commits and leaves the group.
     pub leaves_at: Option<Duration>,
-    /// It rejoins directly after its first assignment from this time on, as a leader does when its metadata has changed.
+    /// It rejoins directly after its first assignment from this time on, as a leader does when its metadata
+    /// has changed.
     pub rejoins_at: Option<Duration>,
     /// As the leader, the consumer assigns partitions to this many member IDs with an empty subscription.
     /// With 0, it does so for the IDs that Java's hash map lists first.
     pub overlooks: usize,
-    /// After its removal it claims the partitions that it has lost, until its next assignment, as kafka-python 3.0 does.
+    /// After its removal it claims the partitions that it has lost, until its next assignment, as
+    /// kafka-python 3.0 does.
     pub claims_lost: bool,
-    /// Its cooperative subscription has the user data of a current Java client. Without it, the holder removes the leader while it consumes.
+    /// Its cooperative subscription has the user data of a current Java client. Without it, the holder
+    /// removes the leader while it consumes.
     pub sends_generation: bool,
     lost: Vec<i32>,
     overlooked: BTreeSet<StrBytes>,

@@ -59,7 +59,8 @@ struct Group {
     generation: i32,
     protocol: String,
     leader: Option<String>,
-    /// Ids begin with a random number, which orders them as Kafka's hash map does. The first leads when the leader is gone.
+    /// Ids begin with a random number, which orders them as Kafka's hash map does. The first leads when the
+    /// leader is gone.
     members: BTreeMap<String, Member>,
     /// Member IDs that clients have received but not yet joined with (KIP-394), and when each expires.
     pending: BTreeMap<String, Duration>,
@@ -96,7 +97,8 @@ pub struct Coordinator {
     /// Whether `group.max.size` is reached. Only new static members are rejected, because the error is fatal
     /// for a consumer.
     pub is_full: Mutex<bool>,
-    /// Whether it behaves as Kafka 0.11: sessions of at most five minutes, no pending members, and no response to a removed member.
+    /// Whether it behaves as Kafka 0.11: sessions of at most five minutes, no pending members, and no
+    /// response to a removed member.
     pub is_old: Mutex<bool>,
     /// Added to the time that the write of an assignment takes.
     pub write_delay: Mutex<Duration>,

@@ -185,7 +185,7 @@ impl Schedule {
     fn start_service(&mut self) {
         tell(&self.env, || "the service starts again".into());
         self.group = KafkaGroup::new(self.client.clone(), self.env.clone(), "views", "ranker");
-        self.group.holder.gives(self.share);
+        self.group.holder.assign_from(self.share);
     }
 
     async fn use_old_coordinator(&mut self) -> Result<(), String> {
@@ -211,7 +211,7 @@ impl Schedule {
         let from = self.share.map_or(1, |from| from + 1);
         self.share = (!self.is_streams && from < self.world.partitions && self.below(2) == 0).then_some(from);
         tell(&self.env, || format!("the members are to have the partitions from {:?} on", self.share));
-        self.group.holder.gives(self.share);
+        self.group.holder.assign_from(self.share);
     }
 
     fn arrive(&mut self, leaves_at: Option<Duration>) {
@@ -295,14 +295,14 @@ impl Schedule {
             // The move is past its pause.
             let kept = match self.below(2) {
                 0 => self.group.holder.hold_again(&hold).await,
-                _ => Ok(Membership::Stands),
+                _ => Ok(Membership::Present),
             };
             let kept = match kept {
-                Ok(Membership::Stands) => self.group.heartbeat(&hold).await,
+                Ok(Membership::Present) => self.group.heartbeat(&hold).await,
                 kept => kept,
             };
             match kept {
-                Ok(Membership::Stands) => {}
+                Ok(Membership::Present) => {}
                 Err(_) if self.has_faults => {}
                 Ok(Membership::Gone(_)) if self.has_faults => hold = self.stop(in_order).await?,
                 other => return Err(format!("the hold is lost: {other:?}")),
@@ -314,7 +314,8 @@ impl Schedule {
     }
 
     fn lose_answers(&self, yes: bool) {
-        // Polling a broker that reads ahead takes hundreds of requests. Most stops lose a response at either rate.
+        // Polling a broker that reads ahead takes hundreds of requests. Most stops lose a response at either
+        // rate.
         let one_in = if *self.world.network.reads_ahead.lock() { 200 } else { 20 };
         *self.world.network.loses_one_in.lock() = if yes && self.has_faults { one_in } else { 0 };
     }
@@ -346,7 +347,7 @@ impl Schedule {
     async fn stop(&mut self, in_order: bool) -> Result<FenceHold, String> {
         tell(&self.env, || "the holder stops the group".into());
         self.world.ledger.lock().held_below = 0;
-        let how = Stop { in_order, patience: Duration::from_secs(24), pause_max: self.pause_max };
+        let how = Stop { in_order, stop_timeout: Duration::from_secs(24), pause_max: self.pause_max };
         let mut is_first = true;
         let lacks_orderly_stop = self.has_own_assignor && *self.world.coordinator.is_old.lock();
         let mut removed = Removed::default();
@@ -425,7 +426,7 @@ impl Schedule {
                 Err(error) => Err(error),
             };
             match committed {
-                Ok(Membership::Stands) => break,
+                Ok(Membership::Present) => break,
                 _ if self.has_faults => hold = self.stop(in_order).await?,
                 other => return Err(format!("not committed: {other:?}")),
             }

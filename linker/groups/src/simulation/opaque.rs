@@ -30,7 +30,11 @@ fn members_stay_without_an_assignment_through_restarts_of_the_coordinator_and_th
                     _ => {}
                 }
                 schedule.env.sleep(HEARTBEAT).await;
-                assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Stands, "seed {seed}");
+                assert_eq!(
+                    schedule.group.heartbeat(&hold).await.unwrap(),
+                    Membership::Present,
+                    "seed {seed}"
+                );
             }
             schedule.release(hold, true).await?;
             schedule.end().await?;

@@ -8,7 +8,7 @@ use towpath_plans::model::GroupPlan;
 use super::consumer::{HEARTBEAT, Make};
 use super::{Schedule, simulate};
 use crate::fence::Membership;
-use crate::holder::{Parking, ReadOn, Removed, Stop};
+use crate::holder::{Parking, Removed, ResumeTimes, Stop};
 use crate::pause_limit::PauseLimit;
 
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
@@ -75,9 +75,9 @@ fn checking_the_hold_does_not_wait_for_members_that_come_back() {
         let hold = schedule.stop(true).await?;
         schedule.env.sleep(HEARTBEAT).await;
         let state = async || schedule.group.describe_group().await.unwrap().state;
-        assert_eq!(schedule.group.stands(&hold).await.unwrap(), Membership::Stands);
+        assert_eq!(schedule.group.stands(&hold).await.unwrap(), Membership::Present);
         assert_eq!(state().await, "PreparingRebalance");
-        assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Stands);
+        assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Present);
         assert_eq!(state().await, "Stable");
         Ok(())
     });
@@ -94,7 +94,7 @@ fn members_of_a_full_group_go_on_within_one_heartbeat() {
             *schedule.world.coordinator.is_full.lock() = true;
             let began = schedule.env.elapsed();
             let parking = schedule.group.holder.park(&hold).await.unwrap();
-            assert_eq!(parking, Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)));
+            assert_eq!(parking, Parking::NoTrigger(Some(ResponseError::GroupMaxSizeReached)));
             assert_eq!(schedule.group.describe_group().await.unwrap().state, "Stable");
             // One rebalance, plus librdkafka's join interval of one second.
             within(schedule.env.elapsed() - began, HEARTBEAT + Duration::from_secs(2), "the try to park")?;
@@ -130,7 +130,7 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             start_members(&mut schedule, true, heartbeat).await;
             let began = stop_settled(&mut schedule).await?;
             within(schedule.env.elapsed() - began, heartbeat + SLACK, "the pause")?;
-            let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
             within(schedule.env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
@@ -141,10 +141,10 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
 #[test]
 fn choosing_an_id_gives_slow_members_no_more_time() {
     // A long search takes 100 ms here.
-    let (patience, round_trips) = (Duration::from_secs(2), Duration::from_millis(30));
+    let (stop_timeout, round_trips) = (Duration::from_secs(2), Duration::from_millis(30));
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
-            start_members(&mut schedule, true, patience * 4).await;
+            start_members(&mut schedule, true, stop_timeout * 4).await;
             let (env, group) = (&schedule.env, &schedule.group);
             let (before, began) = (group.describe_group().await.unwrap(), env.elapsed());
             let is_old = |id: &str| before.live.iter().any(|member| member.member_id == id);
@@ -162,9 +162,9 @@ fn choosing_an_id_gives_slow_members_no_more_time() {
             tokio::select! {
                 biased;
                 () = removed => {}
-                stopped = group.holder.stop(&before, Stop { in_order: true, patience, pause_max: patience }, &mut late) => drop(stopped.unwrap()),
+                stopped = group.holder.stop(&before, Stop { in_order: true, stop_timeout, pause_max: stop_timeout }, &mut late) => drop(stopped.unwrap()),
             }
-            within(env.elapsed() - began, patience + round_trips, "the wait for the members")
+            within(env.elapsed() - began, stop_timeout + round_trips, "the wait for the members")
         });
     }
 }
@@ -203,7 +203,7 @@ fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
             schedule.overlooks = usize::MAX;
             start_members(&mut schedule, true, Duration::from_millis(200)).await;
             let began = stop_settled(&mut schedule).await?;
-            let ReadOn { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the pause has not ended");
             within(reported.saturating_sub(began), SLACK, "the part of the pause that is not reported")
         });
@@ -257,18 +257,18 @@ fn spared_members_are_still_in_the_group_when_the_limit_expires() {
 
 #[test]
 fn slow_members_get_no_more_time_from_a_broker_that_reads_ahead() {
-    let patience = Duration::from_secs(2);
+    let stop_timeout = Duration::from_secs(2);
     for seed in 0..20 {
         simulate(seed, async |mut schedule| {
             *schedule.world.network.reads_ahead.lock() = true;
-            start_members(&mut schedule, false, patience * 4).await;
+            start_members(&mut schedule, false, stop_timeout * 4).await;
             let (env, group) = (&schedule.env, &schedule.group);
             let (before, began) = (group.describe_group().await.unwrap(), env.elapsed());
             let (how, mut removed) =
-                (Stop { in_order: true, patience, pause_max: patience }, Removed::default());
+                (Stop { in_order: true, stop_timeout, pause_max: stop_timeout }, Removed::default());
             group.holder.stop(&before, how, &mut removed).await.unwrap();
             assert_eq!(removed.late.len(), 3);
-            within(env.elapsed() - began, patience + SLACK, "the stop")
+            within(env.elapsed() - began, stop_timeout + SLACK, "the stop")
         });
     }
 }

@@ -58,7 +58,7 @@ fn members_that_miss_the_generation_of_a_new_leader_are_reported() {
             });
             let mut removed = Removed::default();
             schedule
-                .try_stop(Stop { in_order: true, patience: SETTLED, pause_max: SETTLED }, &mut removed)
+                .try_stop(Stop { in_order: true, stop_timeout: SETTLED, pause_max: SETTLED }, &mut removed)
                 .await
                 .unwrap();
             let was_repeated = !schedule.group.holder.read_on().borrow().from.is_zero();

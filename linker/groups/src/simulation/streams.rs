@@ -24,7 +24,8 @@ pub(super) fn user_data(env: &Env) -> Bytes {
     passive_subscription(11, env.random_u64().into()).slice(HEADER_BYTES..)
 }
 
-/// The leader decodes all subscriptions, and queries the cluster. One time in four, it is faster than the holder.
+/// The leader decodes all subscriptions, and queries the cluster. One time in four, it is faster than the
+/// holder.
 pub(super) async fn prepare_assignment(world: &World, members: &[JoinGroupResponseMember]) {
     if let Some(member) = members.iter().find(|member| StreamThread::read(&member.metadata).is_none()) {
         world
@@ -85,7 +86,7 @@ fn a_collision_with_the_leader_does_not_exhaust_pause_max() {
                     }
                 }
             };
-            let how = Stop { in_order: true, patience: PAUSE_MAX, pause_max: PAUSE_MAX };
+            let how = Stop { in_order: true, stop_timeout: PAUSE_MAX, pause_max: PAUSE_MAX };
             let mut removed = Removed::default();
             let hold = tokio::select! {
                 biased;

@@ -1,4 +1,5 @@
-//! Stops in which the members' own leader revokes all partitions: cooperative groups, and every group on a coordinator like Kafka 0.11's.
+//! Stops in which the members' own leader revokes all partitions: cooperative groups, and every group on a
+//! coordinator like Kafka 0.11's.
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ fn a_restarted_service_continues_under_the_member_id_of_its_dynamic_holder() {
         // The cluster is upgraded.
         *schedule.world.coordinator.is_old.lock() = false;
         schedule.reconnect().await?;
-        assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Stands);
+        assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Present);
         schedule.release(hold, true).await?;
         schedule.end().await
     });

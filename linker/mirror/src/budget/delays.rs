@@ -15,7 +15,8 @@ impl Delays {
         }
     }
 
-    /// A reader that waits for a fifth of its time would gain nothing from faster reads, even if reads take most of the time.
+    /// A reader that waits for a fifth of its time would gain nothing from faster reads, even if reads take
+    /// most of the time.
     pub fn bottleneck<'a>(periods: impl Iterator<Item = &'a Delays>) -> Option<Bottleneck> {
         let mut sum = Delays::default();
         for (cause, time) in periods.flat_map(|period| &period.0) {

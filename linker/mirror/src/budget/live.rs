@@ -1,11 +1,13 @@
 //! Separates a partition's live writes from its backlog. Pure.
 //!
-//! A reader may read as many offsets free of charge as producers have recently written. A reader at the end of the log therefore never
-//! pays, and a reader with a backlog pays only for the amount by which the backlog shrinks.
+//! A reader may read as many offsets free of charge as producers have recently written. A reader at the end
+//! of the log therefore never pays, and a reader with a backlog pays only for the amount by which the backlog
+//! shrinks.
 
 use std::time::Duration;
 
-/// A write counts as live for one to two such periods, so the records that accumulate during an outage are a backlog.
+/// A write counts as live for one to two such periods, so the records that accumulate during an outage are a
+/// backlog.
 const PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
@@ -40,7 +42,8 @@ impl LiveWrites {
         self.observed_at = now;
     }
 
-    /// The reader waits for the budget, and does not see the end offset meanwhile. The writes of that time still count as live.
+    /// The reader waits for the budget, and does not see the end offset meanwhile. The writes of that time
+    /// still count as live.
     pub fn waiting(&mut self, now: Duration) {
         self.observed_at = now;
     }

@@ -1,12 +1,12 @@
 //! The bandwidth that all backlogs of a service share on each broker that they read.
 //!
-//! A reader charges backlog bytes to its [`Account`], and reads no further backlog while the account has a debt. The broker's budget
-//! pays the debts in short slices of time, so a family that returns from a fetch takes precedence again at once. Live writes are
-//! never charged: see [`live`].
+//! A reader charges backlog bytes to its [`Account`], and reads no further backlog while the account has a
+//! debt. The broker's budget pays the debts in short slices of time, so a family that returns from a fetch
+//! takes precedence again at once. Live writes are never charged: see [`live`].
 //!
-//! A mirror that has begun to read a log must finish the oldest segment before retention deletes it, or the partition halts. A small
-//! part of the budget is too slow for that race. Racing readers therefore have the first rank, and start one after another: a
-//! partition that has not begun loses nothing by waiting.
+//! A mirror that has begun to read a log must finish the oldest segment before retention deletes it, or the
+//! partition halts. A small part of the budget is too slow for that race. Racing readers therefore have the
+//! first rank, and start one after another: a partition that has not begun loses nothing by waiting.
 
 pub(crate) mod delays;
 pub(crate) mod live;
@@ -28,9 +28,11 @@ const SLICE: Duration = Duration::from_millis(10);
 const SLICES_PER_CYCLE: u32 = 5;
 /// Unused budget is kept for this long.
 const BURST: Duration = Duration::from_millis(250);
-/// No race starts while the others use more than one part in this many of the budget. A slow or stalled mirror thus blocks no other.
+/// No race starts while the others use more than one part in this many of the budget. A slow or stalled
+/// mirror thus blocks no other.
 const RACE_PARTS: u32 = 4;
-/// The time for the first fetch of a race, and the longest time for which past fetches postpone the next race.
+/// The time for the first fetch of a race, and the longest time for which past fetches postpone the next
+/// race.
 const RACE_SPACING_MIN: Duration = Duration::from_millis(250);
 const RACE_SPACING_MAX: Duration = Duration::from_secs(3);
 
@@ -42,7 +44,8 @@ pub struct Budgets {
     brokers: Mutex<HashMap<(String, i32), Arc<BrokerBudget>>>,
 }
 
-/// The lowest rank is served first. A duration is the time that the family's backlog would take with the whole budget.
+/// The lowest rank is served first. A duration is the time that the family's backlog would take with the
+/// whole budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Racing,
@@ -106,7 +109,8 @@ impl Budgets {
         })
     }
 
-    /// `own_bytes_per_s` is the sum of the plan's limits. It raises the default budget for this family, but not a configured one.
+    /// `own_bytes_per_s` is the sum of the plan's limits. It raises the default budget for this family, but
+    /// not a configured one.
     pub fn for_family(self: &Arc<Self>, cluster_id: &str, own_bytes_per_s: u64) -> Arc<Share> {
         self.share(cluster_id, own_bytes_per_s, Rank::Linked(Duration::ZERO))
     }

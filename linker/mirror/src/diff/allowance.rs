@@ -40,8 +40,8 @@ impl Allowance {
         self.ordered_bytes = self.ordered_bytes.saturating_sub_unsigned(bytes);
     }
 
-    /// Orders the candidates' backlog, and shortens their ranges to what is paid for, at multiples of `width`. A range may become
-    /// empty. Returns whether any was shortened.
+    /// Orders the candidates' backlog, and shortens their ranges to what is paid for, at multiples of
+    /// `width`. A range may become empty. Returns whether any was shortened.
     pub fn shorten(&mut self, candidates: Vec<Candidate<'_>>, width: i64) -> bool {
         let wanted = candidates.iter().map(Candidate::backlog_bytes).fold(0, i64::saturating_add);
         let mut paid = self.order(wanted);

@@ -1,7 +1,7 @@
 //! Decides how fast the diff reads. All sizes are stored bytes.
 //!
-//! By default the diff reads at the rate of the producers plus the limit of the mirror, so its backlog shrinks at that limit however
-//! fast they write.
+//! By default the diff reads at the rate of the producers plus the limit of the mirror, so its backlog
+//! shrinks at that limit however fast they write.
 
 use std::time::Duration;
 
@@ -140,8 +140,8 @@ mod tests {
 
     const OFFSET_BYTES: u64 = 1_000;
 
-    /// Plays the rounds of one partition while producers write 100 MB/s. Returns the seconds until a backlog of 5 GB is compared, or
-    /// `None` after an hour.
+    /// Plays the rounds of one partition while producers write 100 MB/s. Returns the seconds until a backlog
+    /// of 5 GB is compared, or `None` after an hour.
     fn seconds_to_catch_up(plan: &Plan, brokers: usize) -> Option<u64> {
         let limit = Limit::of(plan, brokers);
         let (mut traffic, mut now, mut through) = (Traffic::default(), Duration::ZERO, 0);

@@ -1,9 +1,10 @@
-//! The batch reader: fetches whole batches on connections of its own, which costs a fraction of librdkafka's per-record path.
+//! The batch reader: fetches whole batches on connections of its own, which costs a fraction of librdkafka's
+//! per-record path.
 //!
-//! It handles only the ordinary case, and never retries. It leaves the rest of a partition's range to librdkafka after an error, a
-//! response without progress, a batch that it cannot decode, or a transactional batch when only committed records count. So
-//! librdkafka alone decides what was aborted, and reports every error. The exception is the message formats v0 and v1, which only this
-//! reader decodes correctly.
+//! It handles only the ordinary case, and never retries. It leaves the rest of a partition's range to
+//! librdkafka after an error, a response without progress, a batch that it cannot decode, or a transactional
+//! batch when only committed records count. So librdkafka alone decides what was aborted, and reports every
+//! error. The exception is the message formats v0 and v1, which only this reader decodes correctly.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
@@ -34,8 +35,8 @@ const FETCH_BYTES_MAX: i32 = 4 << 20;
 pub(super) const FETCH_PARTITION_BYTES_MAX: i32 = 1 << 20;
 /// With [`FETCH_BYTES_MAX`], this bounds the reader's memory.
 pub(super) const CONCURRENT_FETCHES_MAX: usize = 8;
-/// A fetch lists twice as many partitions as the previous response had records for, and at least this many. The broker looks up
-/// every listed partition, even when the response is already full.
+/// A fetch lists twice as many partitions as the previous response had records for, and at least this many.
+/// The broker looks up every listed partition, even when the response is already full.
 const PARTITIONS_PER_FETCH_MIN: usize = 64;
 /// A shorter range is not worth another connection to a distant broker.
 const BACKLOG_OFFSETS_MIN: i64 = 256;
@@ -56,7 +57,8 @@ pub(super) struct Wanted<'a> {
     pub(super) offsets: Range<i64>,
     /// From this offset on, the reader continues only while the records have an old format.
     pub(super) librdkafka_from: i64,
-    /// The stored size of `offsets`; 0 if it is unknown. Only a range that is known to be large gets a larger fetch than usual.
+    /// The stored size of `offsets`; 0 if it is unknown. Only a range that is known to be large gets a larger
+    /// fetch than usual.
     pub(super) estimated_bytes: u64,
 }
 
@@ -67,7 +69,8 @@ pub(super) enum Read<'a> {
     Reached(usize, i64),
     /// The stored size of the batch whose records were just reported.
     Stored(usize, u64),
-    /// The average stored size of a record among the batches that are left to librdkafka, which does not report sizes.
+    /// The average stored size of a record among the batches that are left to librdkafka, which does not
+    /// report sizes.
     BytesPerRecord(usize, u64),
 }
 
@@ -157,7 +160,8 @@ impl BatchReader {
         }
     }
 
-    /// Call this before each job. Only a job with a bandwidth limit may read from followers, because moves wait for the others.
+    /// Call this before each job. Only a job with a bandwidth limit may read from followers, because moves
+    /// wait for the others.
     pub(super) fn allow_followers(&mut self, allowed: bool) {
         self.may_redirect = allowed && self.config.rack.is_some();
     }
@@ -225,7 +229,8 @@ impl BatchReader {
             let throttled = Duration::from_millis(throttle_ms as u64);
             throttled_in_vain =
                 throttled + if advanced_max == 0 { throttled_in_vain } else { Duration::ZERO };
-            // A batch that exceeds the quota's window is throttled forever. librdkafka reports that as an error.
+            // A batch that exceeds the quota's window is throttled forever. librdkafka reports that as an
+            // error.
             if throttled_in_vain > TIMEOUT {
                 return Ok(());
             }
@@ -237,10 +242,11 @@ impl BatchReader {
         Ok(())
     }
 
-    /// Fetches once from each of some leaders, and returns the batches undecoded, by the index of their range. A range is omitted if
-    /// it has to wait for a later fetch. Blocks the thread.
+    /// Fetches once from each of some leaders, and returns the batches undecoded, by the index of their
+    /// range. A range is omitted if it has to wait for a later fetch. Blocks the thread.
     ///
-    /// Each fetch is up to `scale` times as large as usual, but together they never exceed [`CONCURRENT_FETCHES_MAX`] usual ones.
+    /// Each fetch is up to `scale` times as large as usual, but together they never exceed
+    /// [`CONCURRENT_FETCHES_MAX`] usual ones.
     ///
     /// # Errors
     /// `stop` was cancelled.
@@ -284,7 +290,8 @@ impl BatchReader {
                     None => empty.push(one.index),
                 }
             }
-            // The other partitions may have filled the response, and a broker that throttles responds without records (KIP-219).
+            // The other partitions may have filled the response, and a broker that throttles responds without
+            // records (KIP-219).
             let is_throttled = response.throttle_time_ms > 0 && self.throttled_in_vain <= TIMEOUT;
             if empty.len() < queue.len() || is_throttled {
                 empty.iter().for_each(|index| drop(fetched.remove(index)));
@@ -355,7 +362,8 @@ impl BatchReader {
     }
 
     fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>> + Clone, scale: i32) -> FetchRequest {
-        // With equal shares, both sides return the same partitions, and few batches wait for their counterparts.
+        // With equal shares, both sides return the same partitions, and few batches wait for their
+        // counterparts.
         let large =
             wanted.clone().filter(|one| one.estimated_bytes > FETCH_PARTITION_BYTES_MAX as u64).count();
         let share = (scale * FETCH_BYTES_MAX / large.max(1) as i32)
@@ -373,7 +381,8 @@ impl BatchReader {
             let name = TopicName(StrBytes::from_string(topic.to_owned()));
             FetchTopic::default().with_topic(name).with_partitions(partitions)
         });
-        // The broker does not wait for new records. Before Kafka 3.8, the wait time also limits a read from tiered storage.
+        // The broker does not wait for new records. Before Kafka 3.8, the wait time also limits a read from
+        // tiered storage.
         FetchRequest::default()
             .with_min_bytes(0)
             .with_max_wait_ms(500)
@@ -405,8 +414,8 @@ impl BatchReader {
         Ok((connections, response))
     }
 
-    /// Visits the response to a fetch of the first `listed` ranges, and removes those that need no further fetch from the queue.
-    /// Returns the number of ranges that advanced or were removed.
+    /// Visits the response to a fetch of the first `listed` ranges, and removes those that need no further
+    /// fetch from the queue. Returns the number of ranges that advanced or were removed.
     fn take(
         &mut self,
         response: &FetchResponse,

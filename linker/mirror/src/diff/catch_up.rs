@@ -1,4 +1,5 @@
-//! Measures a family's backlog, from the source's end offsets to the diff, for its status and for its rank in the budget.
+//! Measures a family's backlog, from the source's end offsets to the diff, for its status and for its rank in
+//! the budget.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -89,7 +90,8 @@ impl Estimator {
                 mirror: first,
                 diff: first,
             });
-            // The difference is taken in offsets, so that a new estimate of their size does not look like progress.
+            // The difference is taken in offsets, so that a new estimate of their size does not look like
+            // progress.
             sample.shrunk_bytes +=
                 (followed.uncompared_offsets - uncompared_offsets) as f64 * bytes_per_offset as f64;
             backlog_bytes += uncompared_offsets as f64 * bytes_per_offset as f64;
@@ -199,7 +201,8 @@ mod tests {
 
     use super::*;
 
-    /// The estimate after 100 seconds in which producers write 100 offsets per second, and the readers read at the given rates.
+    /// The estimate after 100 seconds in which producers write 100 offsets per second, and the readers read
+    /// at the given rates.
     fn estimate(backlog: i64, mirrored_per_s: i64, compared_per_s: i64) -> Option<CatchUp> {
         let (mut estimator, mut estimate) = (Estimator::default(), None);
         for second in (0..=100).step_by(2) {

@@ -86,8 +86,8 @@ impl Consumer {
         std::mem::take(&mut self.current.borrow_mut().paused)
     }
 
-    /// Looks up the leaders of topics that are new to this consumer. librdkafka itself looks for missing leaders only
-    /// once a second, and a move waits for what is read while its consumers are paused.
+    /// Looks up the leaders of topics that are new to this consumer. librdkafka itself looks for missing
+    /// leaders only once a second, and a move waits for what is read while its consumers are paused.
     pub(super) fn look_up_leaders<'t>(&self, topics: impl Iterator<Item = &'t str>) {
         let current = &mut *self.current.borrow_mut();
         let new: BTreeSet<&str> = topics.filter(|topic| !current.topics.contains(*topic)).collect();
@@ -103,14 +103,15 @@ impl Consumer {
         current.topics.extend(new.into_iter().map(str::to_owned));
     }
 
-    /// Makes the next [`Consumer::renew`] replace the consumer. librdkafka does not recover from every outage: it may never reconnect
-    /// after a Metadata response without brokers, which the last KRaft broker sends while it shuts down.
+    /// Makes the next [`Consumer::renew`] replace the consumer. librdkafka does not recover from every
+    /// outage: it may never reconnect after a Metadata response without brokers, which the last KRaft broker
+    /// sends while it shuts down.
     pub(super) fn note_stalled(&self) {
         self.current.borrow_mut().has_stalled = true;
     }
 
-    /// Replaces the consumer if the credentials have changed or it has stalled, and returns whether it did. The new one has
-    /// nothing assigned.
+    /// Replaces the consumer if the credentials have changed or it has stalled, and returns whether it did.
+    /// The new one has nothing assigned.
     pub(super) fn renew(&self) -> bool {
         if let Err(error) = login::ensure_ticket(&self.config) {
             tracing::info!(cluster = self.cluster, %error, "cannot renew the Kerberos ticket; retrying");
@@ -217,14 +218,15 @@ pub fn reader_name(config: &ClientConfig) -> String {
 fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> {
     let name = reader_name(config);
     let mut settings = Settings::new();
-    // librdkafka accepts any cluster ID. Through a switched bootstrap name, it would compare a cluster with itself.
+    // librdkafka accepts any cluster ID. Through a switched bootstrap name, it would compare a cluster with
+    // itself.
     let brokers = config.pin.brokers();
     let bootstrap = if brokers.is_empty() { &config.bootstrap } else { &brokers };
     settings
         .set("bootstrap.servers", bootstrap.join(","))
         .set("client.id", &name)
-        // librdkafka assigns partitions only to a consumer with a group id. The group is never joined, nothing is
-        // committed, and offsets are always given.
+        // librdkafka assigns partitions only to a consumer with a group id. The group is never joined,
+        // nothing is committed, and offsets are always given.
         .set("group.id", &name)
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
@@ -241,8 +243,8 @@ fn settings(config: &ClientConfig, side: Side) -> Result<Settings, LinkerError> 
         // A broker returns at least one batch, even if it exceeds the fetch size.
         .set("receive.message.max.bytes", config.response_bytes_max.to_string())
         .set("queued.max.messages.kbytes", READ_AHEAD_KIB_MAX.to_string())
-        // By default a partition is not fetched for a second after a full queue, and for half a second after an
-        // error.
+        // By default a partition is not fetched for a second after a full queue, and for half a second after
+        // an error.
         .set("fetch.queue.backoff.ms", "2")
         .set("fetch.error.backoff.ms", "50")
         .set("reconnect.backoff.ms", "50")

@@ -1,8 +1,9 @@
 //! Compares ranges of partitions between two clusters.
 //!
-//! First the stored batches of both sides are compared ([`super::stored`]). For the offsets that this leaves, both readers run
-//! concurrently and split their records into ranges; ranges with equal digests are done. The other ranges wait until both readers
-//! have finished, and are then compared record by record ([`super::inspector`]).
+//! First the stored batches of both sides are compared ([`super::stored`]). For the offsets that this leaves,
+//! both readers run concurrently and split their records into ranges; ranges with equal digests are done. The
+//! other ranges wait until both readers have finished, and are then compared record by record
+//! ([`super::inspector`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Decodes record batches (magic 2) for the diff's batch reader.
 //!
-//! This does not use the batch parser of `towpath_wire`: the mirror relies on that parser, so a fault in it could hide from the diff
-//! exactly the records that the mirror lost. Whatever this module does not decode, librdkafka reads instead.
+//! This does not use the batch parser of `towpath_wire`: the mirror relies on that parser, so a fault in it
+//! could hide from the diff exactly the records that the mirror lost. Whatever this module does not decode,
+//! librdkafka reads instead.
 
 use std::ops::Range;
 
@@ -15,7 +16,8 @@ const CODEC_BITS: i16 = 0b111;
 const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
-/// The producer ID, producer epoch and base sequence, which differ between the sides if the link writes as a producer.
+/// The producer ID, producer epoch and base sequence, which differ between the sides if the link writes as a
+/// producer.
 const PRODUCER_BYTES: usize = 14;
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
@@ -23,7 +25,8 @@ pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Undecodable;
 
-/// The header of a batch, without the fields that a faithful copy may change: the leader epoch, the CRC and the producer's.
+/// The header of a batch, without the fields that a faithful copy may change: the leader epoch, the CRC and
+/// the producer's.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) base_offset: i64,
@@ -130,7 +133,8 @@ impl Batch<'_> {
         }
     }
 
-    /// Visits the records that a consumer would receive, in order. The records before an undecodable one are visited.
+    /// Visits the records that a consumer would receive, in order. The records before an undecodable one are
+    /// visited.
     pub(super) fn visit<E: From<Undecodable>>(
         &self,
         mut visit: impl FnMut(RecordRef<'_>) -> Result<(), E>,
@@ -182,8 +186,8 @@ impl Header {
         self.record_count > 0 && i64::from(self.record_count) == self.next_offset - self.base_offset
     }
 
-    /// Everything except the base offset that decoding depends on. Batches with the same meaning and the same stored records have
-    /// the same records at the same distances from their base offsets.
+    /// Everything except the base offset that decoding depends on. Batches with the same meaning and the same
+    /// stored records have the same records at the same distances from their base offsets.
     pub(super) fn meaning(&self) -> [[u8; 8]; 5] {
         // Every field is named, so that a new one cannot be left out.
         let Header {

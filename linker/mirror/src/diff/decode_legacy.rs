@@ -1,6 +1,8 @@
-//! Decodes the message formats v0 and v1 for the diff's batch reader. Like [`super::decode`], it shares no parser with the mirror.
+//! Decodes the message formats v0 and v1 for the diff's batch reader. Like [`super::decode`], it shares no
+//! parser with the mirror.
 //!
-//! librdkafka cannot replace it: in a response to Fetch version 12 or later, it takes the lengths in these messages for varints.
+//! librdkafka cannot replace it: in a response to Fetch version 12 or later, it takes the lengths in these
+//! messages for varints.
 
 use towpath_plans::diff::{RecordRef, TimestampType};
 use towpath_wire::batch::{Codec, decompress};
@@ -12,7 +14,8 @@ const MAGIC_AT: usize = 16;
 const CODEC_BITS: u8 = 0b111;
 const LOG_APPEND_TIME: u8 = 1 << 3;
 
-/// A message with a valid CRC. If it is compressed, its value contains other messages, and it has the offset of the last one.
+/// A message with a valid CRC. If it is compressed, its value contains other messages, and it has the offset
+/// of the last one.
 pub(super) struct Message<'a> {
     pub(super) record: RecordRef<'a>,
     magic: u8,

@@ -1,7 +1,8 @@
-//! Decides whether compaction explains the records that only one side has, by comparing the latest record of their keys.
+//! Decides whether compaction explains the records that only one side has, by comparing the latest record of
+//! their keys.
 //!
-//! Both cleaners run while the sides are read, each on its own schedule. A cleaner removes aborted records, and those overwrite
-//! nothing, so only committed records are read here.
+//! Both cleaners run while the sides are read, each on its own schedule. A cleaner removes aborted records,
+//! and those overwrite nothing, so only committed records are read here.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -43,7 +44,8 @@ impl<'a> LatestRecords<'a> {
         Ok(LatestRecords { comparison, options, id, source, target })
     }
 
-    /// Fails if an open transaction hides `offset` on either side: its record can be neither explained nor reported yet.
+    /// Fails if an open transaction hides `offset` on either side: its record can be neither explained nor
+    /// reported yet.
     pub(super) async fn check_stable(&self, offset: i64) -> Result<(), Failed> {
         let (source, target) = self.last_stable_offsets().await?;
         let (side, stable) = if source < target { (Side::Source, source) } else { (Side::Target, target) };
@@ -59,7 +61,8 @@ impl<'a> LatestRecords<'a> {
         Err((side, LinkerError::Answer { side, problem, fix }.into()))
     }
 
-    /// The differences between the latest records of `keys` from offset `start` on, among those that `is_wanted` selects.
+    /// The differences between the latest records of `keys` from offset `start` on, among those that
+    /// `is_wanted` selects.
     pub(super) async fn differences(
         &self,
         keys: Keys,
@@ -68,7 +71,8 @@ impl<'a> LatestRecords<'a> {
     ) -> Result<Vec<Difference>, Failed> {
         let mut found = self.scan(&keys, start, &is_wanted).await?;
         if !found.is_empty() {
-            // A reader may have seen a value, and then missed the tombstone that its cleaner removed together with that value.
+            // A reader may have seen a value, and then missed the tombstone that its cleaner removed together
+            // with that value.
             let confirmed = self.scan(&keys, start, &is_wanted).await?;
             let confirmed: HashSet<i64> = confirmed.iter().map(|difference| difference.offset).collect();
             found.retain(|difference| confirmed.contains(&difference.offset));
@@ -76,8 +80,8 @@ impl<'a> LatestRecords<'a> {
         Ok(found)
     }
 
-    /// Reads both sides to their ends. If they differ, also reads what was appended meanwhile: a cleaner may have removed a record
-    /// ahead of the reader because of one beyond that end.
+    /// Reads both sides to their ends. If they differ, also reads what was appended meanwhile: a cleaner may
+    /// have removed a record ahead of the reader because of one beyond that end.
     async fn scan(
         &self,
         keys: &Keys,
@@ -87,8 +91,8 @@ impl<'a> LatestRecords<'a> {
         let (mut latest, mut found) = (CompactedDiff::default(), Vec::new());
         let (mut source_from, mut target_from) = (start, start);
         for _ in 0..2 {
-            // The source is read beyond the target's end: its cleaner does not wait for the mirror. Records of the target that the
-            // source does not have yet have no source offsets to be compared by.
+            // The source is read beyond the target's end: its cleaner does not wait for the mirror. Records
+            // of the target that the source does not have yet have no source offsets to be compared by.
             let (source_to, target_to) = self.last_stable_offsets().await?;
             let target_to = target_to.min(source_to);
             let (source, target) = tokio::try_join!(

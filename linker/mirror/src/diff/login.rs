@@ -25,7 +25,8 @@ impl Secrets {
     }
 }
 
-/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka asks for the next one.
+/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka asks
+/// for the next one.
 fn lasting_secret(sasl: &Sasl) -> Option<String> {
     match &sasl.credentials {
         Credentials::Token(secret) => {
@@ -45,7 +46,8 @@ pub(super) fn ensure_ticket(config: &ClientConfig) -> Result<(), ClientError> {
     }
 }
 
-/// [`Sasl::access_token`] for librdkafka's callback, which blocks. It has its own thread, because the caller's may be running tasks.
+/// [`Sasl::access_token`] for librdkafka's callback, which blocks. It has its own thread, because the
+/// caller's may be running tasks.
 pub(super) fn access_token(sasl: &Sasl, address: &str) -> Result<AccessToken, String> {
     let request = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -97,7 +99,8 @@ fn configure_sasl(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientErro
     Ok(())
 }
 
-/// The token callback of the `rdkafka` crate cannot pass extensions, so librdkafka requests these tokens itself, with libcurl.
+/// The token callback of the `rdkafka` crate cannot pass extensions, so librdkafka requests these tokens
+/// itself, with libcurl.
 fn configure_extensions(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientError> {
     let Credentials::Oauth(client) = &sasl.credentials else {
         return Err(ClientError::Config {
@@ -131,7 +134,8 @@ fn configure_extensions(settings: &mut Settings, sasl: &Sasl) -> Result<(), Clie
     Ok(())
 }
 
-/// OpenSSL and Towpath's own client read these variables, but libcurl and librdkafka's search for authorities do not.
+/// OpenSSL and Towpath's own client read these variables, but libcurl and librdkafka's search for authorities
+/// do not.
 fn authorities_in_environment() -> Option<String> {
     let mut named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| std::env::var(name).ok());
     named.find(|location| !location.is_empty())
@@ -165,8 +169,9 @@ fn configure_tls(settings: &mut Settings, tls: &Tls) -> Result<(), ClientError> 
     Ok(())
 }
 
-/// Lets librdkafka use a trust store without a root CA. It reads trust marks only from a file, and the service may have no
-/// writable temporary folder, so the file is a pipe. The result must stay open until the consumer has been created.
+/// Lets librdkafka use a trust store without a root CA. It reads trust marks only from a file, and the
+/// service may have no writable temporary folder, so the file is a pipe. The result must stay open until the
+/// consumer has been created.
 pub(super) fn trust_partial_chains(
     settings: &mut Settings,
     config: &ClientConfig,

@@ -1,7 +1,8 @@
-//! The diff uses source offsets. Where the target's offsets differ, its records are read through the partition's offset map.
+//! The diff uses source offsets. Where the target's offsets differ, its records are read through the
+//! partition's offset map.
 //!
-//! The diff does not trust the map: a record that the map omits is a difference, unless it is a direct write or the copy of one.
-//! [`super::unmapped`] compares those.
+//! The diff does not trust the map: a record that the map omits is a difference, unless it is a direct write
+//! or the copy of one. [`super::unmapped`] compares those.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ impl Numbering {
         self.0.as_ref().is_some_and(|mirror| !mirror.features.keeps_offsets)
     }
 
-    /// The source offset before which only committed records are compared: the link does not write aborted records back.
+    /// The source offset before which only committed records are compared: the link does not write aborted
+    /// records back.
     pub(super) fn committed_before(&self, id: &TopicPartition) -> i64 {
         match &self.0 {
             Some(mirror) if mirror.produces() => i64::MAX,
@@ -66,7 +68,8 @@ impl Numbers {
         self.0.as_ref().map_or(at_target, |mapping| mapping.lock().next_counterpart(Side::Target, at_target))
     }
 
-    /// The source's offset of the first of these offsets of `side`; `None` unless all of them have counterparts.
+    /// The source's offset of the first of these offsets of `side`; `None` unless all of them have
+    /// counterparts.
     pub(super) fn paired(&self, side: Side, offsets: Range<i64>) -> Option<i64> {
         let first = offsets.start;
         let Some(mapping) = self.0.as_ref().map(|mapping| mapping.lock()) else { return Some(first) };

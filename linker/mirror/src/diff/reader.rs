@@ -1,9 +1,11 @@
-//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the other.
+//! Readers: each has a batch reader and a librdkafka consumer, and a thread that runs one job after the
+//! other.
 //!
-//! A consumer has threads, pipes and connections for every broker, so the families of a service share them: a job takes the idle
-//! reader of its cluster that was used last, and creates another only when all stay busy. A reader stays connected between jobs,
-//! with nothing assigned, so that a job begins with a fetch on an open connection. Idle readers are closed, except the last one
-//! of each cluster. On their own threads, readers hash records without delaying the mirror.
+//! A consumer has threads, pipes and connections for every broker, so the families of a service share them: a
+//! job takes the idle reader of its cluster that was used last, and creates another only when all stay busy.
+//! A reader stays connected between jobs, with nothing assigned, so that a job begins with a fetch on an open
+//! connection. Idle readers are closed, except the last one of each cluster. On their own threads, readers
+//! hash records without delaying the mirror.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -265,8 +267,8 @@ impl Reader {
         answered.await.map_err(|_| gone())?
     }
 
-    /// An idle reader, or a new one when none becomes idle within [`WORTH_WAITING`]. With too few open files left, it
-    /// waits for the next idle one.
+    /// An idle reader, or a new one when none becomes idle within [`WORTH_WAITING`]. With too few open files
+    /// left, it waits for the next idle one.
     async fn thread(&self) -> Result<Thread, LinkerError> {
         let until = self.env.elapsed() + WORTH_WAITING;
         loop {
@@ -293,8 +295,9 @@ impl Reader {
         }
     }
 
-    /// What librdkafka has open: a connection and a pipe for each broker, for the bootstrap address and the group's
-    /// coordinator, and one more pipe. The batch reader adds a connection for each leader and follower.
+    /// What librdkafka has open: a connection and a pipe for each broker, for the bootstrap address and the
+    /// group's coordinator, and one more pipe. The batch reader adds a connection for each leader and
+    /// follower.
     fn files(&self) -> u64 {
         let brokers = self.cluster.client.brokers().len() as u64;
         let followers = if self.cluster.config.rack.is_some() { brokers } else { 0 };

@@ -28,7 +28,8 @@ use crate::replicator::Positions;
 const RANGES_PER_ENTRY_MAX: usize = 256;
 /// The limit on attempts to compare a tail. An attempt ends early if a prefix expires or many ranges differ.
 const TAIL_ATTEMPTS_MAX: usize = 1_000;
-/// How long a paused group waits for the comparison of the tail's direct writes. The running diff compares the rest.
+/// How long a paused group waits for the comparison of the tail's direct writes. The running diff compares
+/// the rest.
 const UNMAPPED_TAIL_MAX: Duration = Duration::from_millis(250);
 /// A round that reaches this fraction of its bandwidth counts as limited by it.
 const AT_LIMIT: f64 = 0.7;
@@ -98,7 +99,8 @@ impl Diff {
         Ok(has_more? || !whole || is_deferred || cancel_round.is_cancelled())
     }
 
-    /// Shortens the ranges to what the source brokers' budgets have paid for. Returns whether anything is deferred.
+    /// Shortens the ranges to what the source brokers' budgets have paid for. Returns whether anything is
+    /// deferred.
     fn fit_into_budget(&self, ranges: &mut Vec<PartitionRange>) -> bool {
         let mirror = &self.link.mirror;
         let width = i64::try_from(self.link.plan.diff.range_offsets).unwrap_or(i64::MAX).max(1);
@@ -125,7 +127,8 @@ impl Diff {
         is_deferred
     }
 
-    /// Deducts the compared backlog from the allowances. Returns the estimated size of all that was compared of these ranges.
+    /// Deducts the compared backlog from the allowances. Returns the estimated size of all that was compared
+    /// of these ranges.
     fn spend(&self, ranges: &[PartitionRange]) -> u64 {
         let mut partitions = self.partitions.lock();
         let mut allowances = self.allowances.lock();
@@ -239,7 +242,8 @@ impl Diff {
         let topics: Vec<&str> = topics.into_iter().collect();
         let target = self.link.target.client.metadata(&topics).await;
         let target = target.map_err(LinkerError::cluster(Side::Target, "look up mirror topics"))?;
-        // One topic that cannot be described must not stop the others. The configs are read again before a record counts as missing.
+        // One topic that cannot be described must not stop the others. The configs are read again before a
+        // record counts as missing.
         let settings = topics::settings(&self.comparison.spec, &topics).await.unwrap_or_default();
         for id in new {
             let Some(topic) = target.topics.get(&id.topic) else { continue };

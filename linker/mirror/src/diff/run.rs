@@ -54,7 +54,8 @@ pub struct TailReport {
     pub records: u64,
 }
 
-/// The link that a diff checks. The mirror only tells the diff which offsets to compare; the diff reads the records itself.
+/// The link that a diff checks. The mirror only tells the diff which offsets to compare; the diff reads the
+/// records itself.
 pub struct ComparedLink {
     pub plan: Arc<Plan>,
     pub source: Cluster,
@@ -231,7 +232,8 @@ impl Diff {
         report_of(&self.link.plan, &partitions, &ends.collect(), &BothEnds::new())
     }
 
-    /// Whether direct writes or halted partitions make the sides differ although the report has no difference.
+    /// Whether direct writes or halted partitions make the sides differ although the report has no
+    /// difference.
     pub fn has_doubts(&self) -> bool {
         !verify::doubts(self).is_empty()
     }
@@ -319,8 +321,8 @@ impl Diff {
     }
 }
 
-/// The report over the partitions of `ends`, each with the end that it has to reach. A partition that `both_ends` omits only has to
-/// account for the offsets that it has settled.
+/// The report over the partitions of `ends`, each with the end that it has to reach. A partition that
+/// `both_ends` omits only has to account for the offsets that it has settled.
 pub(super) fn report_of(
     plan: &Plan,
     partitions: &BTreeMap<TopicPartition, Partition>,

@@ -1,8 +1,9 @@
 //! Reads ranges of partitions, and detects when the end of a range is reached.
 //!
-//! Offsets have gaps: consumers do not receive control batches, and compaction removes records. A range is complete when a record
-//! at or after its last offset arrived, when librdkafka's position is past it (control batches advance the position), when the
-//! end of the partition was reported, or when a separate fetch proves that no record is left.
+//! Offsets have gaps: consumers do not receive control batches, and compaction removes records. A range is
+//! complete when a record at or after its last offset arrived, when librdkafka's position is past it (control
+//! batches advance the position), when the end of the partition was reported, or when a separate fetch proves
+//! that no record is left.
 
 mod simulated;
 
@@ -46,20 +47,23 @@ const GAP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const GAP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks for changed credentials, which are read from their files.
 const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// After this silence, an out-of-range error counts although no log start explains it. The log may have been truncated.
+/// After this silence, an out-of-range error counts although no log start explains it. The log may have been
+/// truncated.
 const OUT_OF_RANGE_SILENCE: Duration = Duration::from_secs(5);
 /// After this silence a job fails.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// librdkafka reads the last offsets of every job's first range. So it stays connected for the partitions that the batch reader
-/// leaves to it, a fault in its login shows before a move depends on it, and a second decoder samples both sides.
+/// librdkafka reads the last offsets of every job's first range. So it stays connected for the partitions
+/// that the batch reader leaves to it, a fault in its login shows before a move depends on it, and a second
+/// decoder samples both sides.
 pub(super) const SAMPLE_OFFSETS: i64 = 64;
 
 /// What the visitor of a job sees.
 pub(super) enum Seen<'a> {
     /// A record of the range with this index, at its source offset.
     Record(usize, RecordRef<'a>),
-    /// A direct write or its copy, which is compared separately. Records below the source offset `follows` precede it.
+    /// A direct write or its copy, which is compared separately. Records below the source offset `follows`
+    /// precede it.
     Unmapped { index: usize, key: Option<&'a [u8]>, follows: i64 },
     /// This many further stored bytes were read from the range with this index.
     Stored(usize, u64),
@@ -76,7 +80,8 @@ pub(super) struct ReadOptions {
     pub(super) stop: CancellationToken,
     /// Ranges and records are in the source's offsets.
     pub(super) numbering: Numbering,
-    /// Uses the batch reader where possible, and counts its records here. `None`: librdkafka reads everything in the current format.
+    /// Uses the batch reader where possible, and counts its records here. `None`: librdkafka reads everything
+    /// in the current format.
     pub(super) batch_reader_records: Option<IntCounter>,
 }
 
@@ -272,8 +277,8 @@ impl Reading<'_> {
         })
     }
 
-    /// Removes the ranges in which the batch reader stopped among records of an old format, or fails. librdkafka would misread the rest,
-    /// which would count as a difference.
+    /// Removes the ranges in which the batch reader stopped among records of an old format, or fails.
+    /// librdkafka would misread the rest, which would count as a difference.
     fn end_old_formats(
         &mut self,
         indexes: &mut Vec<usize>,
@@ -368,7 +373,8 @@ impl Reading<'_> {
                     undecided |= self.at_end(indexes, number, visit)?;
                 }
                 Some(Err(error)) => match self.on_error(error) {
-                    // The error names no partition, and may be an earlier job's: librdkafka delivers it across assignments.
+                    // The error names no partition, and may be an earlier job's: librdkafka delivers it
+                    // across assignments.
                     Err(ReadError::OutOfRange) => (must_check_starts, was_out_of_range) = (true, true),
                     other => other?,
                 },

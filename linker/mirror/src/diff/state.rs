@@ -20,7 +20,8 @@ use crate::maps::{Both, OffsetMapping};
 /// Bytes of a value that evidence may show of a sampled difference.
 const CONTENTS_BYTES_MAX: usize = 1_024;
 
-/// What the cache keeps of one partition, under [`Note::key`]. It is loaded with an optional tally, because earlier versions saved none.
+/// What the cache keeps of one partition, under [`Note::key`]. It is loaded with an optional tally, because
+/// earlier versions saved none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Note<T = Tally> {
     /// Ids of the topic on both sides: a re-created topic is compared from its start.
@@ -34,7 +35,8 @@ pub(super) struct Note<T = Tally> {
 }
 
 impl Note<Option<Tally>> {
-    /// `None`: the partition must be compared from scratch, because the note does not show the classes of its offsets.
+    /// `None`: the partition must be compared from scratch, because the note does not show the classes of its
+    /// offsets.
     pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Note> {
         let Note { topic_ids, progress, samples, reached_ms, tally } = self;
         let is_equal = progress.counts.total() == 0 && mapping.is_none_or(OffsetMapping::is_identity);
@@ -97,15 +99,16 @@ impl Partition {
         }
     }
 
-    /// Notes that the source's log ended at `end` at `seen_ms`. The goal stays until it is reached: under constant
-    /// writes the comparison never reaches the latest end, only an earlier one.
+    /// Notes that the source's log ended at `end` at `seen_ms`. The goal stays until it is reached: under
+    /// constant writes the comparison never reaches the latest end, only an earlier one.
     pub(super) fn set_goal(&mut self, end: i64, seen_ms: i64) {
         let goal = self.goal.filter(|(goal, _)| *goal <= end).unwrap_or((end, seen_ms));
         self.goal = Some(if self.reached(goal.0, goal.1) { (end, seen_ms) } else { goal });
         self.reached(end, seen_ms);
     }
 
-    /// Whether everything before `end` is compared; if so, notes `seen_ms`, when the source's log ended there.
+    /// Whether everything before `end` is compared; if so, notes `seen_ms`, when the source's log ended
+    /// there.
     pub(super) fn reached(&mut self, end: i64, seen_ms: i64) -> bool {
         let reached = self.note.progress.through >= end;
         if reached && self.note.reached_ms.is_none_or(|before| before < seen_ms) {

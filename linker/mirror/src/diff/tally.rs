@@ -1,7 +1,8 @@
 //! Counts the classes of a partition's offsets on both sides. Pure.
 //!
-//! The offset map divides the work, so that no offset is counted twice. The comparison of ranges classifies the offsets that the map
-//! pairs, and advances the *frontier*. [`super::unmapped`] follows it, and classifies all other offsets.
+//! The offset map divides the work, so that no offset is counted twice. The comparison of ranges classifies
+//! the offsets that the map pairs, and advances the *frontier*. [`super::unmapped`] follows it, and
+//! classifies all other offsets.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,7 +27,8 @@ pub(super) struct Tally {
     pub(super) settled: Both<i64>,
     /// Offsets without a record count as markers here; see `is_compacted`.
     classes: Both<OffsetClasses>,
-    /// Whether either side was ever seen to compact the topic. A consumer cannot distinguish a marker from a removed record.
+    /// Whether either side was ever seen to compact the topic. A consumer cannot distinguish a marker from a
+    /// removed record.
     pub(super) is_compacted: bool,
 }
 
@@ -39,7 +41,8 @@ impl Tally {
         Tally { from, frontier: from, settled: from, classes: Both::default(), is_compacted: false }
     }
 
-    /// Continues the progress that an earlier version saved of a partition with identical offsets and without differences.
+    /// Continues the progress that an earlier version saved of a partition with identical offsets and without
+    /// differences.
     pub(super) fn of_equal(progress: &PartitionProgress) -> Tally {
         let mut tally = Tally::new(Both { source: progress.from, target: progress.from }, None);
         let others = progress.through.abs_diff(progress.from).saturating_sub(progress.records);
@@ -101,7 +104,8 @@ impl Tally {
     pub(super) fn follow(&mut self, mapping: Option<&OffsetMapping>) {
         let target = counterpart(mapping, Side::Source, self.frontier.source);
         self.frontier.target = self.frontier.target.max(target);
-        // If a direct write has expired, the span of its copy must begin where that log starts. Otherwise the copy looks invented.
+        // If a direct write has expired, the span of its copy must begin where that log starts. Otherwise the
+        // copy looks invented.
         let is_cut = |crossing: &Crossing| {
             crossing.records > 0
                 && SIDES.iter().any(|&side| crossing.offsets[side].start < self.frontier[side])

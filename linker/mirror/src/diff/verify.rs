@@ -1,4 +1,5 @@
-//! `towpath diff`: compares through the current high watermarks of the side that is written first, and writes the verdict to evidence.
+//! `towpath diff`: compares through the current high watermarks of the side that is written first, and writes
+//! the verdict to evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -244,7 +245,8 @@ async fn conclude(
     both_ends: &BothEnds,
     operation: &Operation,
 ) -> Result<DiffReport, LinkerError> {
-    // Between two rounds, so that the report and the entry have the same counts, and the last round's gaps have their classes.
+    // Between two rounds, so that the report and the entry have the same counts, and the last round's gaps
+    // have their classes.
     let comparing = diff.comparing.lock().await;
     let mut report = report_of(&diff.link.plan, &diff.partitions.lock(), ends, both_ends);
     let mut body = entry(diff, ends, both_ends);

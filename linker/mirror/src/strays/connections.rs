@@ -10,7 +10,8 @@ use towpath_wire::client::{Client, ClientError, Connection, Records, To, TopicPa
 
 use crate::producer::{ACKS, RESPONSE_TIMEOUT};
 
-/// The idle connections to one cluster, by leader. A broker handles one request of a connection at a time, so none is shared.
+/// The idle connections to one cluster, by leader. A broker handles one request of a connection at a time, so
+/// none is shared.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<HashMap<Option<i32>, Vec<Arc<Connection>>>>);
 

@@ -1,5 +1,5 @@
-//! Copies direct writes as soon as they are known, and checks their order afterwards. Each partition has its own rounds, so that
-//! one partition with a backlog delays no other.
+//! Copies direct writes as soon as they are known, and checks their order afterwards. Each partition has its
+//! own rounds, so that one partition with a backlog delays no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

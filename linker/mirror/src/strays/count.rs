@@ -1,4 +1,5 @@
-//! Finds the copies that the saved offset map lacks. The copier's sequence numbers count the committed direct writes in order.
+//! Finds the copies that the saved offset map lacks. The copier's sequence numbers count the committed direct
+//! writes in order.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,7 +32,8 @@ impl WaitingOffsets<'_> {
                 return Ok(None);
             } else {
                 let read = self.log.read(&mut self.unread, SizeLimit::default()).await?;
-                // Every deleted offset counts as a record. If it was a marker, a record is copied twice, but none is skipped.
+                // Every deleted offset counts as a record. If it was a marker, a record is copied twice, but
+                // none is skipped.
                 self.read.extend(self.log.mapping.lock().unmapped(self.log.side, read.deleted));
                 self.read.extend(read.pieces.into_iter().map(|piece| piece.offsets));
             }
@@ -41,7 +43,8 @@ impl WaitingOffsets<'_> {
 }
 
 impl DirectWriteLog<'_> {
-    /// Adds the copies to the map, and returns their number. `None` if the map does not reach all of their direct writes yet.
+    /// Adds the copies to the map, and returns their number. `None` if the map does not reach all of their
+    /// direct writes yet.
     pub(super) async fn count_copies(&self) -> Result<Option<u64>, LinkerError> {
         let copier = self.mapping.lock().copier(self.side.other());
         let (Some(mut copier), Some(waiting)) = (copier, self.waiting()) else { return Ok(Some(0)) };

@@ -1,7 +1,9 @@
-//! Follows one key through the log that receives the copies, and derives which record each side ends with. Pure.
+//! Follows one key through the log that receives the copies, and derives which record each side ends with.
+//! Pure.
 //!
-//! A record is newer than every record that its side had when it was appended. Only if neither side had the other's record do the
-//! timestamps decide. For equal timestamps the direct write is the older one, because producers move away from its side.
+//! A record is newer than every record that its side had when it was appended. Only if neither side had the
+//! other's record do the timestamps decide. For equal timestamps the direct write is the older one, because
+//! producers move away from its side.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -38,7 +40,8 @@ pub(super) struct KeyHistory {
     last_there: u64,
     pub is_reordered: bool,
     pub is_repaired: bool,
-    /// Whether a direct write is the newest record only by its timestamp, against the direction in which the producers move.
+    /// Whether a direct write is the newest record only by its timestamp, against the direction in which the
+    /// producers move.
     pub relies_on_clocks: bool,
 }
 
@@ -57,7 +60,8 @@ impl KeyHistory {
         let is_newest = match writer {
             Writer::Copier { overtaken_from } if self.last_local >= Some(overtaken_from) => {
                 self.is_reordered = true;
-                // A repair is no rival: its original was read before it, or else precedes the direct write on both sides.
+                // A repair is no rival: its original was read before it, or else precedes the direct write on
+                // both sides.
                 let rival =
                     self.newest.filter(|it| it.writer == Writer::Application && it.offset >= overtaken_from);
                 let is_newest = rival.is_none_or(|rival| next.timestamp_ms > rival.timestamp_ms);
@@ -78,7 +82,8 @@ impl KeyHistory {
                 self.last_there = next.content;
                 self.last_local = Some(next.offset);
                 self.is_repaired |= self.is_reordered;
-                // An application can overtake a repair too. So a repair only substitutes for an original that was not read.
+                // An application can overtake a repair too. So a repair only substitutes for an original that
+                // was not read.
                 self.newest.is_none_or(|newest| newest.writer == Writer::Repairer)
             }
         };

@@ -1,8 +1,9 @@
-//! Finds the keys that the two sides store in different orders because of a copy, and repairs them on compacted topics.
+//! Finds the keys that the two sides store in different orders because of a copy, and repairs them on
+//! compacted topics.
 //!
-//! A repair appends the key's newest record again, to the side that has the copy. The link mirrors it like an application's record,
-//! so both sides end with it, and the offset map needs no special entry. The map lists the unchecked copies, and a check decides
-//! from the log alone, so an interrupted check is simply repeated.
+//! A repair appends the key's newest record again, to the side that has the copy. The link mirrors it like an
+//! application's record, so both sides end with it, and the offset map needs no special entry. The map lists
+//! the unchecked copies, and a check decides from the log alone, so an interrupted check is simply repeated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::{ControlFlow, Range};
@@ -23,7 +24,8 @@ use crate::Mirror;
 use crate::maps::{Author, KeyOrder, UncheckedCopies};
 use crate::pieces::{OPENED_BYTES_MAX, append, record_bytes};
 
-/// The memory for the keys of one pass, and on a compacted topic for a record of each. Further copies need another pass.
+/// The memory for the keys of one pass, and on a compacted topic for a record of each. Further copies need
+/// another pass.
 const PASS_BYTES_MAX: usize = 64 << 20;
 /// A batch of repairs ends with the record that reaches this size.
 const REPAIR_BYTES_MAX: usize = 256 << 10;
@@ -215,7 +217,8 @@ impl Pass<'_> {
 
     /// Repairs `keys`, whose histories reach offset `next`. Returns false if a transaction must end first.
     ///
-    /// An application can write a key between the last read and the repair. So the log is read again after each batch.
+    /// An application can write a key between the last read and the repair. So the log is read again after
+    /// each batch.
     async fn repair(&mut self, keys: &mut HashMap<Bytes, Key>, mut next: i64) -> Result<bool, LinkerError> {
         let (log, mirror) = (self.log, self.log.mirror);
         // The map must describe every copy that is read here.
@@ -278,7 +281,8 @@ impl Pass<'_> {
         }
     }
 
-    /// A new epoch fences a delayed batch of an earlier attempt. It is saved first, so that a restart recognizes the repairs.
+    /// A new epoch fences a delayed batch of an earlier attempt. It is saved first, so that a restart
+    /// recognizes the repairs.
     async fn renew_repairer(&self) -> Result<Author, LinkerError> {
         let log = self.log;
         let known = log.mapping.lock().repairer(log.side);

@@ -1,6 +1,7 @@
 //! Detects direct writes as they are appended, with one long poll for each broker of the written side.
 //!
-//! Only the high watermarks of a response are used. The periodic check of the tails covers whatever fails here.
+//! Only the high watermarks of a response are used. The periodic check of the tails covers whatever fails
+//! here.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -25,7 +26,8 @@ const ONE_BATCH_BYTES: i32 = 1;
 const POLL: Duration = Duration::from_millis(500);
 /// The poll while a partition is left out, because the outcome of its batches is being checked.
 const SHORT_POLL: Duration = Duration::from_millis(20);
-/// A fetch returns at once while the link waits for the acknowledgement of a batch that precedes a direct write.
+/// A fetch returns at once while the link waits for the acknowledgement of a batch that precedes a direct
+/// write.
 const FETCHES_APART_MIN: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_secs(1);
 

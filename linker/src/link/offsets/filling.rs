@@ -1,5 +1,5 @@
-//! Fills the new topics of a link, and then lets the mirror start. Each attempt begins from what the clusters have, so it also serves
-//! after a crash.
+//! Fills the new topics of a link, and then lets the mirror start. Each attempt begins from what the clusters
+//! have, so it also serves after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,8 @@ const STOP_MAX: Duration = Duration::from_secs(5);
 /// The brokers of a new topic return errors for a moment.
 const FAILURES_WITHOUT_ALARM: u32 = 3;
 
-/// Runs until `stop`. A plan that has lost its key needs this too, for the partitions whose filling has begun.
+/// Runs until `stop`. A plan that has lost its key needs this too, for the partitions whose filling has
+/// begun.
 pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
     if link.mirror.features.keeps_offsets {
         return;

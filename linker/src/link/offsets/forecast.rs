@@ -45,7 +45,8 @@ pub(in crate::link) async fn logs(
 #[derive(Clone, Copy)]
 pub(super) struct Cleanup {
     pub compacts: bool,
-    /// Kafka rejects DeleteRecords otherwise, so the offsets before the log start must be padded instead of filled.
+    /// Kafka rejects DeleteRecords otherwise, so the offsets before the log start must be padded instead of
+    /// filled.
     pub deletes: bool,
     marker_retention_ms: Option<u64>,
 }
@@ -58,8 +59,8 @@ impl Cleanup {
         Cleanup { compacts, marker_retention_ms, deletes: !compacts || policy.contains("delete") }
     }
 
-    /// The `delete.retention.ms` that padding needs, if the topic has less. Compaction would then reduce the markers to empty control
-    /// batches, on which some clients fail.
+    /// The `delete.retention.ms` that padding needs, if the topic has less. Compaction would then reduce the
+    /// markers to empty control batches, on which some clients fail.
     pub async fn marker_retention_needed(self, target: &Client) -> Option<u64> {
         if !self.compacts {
             return None;

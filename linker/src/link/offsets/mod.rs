@@ -33,7 +33,8 @@ pub struct FillingReport(Mutex<Reported>);
 struct Reported {
     /// The source's log start offset, and the target's end offset.
     reached: BTreeMap<TopicPartition, Both<i64>>,
-    /// When this process began its first step, on the monotonic clock, and the offsets that it has filled since.
+    /// When this process began its first step, on the monotonic clock, and the offsets that it has filled
+    /// since.
     began: Option<Duration>,
     written: u64,
     /// The end of the wait for consumers that subscribe by pattern.

@@ -1,5 +1,5 @@
-//! Finds the groups on the target that could receive fillers. Kafka does not show a consumer's isolation level, so every group counts,
-//! unless a link holds its members.
+//! Finds the groups on the target that could receive fillers. Kafka does not show a consumer's isolation
+//! level, so every group counts, unless a link holds its members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! Keeps the filling's abort markers out of the log segment that gets the first mirrored records.
 //!
-//! A marker has the broker's time, and mirrored records are older. Kafka searches a timestamp only in the first segment whose largest
-//! timestamp reaches it, so a deleted marker would hide the records of all later segments from `offsetsForTimes`. Fillers have a very old
-//! timestamp, and `segment.ms` is suspended while they are written. The first mirrored record then begins a new segment, and the
-//! broker deletes the previous one.
+//! A marker has the broker's time, and mirrored records are older. Kafka searches a timestamp only in the
+//! first segment whose largest timestamp reaches it, so a deleted marker would hide the records of all later
+//! segments from `offsetsForTimes`. Fillers have a very old timestamp, and `segment.ms` is suspended while
+//! they are written. The first mirrored record then begins a new segment, and the broker deletes the previous
+//! one.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::link::rejections::is_rejection;
 use crate::link::settings::Configs;
 
 const KEY: &str = "segment.ms";
-/// Added to the topic's own value, or to 0 if it has none. So a restart can restore the value without any state in the service.
+/// Added to the topic's own value, or to 0 if it has none. So a restart can restore the value without any
+/// state in the service.
 const SUSPENDED: i64 = 1 << 61;
 /// The time for a config to reach the leaders.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! Raises a family's alarms about rejected writes, and about topics that its applications need and no link mirrors.
+//! Raises a family's alarms about rejected writes, and about topics that its applications need and no link
+//! mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,7 +62,8 @@ impl Raised {
     }
 }
 
-/// The alarms that concern none of these families, such as that about a producer that was redeployed before its topic was linked.
+/// The alarms that concern none of these families, such as that about a producer that was redeployed before
+/// its topic was linked.
 pub fn unclaimed_alarms<'a>(families: impl Iterator<Item = &'a Arc<OtherTopics>>) -> Vec<String> {
     let (mut claimed, mut alarms) = (BTreeSet::new(), BTreeMap::new());
     for raised in families.flat_map(|family| [&family.rejections, &family.denied_lookups, &family.requests]) {
@@ -100,7 +102,8 @@ impl OtherTopics {
         self.denied_lookups.lock().own_alarms()
     }
 
-    /// Polls until `stop`. An unreachable cluster has an alarm of its own, and leaves these alarms as they are.
+    /// Polls until `stop`. An unreachable cluster has an alarm of its own, and leaves these alarms as they
+    /// are.
     pub async fn run(self: Arc<Self>, link: Arc<Link>, stop: CancellationToken) {
         let interval = Duration::from_millis(link.mirror.limits.topic_check_ms);
         // Separate loops, so that a source that hangs does not delay the alarm about rejected writes.
@@ -215,8 +218,8 @@ async fn replication_alarms(link: &Link, listing: &TopicListing) -> Vec<String> 
     problems.map(|problem| problem.one_line()).collect()
 }
 
-/// The Java producer splits a batch that is too large (KIP-126), and a denied client resumes as soon as it has been granted access.
-/// An unsupported version is reported only for consumers.
+/// The Java producer splits a batch that is too large (KIP-126), and a denied client resumes as soon as it
+/// has been granted access. An unsupported version is reported only for consumers.
 fn may_be_harmless(code: i16) -> bool {
     [
         ResponseError::UnsupportedVersion,

@@ -1,4 +1,5 @@
-//! Recognizes the topics that another linking service mirrors or has migrated. Its journal is unknown here, so only the clusters tell.
+//! Recognizes the topics that another linking service mirrors or has migrated. Its journal is unknown here,
+//! so only the clusters tell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,14 +26,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) enum Creator {
     /// The bundled broker names this family in the topic's configs.
     Family(String),
-    /// The topic has the configs that every link sets, and has records if the source has any. A Kafka target shows no more than
-    /// that, and neither does the bundled broker once the family is completed.
+    /// The topic has the configs that every link sets, and has records if the source has any. A Kafka target
+    /// shows no more than that, and neither does the bundled broker once the family is completed.
     UnnamedLink,
     Client,
     Unknown,
 }
 
-/// The creators of those `topics` that exist on both clusters. All families share the result for as long as they share the listing.
+/// The creators of those `topics` that exist on both clusters. All families share the result for as long as
+/// they share the listing.
 pub(super) async fn creators(
     link: &Link,
     listing: &TopicListing,
@@ -91,7 +93,8 @@ async fn look_up(
     Ok(found)
 }
 
-/// The state, for an application that reads them, of those `topics` that another service mirrors or has migrated.
+/// The state, for an application that reads them, of those `topics` that another service mirrors or has
+/// migrated.
 pub(super) async fn states(
     link: &Link,
     listing: &TopicListing,
@@ -139,7 +142,8 @@ pub(super) async fn states(
     Ok(found)
 }
 
-/// Whether the target has one of the source's last records. Other producers can also fill a topic to the source's end offsets.
+/// Whether the target has one of the source's last records. Other producers can also fill a topic to the
+/// source's end offsets.
 async fn shares_a_record(link: &Link, topic: &str, source_ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let written: Vec<_> = source_ends
         .iter()

@@ -28,7 +28,8 @@ use super::elsewhere::{self, Creator};
 use super::survey::{TopicListing, records_requests, topic_use};
 use crate::link::Link;
 
-/// A running client repeats its Metadata request every five minutes by default. Weak evidence counts only for this time.
+/// A running client repeats its Metadata request every five minutes by default. Weak evidence counts only for
+/// this time.
 pub(super) const RECENT_MS: i64 = 15 * 60_000;
 
 /// A topic that an application seems to use.
@@ -245,7 +246,8 @@ impl OtherTopics {
                 found.needs.push(Need { kind: Some(companion.kind), ..need(&companion.topic, evidence) });
             }
         }
-        // The gate `writes` checks the declared outputs that are mirrored. The consumers of any other would stop receiving records.
+        // The gate `writes` checks the declared outputs that are mirrored. The consumers of any other would
+        // stop receiving records.
         found.needs.retain(|one| !group.is_writer_of(&one.topic));
         let outputs = group.writes.iter().filter(|topic| listing.unmirrored.contains(*topic));
         found.needs.extend(outputs.map(|topic| need(topic, "the plan lists it under `writes`".into())));
@@ -265,7 +267,8 @@ impl OtherTopics {
         Ok(found)
     }
 
-    /// The source's unmirrored topics that have appeared on a Kafka target since the family was linked, unless a link has created them.
+    /// The source's unmirrored topics that have appeared on a Kafka target since the family was linked,
+    /// unless a link has created them.
     pub(super) async fn appeared(
         &self,
         link: &Link,
@@ -297,7 +300,8 @@ impl OtherTopics {
         Ok(on_both)
     }
 
-    /// The unmirrored topics that have records only on the source, and that are compacted or have no consumer group.
+    /// The unmirrored topics that have records only on the source, and that are compacted or have no consumer
+    /// group.
     async fn empty_tables(&self, link: &Link, listing: &TopicListing) -> Result<Vec<String>, LinkerError> {
         let mut topics = Vec::from_iter(
             listing.unmirrored.iter().filter(|topic| listing.target.contains_key(*topic)).cloned(),
@@ -342,7 +346,8 @@ async fn written(
         .collect())
 }
 
-/// Keeps the requested topics that the source may have although its listing lacks them, because ACLs hide them or they are new.
+/// Keeps the requested topics that the source may have although its listing lacks them, because ACLs hide
+/// them or they are new.
 async fn hidden_on_source(link: &Link, mut needs: Vec<Need>) -> Result<Vec<Need>, LinkerError> {
     needs.retain(|one| !link.plan.mirrors(&one.topic) && !link.plan.ignored_topics.contains(&one.topic));
     if !needs.is_empty() {

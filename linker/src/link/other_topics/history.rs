@@ -1,4 +1,5 @@
-//! What the target had when each family was linked. Neither cluster can report that later, so it is kept in the object store.
+//! What the target had when each family was linked. Neither cluster can report that later, so it is kept in
+//! the object store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +18,15 @@ pub(super) struct History {
     /// The number of the first link of each family, counted from 0.
     pub families: BTreeMap<String, usize>,
     pub links: usize,
-    /// For each topic that exists on both clusters, the number of the link that first saw it; 0 if a link has created it.
+    /// For each topic that exists on both clusters, the number of the link that first saw it; 0 if a link has
+    /// created it.
     pub on_both: BTreeMap<String, usize>,
     /// The topics that appeared on a Kafka target without the configs of a link.
     pub created_by_clients: BTreeSet<String>,
     /// The topics that existed on the target before their link, while Kafka Streams ran there.
     pub adopted: BTreeSet<String>,
-    /// For each adopted topic whose partition count has changed, the member IDs of the stream threads that ran on the target.
+    /// For each adopted topic whose partition count has changed, the member IDs of the stream threads that
+    /// ran on the target.
     pub stale_members: BTreeMap<String, BTreeSet<String>>,
 }
 

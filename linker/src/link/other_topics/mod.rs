@@ -1,4 +1,5 @@
-//! The topics that applications use without committing offsets for them: the evidence for the gate `topics`, and the alarms.
+//! The topics that applications use without committing offsets for them: the evidence for the gate `topics`,
+//! and the alarms.
 
 mod alarms;
 mod elsewhere;

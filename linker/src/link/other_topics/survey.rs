@@ -1,4 +1,5 @@
-//! The topics of one source and one target, and the target's evidence about its clients. All families of the two share the requests.
+//! The topics of one source and one target, and the target's evidence about its clients. All families of the
+//! two share the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +55,8 @@ pub struct TopicSurvey {
     pub(super) history: StoredHistory,
     listers: Arc<PerCluster<TopicLister>>,
     listing: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
-    /// The listing of the latest `link`. The plans that were checked together reserve the source's topics once.
+    /// The listing of the latest `link`. The plans that were checked together reserve the source's topics
+    /// once.
     prepared: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
     /// The reserved topics of `listing`, for readers that cannot wait for a request.
     pub(super) unlinked_topics: Mutex<Vec<String>>,
@@ -94,7 +96,8 @@ pub(super) struct TopicListing {
     pub source: Arc<BTreeMap<String, usize>>,
     pub target: Arc<BTreeMap<String, usize>>,
     pub only_on_target: Vec<String>,
-    /// The source's topics that no plan of this service mirrors or has migrated, except those that each cluster has for itself.
+    /// The source's topics that no plan of this service mirrors or has migrated, except those that each
+    /// cluster has for itself.
     pub unmirrored: BTreeSet<String>,
     /// The unmirrored topics that no plan ignores.
     pub reserved: BTreeSet<String>,
@@ -153,7 +156,8 @@ impl TopicSurvey {
         Ok(uses)
     }
 
-    /// Reserves the source's other topics on the target, and records what the target has before `plan` changes it.
+    /// Reserves the source's other topics on the target, and records what the target has before `plan`
+    /// changes it.
     ///
     /// # Errors
     /// A cluster or the object store does not respond.

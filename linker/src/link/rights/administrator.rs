@@ -79,8 +79,8 @@ impl Administrator {
         }
     }
 
-    /// Whether the cluster denies the service a resource without ACLs. If it does not, the service is a super user, or the cluster
-    /// has `allow.everyone.if.no.acl.found`, which brokers do not report.
+    /// Whether the cluster denies the service a resource without ACLs. If it does not, the service is a super
+    /// user, or the cluster has `allow.everyone.if.no.acl.found`, which brokers do not report.
     ///
     /// # Errors
     /// The cluster does not respond.

@@ -1,4 +1,5 @@
-//! The operations that one cluster allows the service. The cluster reports most of them (KIP-430); no request changes anything.
+//! The operations that one cluster allows the service. The cluster reports most of them (KIP-430); no request
+//! changes anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +29,14 @@ pub(super) struct Allowed {
     groups: BTreeMap<String, Bits>,
     transactional_ids: BTreeMap<String, Bits>,
     cluster: Bits,
-    /// Whether the operations on topics and groups were tested one by one. The untested ones count as allowed.
+    /// Whether the operations on topics and groups were tested one by one. The untested ones count as
+    /// allowed.
     is_probed: bool,
 }
 
 impl Allowed {
-    /// Requests only the resources of `rights`, because a cluster logs each denial. `selected` are the plan's topics.
+    /// Requests only the resources of `rights`, because a cluster logs each denial. `selected` are the plan's
+    /// topics.
     pub async fn request(
         cluster: &Client,
         rights: &[Right],
@@ -148,7 +151,8 @@ async fn on_topics(
     let create = Operation::Create.bit();
     // Create on the cluster also allows a topic, which the topic's operations do not show.
     let doubtful = topics.iter().filter(|(_, topic)| creates && !topic.exists && topic.allowed & create == 0);
-    // A topic without partitions is rejected after its authorization, and so uses none of the controller mutation quota.
+    // A topic without partitions is rejected after its authorization, and so uses none of the controller
+    // mutation quota.
     let doubtful: Vec<NewTopic> = doubtful.map(|(name, _)| NewTopic::new(name.clone(), 0)).collect();
     let validated =
         if doubtful.is_empty() { BTreeMap::new() } else { create_topics(cluster, &doubtful, true).await? };

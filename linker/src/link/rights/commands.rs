@@ -33,7 +33,8 @@ impl PermissionCheck<'_> {
         Ok(evaluated)
     }
 
-    /// For `doctor`: the same as for `link`, and why each of the other required permissions could not be checked.
+    /// For `doctor`: the same as for `link`, and why each of the other required permissions could not be
+    /// checked.
     pub(crate) async fn missing_and_unknown(
         &self,
     ) -> Result<(Vec<CheckedPermission>, Vec<String>), LinkerError> {
@@ -66,7 +67,8 @@ impl PermissionCheck<'_> {
         Ok(evaluated)
     }
 
-    /// The permission that the write-back needs on a source before Kafka 2.8. A plan does not show the version, so `rights` lacks it.
+    /// The permission that the write-back needs on a source before Kafka 2.8. A plan does not show the
+    /// version, so `rights` lacks it.
     async fn idempotent_write(&self) -> Result<Option<CheckedPermission>, LinkerError> {
         let granted = has_idempotent_write(self.source).await;
         let Some(granted) = granted.map_err(LinkerError::cluster(Side::Source, "query permissions"))? else {
@@ -99,7 +101,8 @@ impl PermissionCheck<'_> {
         Ok(evaluated)
     }
 
-    /// For a cutover or rollback of the plan's groups. `forwarded`: the outputs that their applications will write through the target.
+    /// For a cutover or rollback of the plan's groups. `forwarded`: the outputs that their applications will
+    /// write through the target.
     pub(crate) async fn for_groups(
         &self,
         forwarded: &[TopicSelector],
@@ -114,7 +117,8 @@ impl PermissionCheck<'_> {
         Ok(evaluated.into_iter().chain(forwarding).map(observed).collect())
     }
 
-    /// For a move of producers. Both directions need the same, so that a cutover is blocked if its rollback would be.
+    /// For a move of producers. Both directions need the same, so that a cutover is blocked if its rollback
+    /// would be.
     pub(crate) async fn for_producers(&self, changes_acls: bool) -> Result<Vec<Permission>, LinkerError> {
         let padding = padding_right(&self.plan.family).resource;
         let is_needed = |right: &Right| {
@@ -130,19 +134,22 @@ impl PermissionCheck<'_> {
         Ok(evaluated.into_iter().chain(forwarding).map(observed).collect())
     }
 
-    /// What is missing to read and write the topics on both clusters: for `strays copy`, and the comparison of `complete`.
+    /// What is missing to read and write the topics on both clusters: for `strays copy`, and the comparison
+    /// of `complete`.
     pub(crate) async fn missing_for_records(&self) -> Result<Vec<CheckedPermission>, LinkerError> {
         let mut evaluated = self.check(copies_records).await?;
         evaluated.retain(CheckedPermission::is_missing);
         Ok(evaluated)
     }
 
-    /// What the broker's user needs to forward the plan's rolling groups, and the records of the `written` topics.
+    /// What the broker's user needs to forward the plan's rolling groups, and the records of the `written`
+    /// topics.
     fn of_broker(&self, written: &[TopicSelector]) -> Vec<Right> {
         [forwarding_rights(written), rolling_rights(self.plan)].concat()
     }
 
-    /// The broker's connection to the source does not affect mirroring, so its failure must not hide the other results.
+    /// The broker's connection to the source does not affect mirroring, so its failure must not hide the
+    /// other results.
     async fn forwarding_if_known(&self, written: &[TopicSelector]) -> Vec<CheckedPermission> {
         self.check_forwarding(self.of_broker(written)).await.unwrap_or_else(|error| {
             tracing::info!(

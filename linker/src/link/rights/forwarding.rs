@@ -1,4 +1,5 @@
-//! The permissions that only the bundled broker can check: those of its user in `sources:`, and its `link_principals`.
+//! The permissions that only the bundled broker can check: those of its user in `sources:`, and its
+//! `link_principals`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ use super::{CheckedPermission, PermissionCheck, principal, topics_of};
 const UNKNOWN_PRINCIPAL: &str = "User:FORWARDER";
 
 impl PermissionCheck<'_> {
-    /// Checks these permissions at the source for the broker's user. Empty if the target does not forward to the source.
+    /// Checks these permissions at the source for the broker's user. Empty if the target does not forward to
+    /// the source.
     ///
     /// # Errors
     /// The target does not respond, or the source does not respond to the target.

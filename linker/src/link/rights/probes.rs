@@ -1,5 +1,6 @@
-//! Tests permissions on a cluster that does not report authorized operations (KIP-430). A broker checks the permission before it looks for
-//! the partition or the member, so a request for one that cannot exist shows the permission and changes nothing.
+//! Tests permissions on a cluster that does not report authorized operations (KIP-430). A broker checks the
+//! permission before it looks for the partition or the member, so a request for one that cannot exist shows
+//! the permission and changes nothing.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Moves a start back until it splits neither a batch nor a transaction.
 //!
-//! Kafka has no index of committed transactions, so the search reads the log backwards. A producer has no open transaction at an
-//! offset if its last batch before that offset is a marker.
+//! Kafka has no index of committed transactions, so the search reads the log backwards. A producer has no
+//! open transaction at an offset if its last batch before that offset is a marker.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -22,7 +22,8 @@ struct Search {
     seen: BTreeSet<i64>,
     /// The producers whose last batch before `start` is a marker.
     closed: BTreeSet<i64>,
-    /// The producers whose very first batch was read. Flink, for example, uses a new producer for each checkpoint.
+    /// The producers whose very first batch was read. Flink, for example, uses a new producer for each
+    /// checkpoint.
     fully_read: BTreeSet<i64>,
 }
 
@@ -58,8 +59,8 @@ impl Search {
     }
 }
 
-/// The boundary at or before `wanted`; `None` if the search finds none within its limit. `log` ends at the last stable offset, and
-/// `producers` are the transactional producers that the leader remembers.
+/// The boundary at or before `wanted`; `None` if the search finds none within its limit. `log` ends at the
+/// last stable offset, and `producers` are the transactional producers that the leader remembers.
 pub(super) async fn at_or_before(
     client: &Client,
     id: &TopicPartition,
@@ -86,7 +87,8 @@ pub(super) async fn at_or_before(
         while let Some(read) = read_batches(client, id, next..end, false).await? {
             searched_bytes += read.records.len();
             if searched_bytes > SEARCHED_BYTES_MAX {
-                // The leader also remembers producers that began long after the start, or that stopped long before it.
+                // The leader also remembers producers that began long after the start, or that stopped long
+                // before it.
                 return Ok(search.is_boundary_for(&search.seen).then_some(search.start));
             }
             next = read.next_offset();

@@ -1,4 +1,5 @@
-//! Resolves a plan's `start` to an offset in each partition. This happens once, and the journal keeps the result.
+//! Resolves a plan's `start` to an offset in each partition. This happens once, and the journal keeps the
+//! result.
 
 mod boundary;
 
@@ -106,8 +107,8 @@ impl StartResolver<'_> {
         Ok(kept)
     }
 
-    /// For `needed`, the lowest committed offset of each partition that a group reads. A group that reads the topic and has not
-    /// committed in a partition may need all of it.
+    /// For `needed`, the lowest committed offset of each partition that a group reads. A group that reads the
+    /// topic and has not committed in a partition may need all of it.
     async fn lowest_committed(
         &self,
         topics: &[String],
@@ -188,7 +189,8 @@ impl StartResolver<'_> {
             offsets(self.source, Side::Source, std::slice::from_ref(id), OffsetSpec::At(time_ms)).await?;
         let wanted = match listed.get(id) {
             Some(..0) => {
-                // Kafka also finds no offset if the one segment that it searches has no timestamps, or only a deleted match.
+                // Kafka also finds no offset if the one segment that it searches has no timestamps, or only a
+                // deleted match.
                 let last = first_batch(self.source, id, log.end - 1, log.end).await.map_err(failed())?;
                 if !last.is_some_and(|(_, batch)| (0..time_ms).contains(&batch.max_timestamp_ms())) {
                     return Ok(None);

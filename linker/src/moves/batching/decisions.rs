@@ -1,5 +1,5 @@
-//! Batches the journal writes of a family's groups. A write of many decisions takes no longer than a write of one, so concurrent
-//! decisions become one entry.
+//! Batches the journal writes of a family's groups. A write of many decisions takes no longer than a write of
+//! one, so concurrent decisions become one entry.
 
 use tokio::sync::Mutex;
 use towpath_linker_base::error::LinkerError;

@@ -1,5 +1,5 @@
-//! What the groups of one family share. Concurrent requests of several groups become one request to the source, and their
-//! decisions become one journal entry.
+//! What the groups of one family share. Concurrent requests of several groups become one request to the
+//! source, and their decisions become one journal entry.
 
 mod decisions;
 pub mod retention;
@@ -36,7 +36,8 @@ pub struct FamilyGroups {
 }
 
 impl FamilyGroups {
-    /// For the groups of `link`, whose topics `diff` compares. `owning_links` has the links of the families that the plan uses.
+    /// For the groups of `link`, whose topics `diff` compares. `owning_links` has the links of the families
+    /// that the plan uses.
     pub fn new(
         link: Arc<Link>,
         diff: Arc<Diff>,

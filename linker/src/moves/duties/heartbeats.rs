@@ -59,7 +59,7 @@ impl<'a> Heartbeats<'a> {
             let Some(hold) = &record.fence else { continue };
             failpoint::wait(&self.link.env, "before:heartbeat").await;
             match self.source.keep_alive(&record, hold).await {
-                Ok(Membership::Stands) => {}
+                Ok(Membership::Present) => {}
                 // A command in progress detects the expiry itself: before it relies on the fence, and while
                 // the group consumes on the target (`steps::commit_back`).
                 Ok(Membership::Gone(_)) => drop(fence_gone.try_send(record)),
@@ -75,7 +75,8 @@ impl<'a> Heartbeats<'a> {
         }
     }
 
-    /// Heartbeats of the holder on the target, if the target needs one. Signals `consumed` when members had partitions there.
+    /// Heartbeats of the holder on the target, if the target needs one. Signals `consumed` when members had
+    /// partitions there.
     pub async fn on_target(self, consumed: mpsc::Sender<()>) {
         loop {
             self.link.env.sleep(HEARTBEAT).await;

@@ -1,5 +1,5 @@
-//! When the transactional IDs of a held deployment expire. Its producers are idle, and a Java producer whose ID has expired fails
-//! with `InvalidPidMappingException` when its side resumes.
+//! When the transactional IDs of a held deployment expire. Its producers are idle, and a Java producer whose
+//! ID has expired fails with `InvalidPidMappingException` when its side resumes.
 
 use kafka_protocol::ResponseError;
 use towpath_plans::model::GroupPlan;
@@ -14,7 +14,8 @@ const ALARM_AHEAD_MS: i64 = 24 * 3_600_000;
 
 #[derive(Clone, Default)]
 pub(super) struct IdExpiry {
-    /// `None` if the cluster does not report its limit, or no held producer has run a transaction since it started.
+    /// `None` if the cluster does not report its limit, or no held producer has run a transaction since it
+    /// started.
     pub at_ms: Option<i64>,
     pub alarm: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Jobs: consumers that use `assign()`, as Flink does. Nothing can hold a job, so the service reports one that runs on the inactive side.
+//! Jobs: consumers that use `assign()`, as Flink does. Nothing can hold a job, so the service reports one
+//! that runs on the inactive side.
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;

@@ -1,5 +1,5 @@
-//! Lets lag monitors and autoscalers read a held group's offsets on the bundled broker. The exception is a group that uses `assign()`,
-//! because only a held OffsetFetch request keeps its consumers from starting.
+//! Lets lag monitors and autoscalers read a held group's offsets on the bundled broker. The exception is a
+//! group that uses `assign()`, because only a held OffsetFetch request keeps its consumers from starting.
 
 use towpath_linker_groups::members::Members;
 
@@ -26,7 +26,8 @@ impl LinkedGroup {
         let may_have_moved = self.record().attempt > 0;
         let observer = self.observer();
         let commits = observer.commits.lock();
-        // Before a move, a member on the target may be a console consumer that somebody has tried with the group ID of a job.
+        // Before a move, a member on the target may be a console consumer that somebody has tried with the
+        // group ID of a job.
         let had_members = if may_have_moved { commits.had_members } else { commits.had_source_members };
         if had_members || !at_source.live.is_empty() {
             return Some(false);

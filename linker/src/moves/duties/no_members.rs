@@ -1,4 +1,5 @@
-//! Detects a group that had members before a move and has none after it: its application did not start, or has crashed.
+//! Detects a group that had members before a move and has none after it: its application did not start, or
+//! has crashed.
 
 use towpath_plans::transition::{GroupMove, GroupState, MoveConclusion};
 
@@ -12,7 +13,8 @@ const AFTER_MOVE_MS: i64 = 24 * 3_600_000;
 pub struct NoMembers {
     /// When a member was last seen on either cluster.
     member_seen_ms: Option<i64>,
-    /// When the last move ended. The journal forgets this at the next attempt, even if a gate blocks that attempt.
+    /// When the last move ended. The journal forgets this at the next attempt, even if a gate blocks that
+    /// attempt.
     moved_ms: Option<i64>,
     /// Since when the cluster that the group is routed to has had no member.
     empty_since_ms: Option<i64>,
@@ -26,7 +28,8 @@ pub struct MemberCounts {
 }
 
 impl NoMembers {
-    /// Records a poll. Returns for how long the group has had no member, if that is a possible effect of a move.
+    /// Records a poll. Returns for how long the group has had no member, if that is a possible effect of a
+    /// move.
     pub fn observe(&mut self, record: &GroupMove, members: MemberCounts, now_ms: i64) -> Option<u64> {
         if members.source + members.target > 0 {
             self.member_seen_ms = Some(now_ms);

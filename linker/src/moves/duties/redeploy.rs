@@ -1,4 +1,5 @@
-//! The duties for a group with `redeploy: rolling`: keeps the broker forwarding it, and reports its progress and its alarms.
+//! The duties for a group with `redeploy: rolling`: keeps the broker forwarding it, and reports its progress
+//! and its alarms.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,8 +38,9 @@ impl LinkedGroup {
         Box::pin(self.target.forward(wanted)).await
     }
 
-    /// After a producer cutover, the broker forwards only offsets that this task has confirmed to be identical on both clusters. The
-    /// source's end offset does not show that: a direct write advances it too, and a forwarded commit would then skip that record.
+    /// After a producer cutover, the broker forwards only offsets that this task has confirmed to be
+    /// identical on both clusters. The source's end offset does not show that: a direct write advances it
+    /// too, and a forwarded commit would then skip that record.
     pub async fn confirm_identical_offsets(&self) {
         let env = &self.link.env;
         let (mut sent, mut resend_at, mut has_members) = (Ends::new(), Duration::ZERO, false);
@@ -100,7 +102,8 @@ impl LinkedGroup {
         let mut topics = at_source.topics();
         topics.extend(positions.iter().map(|at| at.topic.clone()));
         topics.extend(self.observer().missing_topics(at_source, state));
-        // A client resolves a pattern against its own cluster, so the broker never learns of the topics that the target lacks.
+        // A client resolves a pattern against its own cluster, so the broker never learns of the topics that
+        // the target lacks.
         let plan = &self.link.plan;
         let missing: Vec<&str> = topics
             .iter()
@@ -129,7 +132,8 @@ impl LinkedGroup {
     fn stall(&self, OwningLink { link, .. }: &OwningLink, topics: &BTreeSet<String>) -> Option<String> {
         let (family, mut partitions) = (link.family(), link.mirror.partitions());
         partitions.retain(|placed| topics.contains(&placed.replicator.id.topic));
-        // The commits of forwarded members wait for the write-back, but a group on the target does not need it.
+        // The commits of forwarded members wait for the write-back, but a group on the target does not need
+        // it.
         if partitions.is_empty()
             || (link.mirror.origin() == Side::Target && self.record().route() == Route::Target)
         {

@@ -1,7 +1,8 @@
-//! Watches a group for a rolling redeploy, and raises the alarm when all its members wait on the inactive side.
+//! Watches a group for a rolling redeploy, and raises the alarm when all its members wait on the inactive
+//! side.
 //!
-//! The status polls supply most observations. This duty polls only if those are too rare: with a long `sync_interval`, shortly
-//! before the alarm, and while a move is armed.
+//! The status polls supply most observations. This duty polls only if those are too rare: with a long
+//! `sync_interval`, shortly before the alarm, and while a move is armed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -190,7 +191,8 @@ impl RolloutWatch {
         }
     }
 
-    /// The members for an armed move, if a poll was requested after `since`. Each call keeps the polls frequent for a while.
+    /// The members for an armed move, if a poll was requested after `since`. Each call keeps the polls
+    /// frequent for a while.
     pub fn counts(&self, verb: MoveKind, since: Duration) -> Option<Counts> {
         let (record, now) = (self.journal.record(), self.link.env.elapsed());
         let mut watched = self.polls.lock();
@@ -198,7 +200,8 @@ impl RolloutWatch {
         (watched.is_current(&record, now) && watched.requested >= since).then(|| watched.rollout.counts(verb))
     }
 
-    /// Whether the group has stopped, and only the sessions of static members are left on the side that `verb` leaves.
+    /// Whether the group has stopped, and only the sessions of static members are left on the side that
+    /// `verb` leaves.
     pub fn has_only_stale_members(&self, verb: MoveKind) -> bool {
         let record = self.journal.record();
         let watched = self.polls.lock();
@@ -226,7 +229,8 @@ impl RolloutWatch {
         } else {
             shell_option("--group", self.group.name.as_str())
         };
-        // A move of Kafka Streams is undone until the sessions of the closed instances have ended, so it has to be repeated.
+        // A move of Kafka Streams is undone until the sessions of the closed instances have ended, so it has
+        // to be repeated.
         let repeat = if self.group.is_streams() && counts.listed > 0 { " --when-ready" } else { "" };
         // The gate `members-ready` counts the members that are still listed.
         let accept = if verb == MoveKind::Cutover && counts.waiting < counts.listed {
@@ -270,7 +274,8 @@ impl RolloutWatch {
         ))
     }
 
-    /// The alarm of a group that is expected to be redeployed, and whose new instances have not reached either cluster.
+    /// The alarm of a group that is expected to be redeployed, and whose new instances have not reached
+    /// either cluster.
     pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<String> {
         let watched = self.polls.lock();
         let is_expected = self.group.is_rolling() || self.link.env.elapsed() < watched.armed_until;
@@ -280,7 +285,8 @@ impl RolloutWatch {
 self.link.source.name, target = self.link.target.name))
     }
 
-    /// Whether the group's output is writable on the destination only after the family's producers have moved.
+    /// Whether the group's output is writable on the destination only after the family's producers have
+    /// moved.
     fn moves_with_producers(&self, verb: MoveKind) -> bool {
         let link = &self.link;
         let is_writable = match (verb, link.mirror.features.forwards_producers) {

@@ -1,4 +1,5 @@
-//! The periodic work for a group that is not moving: syncs its committed offsets to the other cluster, and checks its route.
+//! The periodic work for a group that is not moving: syncs its committed offsets to the other cluster, and
+//! checks its route.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Copies the tasks of a Kafka Streams application from its active side to its held side, where they run as standby tasks.
+//! Copies the tasks of a Kafka Streams application from its active side to its held side, where they run as
+//! standby tasks.
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::members;
@@ -28,7 +29,8 @@ impl LinkedGroup {
             return Ok(());
         }
         tasks.sort_unstable();
-        // Both sides get them, so that the active instances become standbys as soon as a move has stopped them.
+        // Both sides get them, so that the active instances become standbys as soon as a move has stopped
+        // them.
         self.source.set_standby_tasks(tasks.clone());
         self.target.set_standby_tasks(tasks).await
     }

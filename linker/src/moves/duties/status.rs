@@ -169,7 +169,8 @@ impl<'a> StatusPoller<'a> {
         let members = MemberCounts { source: seen.live.len(), target: state.members.len() };
         // Members that wait on the inactive side have an alarm of their own, with another fix.
         let are_waiting = members.source + members.target > 0 && self.group.rollout.stopped_alarm().is_some();
-        // An autoscaler stops all consumers of a group without lag. A transaction marker may follow the last record.
+        // An autoscaler stops all consumers of a group without lag. A transaction marker may follow the last
+        // record.
         let is_caught_up =
             !positions.is_empty() && positions.iter().all(|at| at.lag_messages.is_some_and(|lag| lag <= 1));
         let no_members = match self.no_members_alarm(&record, members) {

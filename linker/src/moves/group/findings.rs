@@ -1,4 +1,5 @@
-//! Findings about a group that must be reported: alarms for its status, and evidence that is not yet written to the store.
+//! Findings about a group that must be reported: alarms for its status, and evidence that is not yet written
+//! to the store.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +73,8 @@ impl Findings {
             }
             Err(error) => {
                 let (reason, rounds) = found.untranslated.entry(id.clone()).or_default();
-                // A consumer that commits each record can be ahead of a healthy mirror in every round. The mirror's end then advances.
+                // A consumer that commits each record can be ahead of a healthy mirror in every round. The
+                // mirror's end then advances.
                 if *reason != error.reason {
                     (*reason, *rounds) = (error.reason.clone(), 0);
                     found.alarms.remove(&kind);

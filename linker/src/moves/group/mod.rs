@@ -30,7 +30,8 @@ use super::run::{Interrupt, Run, StepError};
 use super::source_side::SourceSide;
 use crate::link::Link;
 
-/// What steps, commands and duties act on. Only the group's [`super::Owner`] calls methods that change a cluster or the journal.
+/// What steps, commands and duties act on. Only the group's [`super::Owner`] calls methods that change a
+/// cluster or the journal.
 pub struct LinkedGroup {
     pub family: Arc<FamilyGroups>,
     pub link: Arc<Link>,
@@ -48,7 +49,8 @@ pub struct LinkedGroup {
     missing_topics: Mutex<BTreeSet<String>>,
     pub progress: ProgressTracker,
     pub rollout: RolloutWatch,
-    /// Cancelled when the service stops, or another plan of the family becomes active: no further effect begins.
+    /// Cancelled when the service stops, or another plan of the family becomes active: no further effect
+    /// begins.
     pub stop: CancellationToken,
 }
 

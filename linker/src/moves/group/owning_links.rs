@@ -1,5 +1,5 @@
-//! The owning link of each topic that a group consumes, which translates the group's offsets: the family's own link, or the link
-//! of a family whose topics the plan uses.
+//! The owning link of each topic that a group consumes, which translates the group's offsets: the family's
+//! own link, or the link of a family whose topics the plan uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -123,8 +123,9 @@ impl Topics {
         self.placed_of(&written).iter().map(|placed| placed.replicator.id.clone()).collect()
     }
 
-    /// The changelog topics under the group's `writes:` that are mirrored one way, from the source. A Kafka Streams application
-    /// restores its state from them, so a cutover needs them as complete as the topics that the group reads.
+    /// The changelog topics under the group's `writes:` that are mirrored one way, from the source. A Kafka
+    /// Streams application restores its state from them, so a cutover needs them as complete as the topics
+    /// that the group reads.
     pub fn changelogs(&self, group: &GroupPlan) -> Vec<String> {
         let is_one_way = |topic: &str| {
             let owning_link = self.owning_link_of(&TopicPartition::new(topic, 0));
@@ -144,7 +145,8 @@ impl Topics {
         ids.filter(|id| self.may_read(&id.topic)).collect()
     }
 
-    /// The topics on the bundled broker whose offsets differ from the source's, after direct writes or unpadded transactions.
+    /// The topics on the bundled broker whose offsets differ from the source's, after direct writes or
+    /// unpadded transactions.
     pub fn shifted(&self) -> BTreeSet<String> {
         let is_shifted =
             |placed: &Placed| placed.replicator.mapping().is_some_and(|mapping| mapping.lock().is_shifted());

@@ -1,5 +1,6 @@
-//! When a group last made progress on the side that it consumes on, as polls of its committed offsets show it. A move's pause begins
-//! there. If the move ends before the group has resumed, later polls find the end of that pause. A restart loses this history.
+//! When a group last made progress on the side that it consumes on, as polls of its committed offsets show
+//! it. A move's pause begins there. If the move ends before the group has resumed, later polls find the end
+//! of that pause. A restart loses this history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,7 +119,8 @@ impl ProgressTracker {
         self.findings.keep_evidence(None, vec![measured]);
     }
 
-    /// The last delivery on the `side` that the group has left with these final offsets. `None`: no consumer was ever seen.
+    /// The last delivery on the `side` that the group has left with these final offsets. `None`: no consumer
+    /// was ever seen.
     pub fn last_delivery(&self, side: Side, finals: &[Position]) -> Option<LastDelivery> {
         let (now, offsets) = (self.env.elapsed(), self.with_ends(side, finals));
         let mut progress = self.progress.lock();

@@ -1,5 +1,6 @@
-//! Observes the application behind a group: whether it uses transactions, which topics it writes, and whether its committed offsets
-//! translate exactly. Detection needs no permission on transactional IDs, because it follows producer IDs through the partitions.
+//! Observes the application behind a group: whether it uses transactions, which topics it writes, and whether
+//! its committed offsets translate exactly. Detection needs no permission on transactional IDs, because it
+//! follows producer IDs through the partitions.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +68,8 @@ impl Observer<'_> {
                     || group.members.live == 0
                     || self.source.is_own_commit(&group.committed))
             {
-                // The latest commit may be a rollback's, or a tool's. Otherwise, the application has stopped using transactions.
+                // The latest commit may be a rollback's, or a tool's. Otherwise, the application has stopped
+                // using transactions.
                 let writers =
                     self.producers_of(Side::Source, &[internal, &self.group.writes].concat()).await?;
                 transactions = transactional(&writers)
@@ -110,7 +112,8 @@ impl Observer<'_> {
         let features = self.link.mirror.features;
         if features.has_transactions {
             let mut outputs = self.topics.written(self.group);
-            // Where linked topics accept no transactions, their transactional producers were mirrored from the source.
+            // Where linked topics accept no transactions, their transactional producers were mirrored from
+            // the source.
             outputs.retain(|topic| {
                 features.has_linked_transactions
                     || self.topics.owning_link_of(&TopicPartition::new(topic.as_str(), 0)).is_none()
@@ -162,7 +165,8 @@ impl Observer<'_> {
         Ok(self.producers(side, &partitions).await?.into_iter().map(|(_, one)| one).collect())
     }
 
-    /// The producers of these partitions, except the link's. A partition outside the plan is skipped if it cannot be described.
+    /// The producers of these partitions, except the link's. A partition outside the plan is skipped if it
+    /// cannot be described.
     async fn producers(
         &self,
         side: Side,

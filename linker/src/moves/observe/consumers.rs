@@ -25,8 +25,9 @@ pub(super) struct Consumers {
 }
 
 impl Observer<'_> {
-    /// The periodic polls of the group have usually decided whether its offsets advance. Shortly after the family has started, or after
-    /// a commit without members, this waits for the decision: at most three times [`watch_time`].
+    /// The periodic polls of the group have usually decided whether its offsets advance. Shortly after the
+    /// family has started, or after a commit without members, this waits for the decision: at most three
+    /// times [`watch_time`].
     pub(super) async fn consumers_at_source(&self) -> Result<Consumers, LinkerError> {
         let (env, watch) = (&self.link.env, watch_time(&self.link.plan));
         loop {
@@ -109,7 +110,8 @@ impl Observer<'_> {
         commits.had_advances |= commits.source.has_advanced_twice();
     }
 
-    /// DescribeGroups and ConsumerGroupDescribe report a group of another type as missing. ListGroups shows its type.
+    /// DescribeGroups and ConsumerGroupDescribe report a group of another type as missing. ListGroups shows
+    /// its type.
     async fn unsupported_group(&self, members: &Members) -> Result<Option<UnsupportedGroup>, LinkerError> {
         if members.exists() {
             return Ok(None);

@@ -1,7 +1,9 @@
-//! Finds out whether a stopped group would wait too long for an open transaction whose records it has consumed.
+//! Finds out whether a stopped group would wait too long for an open transaction whose records it has
+//! consumed.
 //!
-//! No API reports a consumer's isolation level, or how long a transaction will last. So the open transactions are watched until they
-//! end, until the members have had time to commit inside them, or until they are too old.
+//! No API reports a consumer's isolation level, or how long a transaction will last. So the open transactions
+//! are watched until they end, until the members have had time to commit inside them, or until they are too
+//! old.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +23,8 @@ const COMMITS_WITHIN: Duration = Duration::from_secs(6);
 const POLL_AGAIN: Duration = Duration::from_millis(50);
 
 impl Observer<'_> {
-    /// `open` are the transactions that are open on the source in the group's partitions. A group without members is not watched,
-    /// because its offsets do not advance.
+    /// `open` are the transactions that are open on the source in the group's partitions. A group without
+    /// members is not watched, because its offsets do not advance.
     pub(super) async fn dirty_read(
         &self,
         open: &Observed<Vec<TransactionObserved>>,
@@ -66,7 +68,7 @@ impl Observer<'_> {
                     committed.get(&id).map(|at| at.offset).filter(|offset| *offset >= 0).or(at_end);
                 let age = Duration::from_millis(transaction.open_ms) + waited;
                 match resumes_at.filter(|offset| *offset > last_stable_offset) {
-                    Some(resumes_at) if age >= self.target.pause_limit.patience() => {
+                    Some(resumes_at) if age >= self.target.pause_limit.stop_timeout() => {
                         let (partition, open_ms) = (id.to_string(), age.as_millis() as u64);
                         return Ok(Some(DirtyReadObserved {
                             partition,

@@ -1,7 +1,7 @@
 //! Finds a group's transactional offset commits on a managed service that hides `__consumer_offsets`.
 //!
-//! OffsetFetch with `require_stable` (KIP-447) shows that such a commit is pending, but not which producer sent it. Before
-//! Kafka 4.0, a plain commit looks the same while it is replicated.
+//! OffsetFetch with `require_stable` (KIP-447) shows that such a commit is pending, but not which producer
+//! sent it. Before Kafka 4.0, a plain commit looks the same while it is replicated.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ impl Observer<'_> {
         self.link.source.client.managed_service().is_some_and(ManagedService::hides_offsets_topic)
     }
 
-    /// Whether a commit is pending at some moment. An application that does not commit meanwhile is not found.
+    /// Whether a commit is pending at some moment. An application that does not commit meanwhile is not
+    /// found.
     pub(super) async fn samples_pending_commit(&self) -> Result<bool, ClientError> {
         let (client, env, group) = (&self.link.source.client, &self.link.env, &self.group.name);
         if !client.offers(Capability::StableOffsets) {

@@ -1,4 +1,5 @@
-//! Collects the observations that the gates evaluate. If an observation fails, it is omitted and its gate is inconclusive.
+//! Collects the observations that the gates evaluate. If an observation fails, it is omitted and its gate is
+//! inconclusive.
 
 mod application;
 mod clock;
@@ -393,7 +394,8 @@ impl Observer<'_> {
                 seen.before_start.insert(id.to_string(), omitted);
             }
             let Some(at) = committed else {
-                // Faust and Quix Streams subscribe to their changelogs, but keep their position in the state store.
+                // Faust and Quix Streams subscribe to their changelogs, but keep their position in the state
+                // store.
                 let is_state = is_state_topic(&self.group.name, &topic) && self.group.is_writer_of(&topic);
                 if !log.is_empty() && !group.unread.contains(&topic) && !is_state {
                     seen.uncommitted.push(UncommittedObserved { topic, partition, records: log.records() });
@@ -656,7 +658,8 @@ fn unread(partitions: &[TopicPartition], positions: &[Position]) -> BTreeMap<Top
 /// The partition that holds a group's offsets (`GroupMetadataManager.partitionFor`: Java's string hash).
 fn offsets_partition(group: &str, count: i32, is_bundled: bool) -> Option<TopicPartition> {
     let hash = group_hash(group);
-    // Kafka's `Utils.abs` is the absolute value, and 0 for the smallest integer. The bundled broker clears the sign bit.
+    // Kafka's `Utils.abs` is the absolute value, and 0 for the smallest integer. The bundled broker clears
+    // the sign bit.
     let hash = if is_bundled { hash & i32::MAX } else { hash.checked_abs().unwrap_or(0) };
     (count > 0).then(|| TopicPartition::new(OFFSETS_TOPIC, hash % count))
 }
@@ -667,7 +670,8 @@ mod tests {
 
     #[test]
     fn a_groups_offsets_are_looked_for_where_kafka_keeps_them() {
-        // "ranker".hashCode() is -938279463 in Java. Kafka 3.9.1 with 8 partitions writes its offsets to partition 7.
+        // "ranker".hashCode() is -938279463 in Java. Kafka 3.9.1 with 8 partitions writes its offsets to
+        // partition 7.
         assert_eq!(offsets_partition("ranker", 8, false), Some(TopicPartition::new(OFFSETS_TOPIC, 7)));
         assert_eq!(offsets_partition("ranker", 50, false), Some(TopicPartition::new(OFFSETS_TOPIC, 13)));
         assert_eq!(offsets_partition("a", 50, false), Some(TopicPartition::new(OFFSETS_TOPIC, 47)));

@@ -1,5 +1,5 @@
-//! Finds a group's latest offset commit in `__consumer_offsets`. No API reports whether a commit was part of a transaction, but the
-//! header of its batch does.
+//! Finds a group's latest offset commit in `__consumer_offsets`. No API reports whether a commit was part of
+//! a transaction, but the header of its batch does.
 
 use towpath_wire::batch::Batch;
 use towpath_wire::client::admin::{CommitRecord, OffsetSpec, list_offset, read_batches};
@@ -20,7 +20,8 @@ pub(super) enum Commit {
     Transactional { producer_id: i64 },
 }
 
-/// `None`: the part of the log that was read has no commit of `group`. `log` is the group's partition of the offsets topic.
+/// `None`: the part of the log that was read has no commit of `group`. `log` is the group's partition of the
+/// offsets topic.
 pub(super) async fn latest_commit(
     client: &Client,
     log: &TopicPartition,

@@ -1,4 +1,5 @@
-//! Searches the source for the topics that an application writes, and names the possible outputs that the search could not cover.
+//! Searches the source for the topics that an application writes, and names the possible outputs that the
+//! search could not cover.
 
 use std::collections::BTreeSet;
 
@@ -87,8 +88,8 @@ impl Observer<'_> {
         Ok(Outputs { found: found.into_iter().collect(), unsearched: unsearched.into_iter().collect() })
     }
 
-    /// Keeps the names and prefixes that the service may not describe. The source denies a Metadata request for such a name, whether
-    /// or not the topic exists.
+    /// Keeps the names and prefixes that the service may not describe. The source denies a Metadata request
+    /// for such a name, whether or not the topic exists.
     async fn retain_hidden(&self, patterns: &mut BTreeSet<String>) {
         if patterns.is_empty() {
             return;

@@ -32,7 +32,8 @@ impl Observer<'_> {
         if !client.offers(Capability::StableOffsets) || !self.has_pending_commit(side).await? {
             return Ok(None);
         }
-        // If the commit is not that of the application's producer, the move cannot read stable offsets and is undone.
+        // If the commit is not that of the application's producer, the move cannot read stable offsets and is
+        // undone.
         let candidates: Vec<String> = match list_open_transactions(client).await {
             Ok(open) => open.into_iter().map(|one| one.transactional_id).collect(),
             Err(error) if error.is_unsupported() => self.group.transactional_ids.clone(),
@@ -75,7 +76,8 @@ impl Observer<'_> {
         }
     }
 
-    /// Each partition is evaluated separately: in a group that commits often, they are never all stable at once.
+    /// Each partition is evaluated separately: in a group that commits often, they are never all stable at
+    /// once.
     async fn stays_unstable(&self, client: &Client) -> Result<bool, ClientError> {
         let (env, group) = (&self.link.env, &self.group.name);
         let mut unstable = BTreeSet::from_iter(unstable_partitions(client, group, None).await?);

@@ -76,7 +76,8 @@ impl Observer<'_> {
         Ok(denied_fetches(listing.acls(), &principals, &topics).into_iter().map(missing).collect())
     }
 
-    /// What the target's ACLs deny the application's transactions. A held application runs none, so it would fail only after the move.
+    /// What the target's ACLs deny the application's transactions. A held application runs none, so it would
+    /// fail only after the move.
     async fn denied_to_transactions(&self, at_target: &[Acl]) -> Result<Vec<Permission>, LinkerError> {
         let (group, source, target) = (self.group, &self.link.source, &self.link.target);
         let at_source =

@@ -16,8 +16,9 @@ use super::offsets_log::{Commit, latest_commit};
 use super::{OFFSETS_TOPIC, Observer, offsets_partition};
 
 impl Observer<'_> {
-    /// The topics that the plan lacks, and that members of a rolling group have subscribed to. Clients omit the topics that their cluster
-    /// lacks, and the source may hide their offsets from the service. So these topics are remembered while members are forwarded.
+    /// The topics that the plan lacks, and that members of a rolling group have subscribed to. Clients omit
+    /// the topics that their cluster lacks, and the source may hide their offsets from the service. So these
+    /// topics are remembered while members are forwarded.
     pub(in crate::moves) fn missing_topics(
         &self,
         at_source: &Members,
@@ -82,7 +83,8 @@ pub(crate) async fn not_forwardable(cluster: &Client, group: &str, seen: &Member
     }
 }
 
-/// Whether the group's latest commit is known to be part of a transaction. The service may lack `Read` on the offsets topic.
+/// Whether the group's latest commit is known to be part of a transaction. The service may lack `Read` on the
+/// offsets topic.
 async fn commits_in_transactions(cluster: &Client, group: &str) -> bool {
     let Ok(metadata) = cluster.metadata(&[OFFSETS_TOPIC]).await else { return false };
     let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);

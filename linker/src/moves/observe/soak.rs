@@ -1,4 +1,5 @@
-//! Evaluates a moved group during a soak, from the latest observations of its duties and the link. Sends no requests.
+//! Evaluates a moved group during a soak, from the latest observations of its duties and the link. Sends no
+//! requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

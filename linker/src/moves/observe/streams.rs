@@ -30,7 +30,8 @@ impl Observer<'_> {
             for other in list_groups(client).await?.into_iter().map(|listed| listed.group) {
                 let may_own = other.len() > name.len()
                     && internal_topics.iter().any(|topic| is_internal_topic(&other, topic));
-                // A plain group `orders-daily` does not own `orders-daily-counts-changelog`. A group that cannot be read may.
+                // A plain group `orders-daily` does not own `orders-daily-counts-changelog`. A group that
+                // cannot be read may.
                 if may_own
                     && committed(client, &other)
                         .await
@@ -52,8 +53,8 @@ impl Observer<'_> {
         } else {
             return Ok(None);
         };
-        // A Metadata response for all topics omits those that the service may not describe. A request by name is denied, whether the
-        // topic exists or not. The request does not create the topic.
+        // A Metadata response for all topics omits those that the service may not describe. A request by name
+        // is denied, whether the topic exists or not. The request does not create the topic.
         let probe = format!("{name}-towpath-changelog");
         let probed = client.metadata(&[&probe]).await?.topics.remove(&probe).and_then(|topic| topic.error);
         Ok(Some(StreamsObserved {
@@ -64,8 +65,9 @@ impl Observer<'_> {
     }
 }
 
-/// Whether a topic that is named like an internal topic of `application_id` is one. An application consumes its repartition topics and
-/// never commits offsets of its changelogs. The topics of an application `orders-eu` also begin with `orders-`.
+/// Whether a topic that is named like an internal topic of `application_id` is one. An application consumes
+/// its repartition topics and never commits offsets of its changelogs. The topics of an application
+/// `orders-eu` also begin with `orders-`.
 pub(crate) fn is_own(
     application_id: &str,
     topic: &String,
@@ -78,7 +80,8 @@ pub(crate) fn is_own(
     !applications.iter().any(|other| other.len() > application_id.len() && is_internal_topic(other, topic))
 }
 
-/// Kafka Streams commits, in Base64, a version byte and the partition's stream time, which is -1 if unknown (`TopicPartitionMetadata`).
+/// Kafka Streams commits, in Base64, a version byte and the partition's stream time, which is -1 if unknown
+/// (`TopicPartitionMetadata`).
 pub(crate) fn has_stream_time(at: &Position) -> bool {
     let decoded =
         at.metadata.as_ref().and_then(|metadata| STANDARD.decode(metadata).ok()).unwrap_or_default();

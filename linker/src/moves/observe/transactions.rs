@@ -1,4 +1,5 @@
-//! Finds the open transactions that a move would have to wait for: on the source, and before a rollback also on the target.
+//! Finds the open transactions that a move would have to wait for: on the source, and before a rollback also
+//! on the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! `complete`: ends the rollback window. This is the only irreversible command, so it requires a deny ACL on the source first.
+//! `complete`: ends the rollback window. This is the only irreversible command, so it requires a deny ACL on
+//! the source first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,7 +136,7 @@ impl LinkedGroup {
         let record = self.record();
         if let Some(hold) = &record.fence {
             match self.source.heartbeat(hold).await {
-                Ok(Membership::Stands) => return Ok(()),
+                Ok(Membership::Present) => return Ok(()),
                 Ok(Membership::Gone(_)) => {}
                 // A deny ACL for all principals also denies this service.
                 Err(error) if is_denied(&error) => return Ok(()),

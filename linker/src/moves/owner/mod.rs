@@ -1,5 +1,6 @@
-//! The task that owns a group's move. Only this task changes the group's record, route and fence, and it does one thing at a
-//! time: the recovery after a restart, a command, or a round of duties. Heartbeats run beside these, and send it notices.
+//! The task that owns a group's move. Only this task changes the group's record, route and fence, and it does
+//! one thing at a time: the recovery after a restart, a command, or a round of duties. Heartbeats run beside
+//! these, and send it notices.
 
 mod complete;
 mod move_group;
@@ -91,7 +92,8 @@ struct Work<'a> {
     rounds: Rounds<'a>,
 }
 
-/// What the heartbeats found. A heartbeat never waits for the owner: it sends nothing while its last notice is unread.
+/// What the heartbeats found. A heartbeat never waits for the owner: it sends nothing while its last notice
+/// is unread.
 struct Notices {
     /// The fence of this record is no longer in place.
     fence_gone: mpsc::Receiver<GroupMove>,
@@ -104,7 +106,8 @@ impl Owner {
         Owner { group, inbox, published }
     }
 
-    /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the journal at the next start.
+    /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the
+    /// journal at the next start.
     pub async fn run(mut self, stop: CancellationToken) {
         let group_stop = self.group.stop.clone();
         let mut running = std::pin::pin!(async {
@@ -204,7 +207,8 @@ impl Work<'_> {
                 Some(queued) = self.commands.recv() => Box::pin(self.execute(queued)).await,
                 Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
                 Some(record) = notices.fence_gone.recv() => {
-                    // A slow heartbeat may return after a rollback has released the group, which must not be held again.
+                    // A slow heartbeat may return after a rollback has released the group, which must not be
+                    // held again.
                     if record == group.record() {
                         stop.run_until_cancelled(Box::pin(self.observed(group.restore_fence()))).await;
                     }
@@ -239,8 +243,8 @@ impl Work<'_> {
         }
     }
 
-    /// Runs work that may wait or retry for a long time, and keeps the status current meanwhile. When the result is returned, the
-    /// status shows what the work changed.
+    /// Runs work that may wait or retry for a long time, and keeps the status current meanwhile. When the
+    /// result is returned, the status shows what the work changed.
     async fn observed<T>(&mut self, work: impl Future<Output = T>) -> T {
         let before = self.group.record();
         let result = tokio::select! {

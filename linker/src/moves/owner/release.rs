@@ -1,4 +1,5 @@
-//! The commands that release a group on the source: `cancel` deletes its route, and `fence release` removes a leftover fence.
+//! The commands that release a group on the source: `cancel` deletes its route, and `fence release` removes a
+//! leftover fence.
 
 use towpath_api::Request;
 use towpath_api::outcome::FenceReleaseOutcome;

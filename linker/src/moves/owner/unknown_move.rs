@@ -1,4 +1,5 @@
-//! Protects a group that a lost service has moved to the target. The journal of the replacement service has it on the source.
+//! Protects a group that a lost service has moved to the target. The journal of the replacement service has
+//! it on the source.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::moves::group::LinkedGroup;
 const DESCRIBE_MAX: Duration = Duration::from_secs(2);
 
 impl LinkedGroup {
-    /// The group's state on the target, if it is routed there although the journal has it on the source. A rollback must work
-    /// without the target, so a missing response is only reported.
+    /// The group's state on the target, if it is routed there although the journal has it on the source. A
+    /// rollback must work without the target, so a missing response is only reported.
     pub(super) async fn unknown_move(&self, operation: &Operation) -> Option<LinkGroupState> {
         if self.record().state != GroupState::OnSource {
             return None;

@@ -22,7 +22,7 @@ pub use self::interrupt::{Interrupt, StepError};
 pub use self::pause::LastDelivery;
 use towpath_linker_base::error::Side;
 use towpath_linker_base::operation::Operation;
-use towpath_linker_groups::holder::{Parking, ReadOn, Removed};
+use towpath_linker_groups::holder::{Parking, Removed, ResumeTimes};
 use towpath_linker_groups::members::names;
 
 use self::pause::Pause;
@@ -74,8 +74,8 @@ impl Run {
         Run { abort: Some(operation.aborted()), operation: Some(operation.clone()), ..self }
     }
 
-    /// A run for a repair in the middle of this run. It reports to the same operation, but cannot be aborted, and its time does not
-    /// count as a pause of the move.
+    /// A run for a repair in the middle of this run. It reports to the same operation, but cannot be aborted,
+    /// and its time does not count as a pause of the move.
     pub fn for_repair(&self) -> Run {
         Run { operation: self.operation.clone(), ..Run::new(&self.env, &self.group, Duration::MAX) }
     }
@@ -126,15 +126,15 @@ impl Run {
 
     /// Reports why the members on this side will resume late, if they could not be parked in a JoinGroup
     /// request.
-    pub fn tell_parking(&self, side: Side, parking: Parking) {
+    pub fn report_parking(&self, side: Side, parking: Parking) {
         let why = match parking {
             Parking::Ready => return,
-            Parking::NoBell(Some(ResponseError::GroupMaxSizeReached)) => {
+            Parking::NoTrigger(Some(ResponseError::GroupMaxSizeReached)) => {
                 "the group has reached group.max.size".into()
             }
-            Parking::NoBell(Some(code)) => code_name(code),
+            Parking::NoTrigger(Some(code)) => code_name(code),
             Parking::Expired => "the move took longer than their JoinGroup requests can wait".into(),
-            Parking::NoBell(None) => "the coordinator did not respond".into(),
+            Parking::NoTrigger(None) => "the coordinator did not respond".into(),
         };
         self.step(format!(
             "the members on the {side} will resume at their next heartbeat instead of immediately: {why}"
@@ -196,7 +196,7 @@ impl Run {
     }
 
     /// The members resumed consuming during the pause, which therefore starts again.
-    pub fn read_on(&mut self, read_on: ReadOn) {
+    pub fn read_on(&mut self, read_on: ResumeTimes) {
         if let Some(paused_ms) = self.pause.restart(read_on) {
             self.step(format!(
                 "the members resumed consuming after a rebalance of {paused_ms} ms; stopping them with the next \

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use towpath_env::Env;
 use towpath_linker_base::operation::{Operation, PauseSoFar};
-use towpath_linker_groups::holder::ReadOn;
+use towpath_linker_groups::holder::ResumeTimes;
 use towpath_plans::evidence::{PauseBasis, PauseEnd, PauseStart};
 
-/// Evicted members count as consuming until their eviction if they committed this recently: the default of `auto.commit.interval.ms`,
-/// and a margin.
+/// Evicted members count as consuming until their eviction if they committed this recently: the default of
+/// `auto.commit.interval.ms`, and a margin.
 const COMMITS_WITHIN: Duration = Duration::from_secs(6);
 
 /// The last sign of a delivery on one side.
@@ -35,7 +35,8 @@ pub struct Pause {
     opened: Option<Duration>,
     /// The first sign of consumption on the other side.
     delivered: Option<(Duration, PauseEnd)>,
-    /// The longest pause of this run that ended on the side where it began. It counts if the last pause is shorter.
+    /// The longest pause of this run that ended on the side where it began. It counts if the last pause is
+    /// shorter.
     earlier_ms: u64,
     /// The operation that shows the pause while it lasts, and the group's name.
     watcher: Option<(Arc<Operation>, String)>,
@@ -72,7 +73,8 @@ impl Pause {
         self.report();
     }
 
-    /// For a move that resumes after a crash: the pause began at `began_ms` since the epoch, unless this run saw it begin.
+    /// For a move that resumes after a crash: the pause began at `began_ms` since the epoch, unless this run
+    /// saw it begin.
     pub fn began_at(&mut self, began_ms: i64) {
         let ago = Duration::from_millis(u64::try_from(self.env.now_ms() - began_ms).unwrap_or(0));
         self.left = self.left.or(self.env.elapsed().checked_sub(ago));
@@ -84,8 +86,9 @@ impl Pause {
         self.report();
     }
 
-    /// Excludes the time in which the members consumed again. Returns the length of the pause that this ended, if any.
-    pub(super) fn restart(&mut self, ReadOn { from, until }: ReadOn) -> Option<u64> {
+    /// Excludes the time in which the members consumed again. Returns the length of the pause that this
+    /// ended, if any.
+    pub(super) fn restart(&mut self, ResumeTimes { from, until }: ResumeTimes) -> Option<u64> {
         let left = self.left?;
         self.left = Some(left.max(until));
         self.report();
@@ -185,11 +188,11 @@ mod tests {
         let mut pause = Pause::new(&env, seconds(5));
         env.sleep(seconds(10)).await;
         pause.begin();
-        assert_eq!(pause.restart(ReadOn { from: seconds(2), until: seconds(3) }), None);
+        assert_eq!(pause.restart(ResumeTimes { from: seconds(2), until: seconds(3) }), None);
         assert_eq!(pause.deadline(), Some(seconds(15)));
-        assert_eq!(pause.restart(ReadOn { from: seconds(13), until: seconds(13) }), Some(3_000));
+        assert_eq!(pause.restart(ResumeTimes { from: seconds(13), until: seconds(13) }), Some(3_000));
         assert_eq!(pause.deadline(), Some(seconds(18)));
-        pause.restart(ReadOn { from: seconds(13), until: seconds(17) });
+        pause.restart(ResumeTimes { from: seconds(13), until: seconds(17) });
         assert_eq!(pause.deadline(), Some(seconds(22)));
         env.sleep(seconds(8)).await;
         pause.opened();

@@ -2,7 +2,7 @@
 
 use tokio::sync::watch;
 use towpath_linker_base::error::Side;
-use towpath_linker_groups::holder::{ReadOn, Removed};
+use towpath_linker_groups::holder::{Removed, ResumeTimes};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::GroupState;
 
@@ -27,7 +27,7 @@ impl Drop for StopReport<'_> {
 pub async fn await_stop<T>(
     run: &mut Run,
     state: GroupState,
-    mut read_on: watch::Receiver<ReadOn>,
+    mut read_on: watch::Receiver<ResumeTimes>,
     stopping: impl Future<Output = T>,
 ) -> Result<T, Interrupt> {
     let mut stopping = std::pin::pin!(stopping);

@@ -1,5 +1,6 @@
-//! When the target is lost: the source's consumers resume from the offsets that were last synced back. This module contacts
-//! neither the target nor its store, so it also works for a family that cannot start without them.
+//! When the target is lost: the source's consumers resume from the offsets that were last synced back. This
+//! module contacts neither the target nor its store, so it also works for a family that cannot start without
+//! them.
 
 use std::time::Duration;
 
@@ -149,7 +150,7 @@ impl SourceAlone<'_> {
                 [("committed offsets", self.missing(record).await?), ("target-lost marker", note(hold))]
             {
                 match self.at_source.commit(hold, &offsets).await {
-                    Ok(Membership::Stands) => {}
+                    Ok(Membership::Present) => {}
                     Ok(Membership::Gone(_)) => break,
                     // A topic may be deleted or denied. Redelivery is better than a group that stays stopped.
                     Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => {

@@ -1,5 +1,5 @@
-//! Keeps a rollback possible while the group is on the target: commits its offsets on the source, and detects clients that are
-//! active there despite the fence. Each commit is journaled before it is sent.
+//! Keeps a rollback possible while the group is on the target: commits its offsets on the source, and detects
+//! clients that are active there despite the fence. Each commit is journaled before it is sent.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl SourceSide {
         };
         let state = self.target.describe().await?;
         if state.route.map(from_wire) != Some(Route::Target) || Safeguard::CommitBack.is_off() {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
         // Check the fence before journaling new offsets. After an expiry, the source's offsets are compared
         // with those that were journaled while the fence was in place.
@@ -51,7 +51,7 @@ impl SourceSide {
             self.at_source.holder.follow_topics(hold).await?;
         }
         let moved = self.detect_foreign_commits(record).await?;
-        let Some(state) = self.written_back(state).await? else { return Ok(Membership::Stands) };
+        let Some(state) = self.written_back(state).await? else { return Ok(Membership::Present) };
         let positions = self.positions_for_source(&state, record)?;
         // The journal keeps only the last two commits. So a commit with an unknown outcome is repeated before
         // a third is journaled.
@@ -70,7 +70,7 @@ impl SourceSide {
             && !self.at_source.may_expire_offsets()
             && self.memory.lock().acknowledged.as_ref() == Some(&positions)
         {
-            return Ok(Membership::Stands);
+            return Ok(Membership::Present);
         }
         self.journal_positions(&positions).await?;
         self.commit_as_fence(hold, positions).await
@@ -85,7 +85,7 @@ impl SourceSide {
     ) -> Result<Membership, LinkerError> {
         self.memory.lock().sent = Some(positions.clone());
         let membership = self.at_source.commit(hold, &to_committed(&positions)).await?;
-        if membership == Membership::Stands {
+        if membership == Membership::Present {
             let mut memory = self.memory.lock();
             memory.sent = None;
             memory.acknowledged = Some(positions);

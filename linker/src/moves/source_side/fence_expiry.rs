@@ -1,4 +1,5 @@
-//! Takes over Towpath's group member after a restart, and evaluates what happened on the source if the fence expired.
+//! Takes over Towpath's group member after a restart, and evaluates what happened on the source if the fence
+//! expired.
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
@@ -45,7 +46,7 @@ impl SourceSide {
     ) -> Result<(Event, Option<FenceExpiry>), LinkerError> {
         let why = match &record.fence {
             Some(hold) => match self.heartbeat(hold).await? {
-                Membership::Stands => return Ok((Event::FenceAdopted { hold: hold.clone() }, None)),
+                Membership::Present => return Ok((Event::FenceAdopted { hold: hold.clone() }, None)),
                 Membership::Gone(why) => why,
             },
             None => "the journal records no fence".to_owned(),

@@ -198,7 +198,8 @@ impl SourceSide {
         }
     }
 
-    /// How long the source holds the group without this service. After a restart, only the journal's `record` may have that time.
+    /// How long the source holds the group without this service. After a restart, only the journal's `record`
+    /// may have that time.
     pub fn hold_timeout_ms(&self, record: &GroupMove) -> Option<u64> {
         let hold = record.fence.as_ref().filter(|hold| hold.kind() != HoldKind::Watch)?;
         self.at_source.session_timeout_ms().or(hold.session_timeout_ms)
@@ -319,7 +320,7 @@ impl SourceSide {
                 // After a partial cutover, the holder already leads the group, and only revokes more
                 // partitions.
                 Some(hold) if record.state == GroupState::Fencing => {
-                    holder.narrow(hold, how.patience, &mut report.removed).await
+                    holder.narrow(hold, how.stop_timeout, &mut report.removed).await
                 }
                 _ => holder.stop(seen, how, &mut report.removed).await,
             }
@@ -376,7 +377,7 @@ impl SourceSide {
     }
 
     fn confirmed(&self, membership: &Membership) {
-        if *membership == Membership::Stands {
+        if *membership == Membership::Present {
             let now_ms = self.link.env.now_ms();
             self.memory.lock().confirm_fence(now_ms);
             self.link.mirror.metrics.groups.fence_confirmed(&self.group.name, now_ms);
@@ -385,7 +386,7 @@ impl SourceSide {
 
     /// From the next generation on, assigns only the partitions that `record` leaves on the source.
     pub fn set_share(&self, record: &GroupMove) {
-        self.at_source.holder.gives(record.left_at_source());
+        self.at_source.holder.assign_from(record.left_at_source());
         self.at_source.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
     }
 
@@ -395,7 +396,7 @@ impl SourceSide {
     }
 
     /// Makes the held members wait in a JoinGroup request, so that they resume as soon as the holder leaves.
-    /// See [`Parking::NoBell`] for the exception.
+    /// See [`Parking::NoTrigger`] for the exception.
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
@@ -546,7 +547,7 @@ impl SourceSide {
             return Ok(None);
         }
         Ok(Some(match self.at_source.commit(hold, &gone).await {
-            Ok(Membership::Stands) => format!("restored {}", format_count(gone.len(), "committed offset")),
+            Ok(Membership::Present) => format!("restored {}", format_count(gone.len(), "committed offset")),
             Ok(Membership::Gone(why)) => format!("no offsets were restored because the fence expired: {why}"),
             Err(error) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => {
                 "offsets of deleted topics are not restored".to_owned()

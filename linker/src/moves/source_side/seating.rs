@@ -17,7 +17,8 @@ use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Run, StepError};
 
 impl SourceSide {
-    /// Guards the mirrored topics on both clusters, because a held KIP-848 consumer could receive their records a second time.
+    /// Guards the mirrored topics on both clusters, because a held KIP-848 consumer could receive their
+    /// records a second time.
     pub fn guard_topics(&self, seen: &Members) {
         if !Seats::suit(seen) {
             return;
@@ -44,7 +45,8 @@ impl SourceSide {
         Ok(Some(observed))
     }
 
-    /// Stops the members, which stay in the group. `None`: the group must be fenced, and the reason has been reported.
+    /// Stops the members, which stay in the group. `None`: the group must be fenced, and the reason has been
+    /// reported.
     pub(super) async fn seat(
         &self,
         run: &mut Run,

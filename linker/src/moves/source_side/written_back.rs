@@ -1,9 +1,10 @@
-//! Delays the commit of an application's offsets on the source until they are a consistent cut there. Otherwise a rollback without
-//! the target would skip input whose results are lost.
+//! Delays the commit of an application's offsets on the source until they are a consistent cut there.
+//! Otherwise a rollback without the target would skip input whose results are lost.
 //!
-//! The source must have everything that the application had written when it committed these offsets. That includes the records
-//! in its repartition topics that it had not consumed yet. If Kafka Streams deletes such a record before the link has read it, the
-//! record's results belong to a later cut, so the offsets are discarded. Records after the cut may be missing: their input is redelivered.
+//! The source must have everything that the application had written when it committed these offsets. That
+//! includes the records in its repartition topics that it had not consumed yet. If Kafka Streams deletes such
+//! a record before the link has read it, the record's results belong to a later cut, so the offsets are
+//! discarded. Records after the cut may be missing: their input is redelivered.
 
 use std::time::Duration;
 
@@ -83,7 +84,8 @@ impl SourceSide {
         Ok(None)
     }
 
-    /// Removes the partitions that are written back from the cut. `None` if the source can never have all of it.
+    /// Removes the partitions that are written back from the cut. `None` if the source can never have all of
+    /// it.
     async fn await_output(&self, mut cut: Cut) -> Result<Option<Cut>, LinkerError> {
         for (OwningLink { link, .. }, ends) in self.topics.by_owning_link(&cut.output)? {
             if let Ok(reached) =

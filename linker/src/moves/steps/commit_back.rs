@@ -1,5 +1,5 @@
-//! Commits the target's offsets on the source while a step waits and the group consumes on the target. No round of duties runs
-//! during a command, so the step does this part of the round itself.
+//! Commits the target's offsets on the source while a step waits and the group consumes on the target. No
+//! round of duties runs during a command, so the step does this part of the round itself.
 
 use std::time::Duration;
 
@@ -30,10 +30,11 @@ impl CommitBack {
 }
 
 impl LinkedGroup {
-    /// Commits now, and restores the fence if it is gone. A failure is logged, and the next commit tries again.
+    /// Commits now, and restores the fence if it is gone. A failure is logged, and the next commit tries
+    /// again.
     ///
-    /// The caller must not drop this future on an interrupt: a fence that is restored but not journaled would count as one more
-    /// expiry.
+    /// The caller must not drop this future on an interrupt: a fence that is restored but not journaled would
+    /// count as one more expiry.
     pub(super) async fn commit_back(&self, run: &mut Run) -> Result<(), StepError> {
         // The caller's record may be older than a fence that was restored.
         let record = self.record();
@@ -43,7 +44,7 @@ impl LinkedGroup {
             self.source.commit_back(&record).await
         };
         let committed = match self.until(run.interrupted(record.state), commit).await? {
-            Ok(Membership::Stands) => Ok(()),
+            Ok(Membership::Present) => Ok(()),
             Ok(Membership::Gone(_)) => self.fence_again(run, &record).await,
             Err(error) => Err(error),
         };

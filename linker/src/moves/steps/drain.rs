@@ -1,5 +1,5 @@
-//! Waits until the group's new cluster has all records that its old cluster had when the group was fenced, and until the diff has
-//! compared them.
+//! Waits until the group's new cluster has all records that its old cluster had when the group was fenced,
+//! and until the diff has compared them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,8 +64,9 @@ impl Drain<'_> {
 
     /// The offsets of `side` up to which the other side must have the records before the group resumes there.
     ///
-    /// That is the high watermark, except where the link writes as a producer. The link then mirrors a transaction only after its end,
-    /// and a producer may always have one open. So the drain ends at the last stable offset, unless the group resumes after it.
+    /// That is the high watermark, except where the link writes as a producer. The link then mirrors a
+    /// transaction only after its end, and a producer may always have one open. So the drain ends at the last
+    /// stable offset, unless the group resumes after it.
     async fn required_ends(
         &self,
         run: &mut Run,

@@ -1,5 +1,5 @@
-//! Maps each effect to its step, and keeps what the step returns for later steps. Every effect is safe to repeat, because a
-//! crash can come right after it.
+//! Maps each effect to its step, and keeps what the step returns for later steps. Every effect is safe to
+//! repeat, because a crash can come right after it.
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
@@ -119,7 +119,8 @@ impl Executor<'_> {
             Effect::SetRoute { from, to } => {
                 if let Some(stopped) = group.set_route(run, record, from, to).await? {
                     results.stopped_at_target = stopped;
-                    // A route rejects further offset commits by itself, also those of transactions, so fencing can wait.
+                    // A route rejects further offset commits by itself, also those of transactions, so
+                    // fencing can wait.
                     if !group.link.mirror.features.routes_groups && group.group.held().is_none() {
                         Transactions::of(group)
                             .fence_producers(run, Side::Target, &group.group.transactional_ids)
@@ -231,7 +232,8 @@ impl Executor<'_> {
         Ok(None)
     }
 
-    /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the journal.
+    /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the
+    /// journal.
     async fn adopt(&mut self, record: &GroupMove) -> Result<Event, LinkerError> {
         let (mut event, expiry) = self.group.source.adopt(self.run, record).await?;
         if self.group.group.is_rolling()
@@ -251,7 +253,8 @@ impl Executor<'_> {
                 .iter()
                 .any(|it| it.group == record.group && it.attempt == record.attempt)
         {
-            // The link has changed direction, so the target lacks the state and the output of what the source has consumed since.
+            // The link has changed direction, so the target lacks the state and the output of what the source
+            // has consumed since.
             *moved = None;
         }
         self.results.expiry = expiry.or(self.results.expiry.take());

@@ -39,7 +39,7 @@ impl LinkedGroup {
         preflight: &Preflight,
     ) -> Result<SourceFenced, StepError> {
         if self.group.held().is_some() {
-            run.tell_parking(Side::Target, self.target.park().await?);
+            run.report_parking(Side::Target, self.target.park().await?);
         }
         let unparked = self.until(run.interrupted(record.state), self.target.park_at_broker()).await??;
         if unparked > 0 {
@@ -109,7 +109,8 @@ impl LinkedGroup {
         Ok(bounds)
     }
 
-    /// With `fence: wait`, waits until the group has no members on the target. The group continues to consume meanwhile.
+    /// With `fence: wait`, waits until the group has no members on the target. The group continues to consume
+    /// meanwhile.
     pub(super) async fn await_empty_target(
         &self,
         run: &mut Run,
@@ -165,7 +166,7 @@ impl LinkedGroup {
             // resume as soon as the holder leaves. Members that consume there after a partial cutover are not
             // stopped.
             run.step("preparing the members on the source; the group is still consuming on the target");
-            run.tell_parking(Side::Source, self.source.park(hold).await?);
+            run.report_parking(Side::Source, self.source.park(hold).await?);
         }
         if self.group.held() == Some(StopMode::InOrder) {
             self.withdraw_target(run, record).await?;
@@ -176,7 +177,7 @@ impl LinkedGroup {
 
     /// Lets the members on the target process their polled records, commit, and revoke their partitions.
     async fn withdraw_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
-        let until = self.link.env.elapsed() + self.target.pause_limit.stop(true).patience;
+        let until = self.link.env.elapsed() + self.target.pause_limit.stop(true).stop_timeout;
         let mut report =
             StopReport { run, side: Side::Target, mode: StopMode::InOrder, removed: Removed::default() };
         let withdrawing = async {
@@ -218,7 +219,7 @@ impl LinkedGroup {
         record: &GroupMove,
         hold: Option<&FenceHold>,
     ) -> Result<(), LinkerError> {
-        run.tell_parking(Side::Source, self.source.parking());
+        run.report_parking(Side::Source, self.source.parking());
         let released = self.source.release(run, record, hold).await?;
         if record.verb == Some(MoveKind::Rollback) {
             run.pause.opened();

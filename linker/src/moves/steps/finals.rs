@@ -115,7 +115,8 @@ impl LinkedGroup {
         Ok(())
     }
 
-    /// The committed offsets on the bundled broker, once no open transaction can change them. The caller limits the wait.
+    /// The committed offsets on the bundled broker, once no open transaction can change them. The caller
+    /// limits the wait.
     async fn settled_at_broker(&self, run: &Run) -> Result<Vec<Position>, LinkerError> {
         let mut state = self.target.describe().await?;
         if state.has_pending_offsets {

@@ -12,8 +12,9 @@ use crate::producers::joint::Participant;
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 impl LinkedGroup {
-    /// Waits until the producers have moved. Neither an abort nor `pause_max` may interrupt this wait, because the group must end on
-    /// the same side as its output. The producers' move observes both limits instead.
+    /// Waits until the producers have moved. Neither an abort nor `pause_max` may interrupt this wait,
+    /// because the group must end on the same side as its output. The producers' move observes both limits
+    /// instead.
     ///
     /// # Errors
     /// The producers stay where they are.

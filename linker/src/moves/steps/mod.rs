@@ -1,4 +1,5 @@
-//! The steps of a move. [`executor`] writes the journal before each effect, and [`effects`] calls the step of each effect.
+//! The steps of a move. [`executor`] writes the journal before each effect, and [`effects`] calls the step of
+//! each effect.
 
 mod commit_back;
 mod drain;

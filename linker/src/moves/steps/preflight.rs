@@ -20,7 +20,8 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::observe::Snapshot;
 use crate::moves::run::Run;
 
-/// Gates that may pass soon are evaluated again for this long: a service that has just started catches up within seconds.
+/// Gates that may pass soon are evaluated again for this long: a service that has just started catches up
+/// within seconds.
 const RECHECK_MAX: Duration = Duration::from_secs(20);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The connections to the coordinators are usually open. The gates report a cluster that does not respond.
@@ -126,7 +127,8 @@ impl Preflight {
         Ok(Event::GatesPassed { before })
     }
 
-    /// How far the move of a group that has already stopped may exceed `pause_max`. To undo it would only prolong the outage.
+    /// How far the move of a group that has already stopped may exceed `pause_max`. To undo it would only
+    /// prolong the outage.
     fn extra_pause(&self, group: &LinkedGroup, verb: MoveKind) -> Option<Duration> {
         // Most of pause_max passes before these members are removed.
         if group.rollout.has_only_stale_members(verb) {
@@ -139,7 +141,8 @@ impl Preflight {
         (is_delayed && delay_ms > 0).then(|| Duration::from_millis(delay_ms))
     }
 
-    /// Evaluates the gates for a dry run. Only the dry run that precedes a real move with the producers waits for gates.
+    /// Evaluates the gates for a dry run. Only the dry run that precedes a real move with the producers waits
+    /// for gates.
     pub async fn dry_run(
         &mut self,
         group: &LinkedGroup,
@@ -211,14 +214,16 @@ impl Preflight {
         }
         self.held_producers =
             seen.application.as_ref().map(|seen| seen.value.held_producers.clone()).unwrap_or_default();
-        // The dry run of a family reaches a group only if the earlier waves have passed, so the real command would have moved them.
+        // The dry run of a family reaches a group only if the earlier waves have passed, so the real command
+        // would have moved them.
         for (name, is_moved) in &mut seen.moved {
             *is_moved |= self.with_family && group.link.plan.group(name).is_some();
         }
         if let Some(commits) = &mut seen.memberless_commits {
             commits.is_accepted = self.accepted.contains(&Risk::Memberless);
         }
-        // Before the other gates are evaluated, so that a slow registry counts towards the age of their observations.
+        // Before the other gates are evaluated, so that a slow registry counts towards the age of their
+        // observations.
         let schemas = Box::pin(group.observer().schemas(verb, &self.topics)).await;
         let other_topics = match &seen.members {
             Some(members) if verb == MoveKind::Cutover => Some(
@@ -254,7 +259,8 @@ impl Preflight {
             report.gates.retain(|gate| gate.name != GateName::MembersReady);
             report = GateReport::new(report.gates);
         }
-        // Without the observation, `exactly-once` is the only gate that blocks for `streams` and `writes` too.
+        // Without the observation, `exactly-once` is the only gate that blocks for `streams` and `writes`
+        // too.
         if self.accepted.contains(&Risk::ExactlyOnce) && seen.application.is_some() {
             report = report.accepting(GateName::ExactlyOnce);
         }
@@ -266,7 +272,8 @@ impl Preflight {
     }
 }
 
-/// Whether the side that the group leaves lists static members that have closed. A stop can only end by removing them.
+/// Whether the side that the group leaves lists static members that have closed. A stop can only end by
+/// removing them.
 fn has_stale_members(group: &LinkedGroup, verb: MoveKind) -> bool {
     group.rollout.has_only_stale_members(verb)
         || group.rollout.counts(verb, Duration::ZERO).is_some_and(|counts| counts.replaced > 0)
@@ -309,7 +316,8 @@ fn announce(
         );
     }
     if group.group.is_streams() && group.group.held().is_some() && !preflight.cannot_hold {
-        // A thread reports its changelog offsets only when it joins, which is before it gets its standby tasks.
+        // A thread reports its changelog offsets only when it joins, which is before it gets its standby
+        // tasks.
         run.step(
             "the lag of the standby tasks is not observed, and pause_max does not cover their restoration; check \
              KafkaStreams.allLocalStorePartitionLags on the held instances",

@@ -1,8 +1,9 @@
 //! The steps that differ for a group with forwarded members.
 //!
-//! If all members are forwarded, the bundled broker *adopts* them in the cutover: they keep their generation and their partitions. The
-//! states and the journal are those of any cutover, so a crash needs no recovery of its own. If the adoption does not happen after the
-//! members were removed from the source, they rejoin like evicted members.
+//! If all members are forwarded, the bundled broker *adopts* them in the cutover: they keep their generation
+//! and their partitions. The states and the journal are those of any cutover, so a crash needs no recovery of
+//! its own. If the adoption does not happen after the members were removed from the source, they rejoin like
+//! evicted members.
 
 use std::time::Duration;
 
@@ -24,14 +25,17 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::Ends;
 use crate::moves::run::{Run, StepError};
 
-/// How long the release of the source waits for the joins of forwarded members. A later join causes a second rebalance.
+/// How long the release of the source waits for the joins of forwarded members. A later join causes a second
+/// rebalance.
 const JOINED_WITHIN: Duration = Duration::from_millis(1_500);
 const JOIN_POLL: Duration = Duration::from_millis(10);
 
 impl LinkedGroup {
-    /// Freezes the members, and replaces them with the holder on the source. `None`: the group needs an ordinary stop.
+    /// Freezes the members, and replaces them with the holder on the source. `None`: the group needs an
+    /// ordinary stop.
     ///
-    /// `frozen` receives the members that are removed from the source while they consume, even if this step fails.
+    /// `frozen` receives the members that are removed from the source while they consume, even if this step
+    /// fails.
     pub(super) async fn fence_for_adoption(
         &self,
         run: &mut Run,
@@ -163,8 +167,9 @@ impl LinkedGroup {
         }
     }
 
-    /// Waits until the broker has sent the joins of its `members` to the source, so that one rebalance includes them all. The
-    /// holder's departure would otherwise empty the group, and `group.initial.rebalance.delay.ms` would apply.
+    /// Waits until the broker has sent the joins of its `members` to the source, so that one rebalance
+    /// includes them all. The holder's departure would otherwise empty the group, and
+    /// `group.initial.rebalance.delay.ms` would apply.
     pub(super) async fn await_forwarded_joins(&self, members: usize) {
         let joined = async {
             while let Ok((state, seen)) =

@@ -12,7 +12,8 @@ use towpath_wire::consumer::custom_user_data;
 use crate::moves::group::LinkedGroup;
 
 impl LinkedGroup {
-    /// `seen`: the members on the side that the group leaves. `may_adopt`: the move adopts the members if all of them are forwarded.
+    /// `seen`: the members on the side that the group leaves. `may_adopt`: the move adopts the members if all
+    /// of them are forwarded.
     pub(super) async fn stop_gates(
         &self,
         verb: MoveKind,
@@ -25,7 +26,8 @@ impl LinkedGroup {
             return Ok(gates);
         }
         if self.group.held() == Some(StopMode::InOrder) {
-            // A rollback is the remedy for consumers that keep crashing, so it does not wait for a stable group.
+            // A rollback is the remedy for consumers that keep crashing, so it does not wait for a stable
+            // group.
             if verb == MoveKind::Cutover && seen.is_rebalancing() && seen.fence.is_none() {
                 gates.push(evaluate_rebalancing());
             } else {
@@ -56,7 +58,8 @@ impl LinkedGroup {
         }
         let obstacle = match verb {
             MoveKind::Cutover => self.source.holder().stop_obstacle(seen).await?,
-            // The bundled broker revokes the partitions itself, unless it must expect the members to fail on an empty assignment.
+            // The bundled broker revokes the partitions itself, unless it must expect the members to fail on
+            // an empty assignment.
             MoveKind::Rollback if link.mirror.features.routes_groups => {
                 let has_data = seen
                     .live

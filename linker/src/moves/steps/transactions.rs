@@ -1,7 +1,9 @@
-//! Waits until the transactions of a stopped application have ended, and fences the producers whose transactions stay open.
+//! Waits until the transactions of a stopped application have ended, and fences the producers whose
+//! transactions stay open.
 //!
-//! Fencing is fatal for an idle producer too, which would fail when its side resumes. So a held application is fenced only as far as
-//! necessary. That includes all listed IDs if a member may still begin a transaction for records that it has polled.
+//! Fencing is fatal for an idle producer too, which would fail when its side resumes. So a held application
+//! is fenced only as far as necessary. That includes all listed IDs if a member may still begin a transaction
+//! for records that it has polled.
 
 use std::time::Duration;
 
@@ -34,7 +36,8 @@ impl<'a> Transactions<'a> {
         Transactions { link: &group.link, group: &group.group, topics: &group.topics }
     }
 
-    /// Returns the offsets before which `side` has all of the application's mirrored output. The caller limits the wait.
+    /// Returns the offsets before which `side` has all of the application's mirrored output. The caller
+    /// limits the wait.
     pub(super) async fn settle_transactions(self, run: &mut Run, side: Side) -> Result<Ends, LinkerError> {
         let (client, env) = (self.link.mirror.client(side), &self.link.env);
         let decided = async {
@@ -75,10 +78,12 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// Whether a listed producer may commit offsets although the group has stopped. Kafka validates the member ID and the epoch of a
-    /// TxnOffsetCommit only if the request has them, and not whether the member owns the partition (`validateOffsetCommit`). So a removed
-    /// member can commit without its group metadata. A KIP-848 member without a rebalance listener revokes in the background, and
-    /// then commits with its new epoch. No broker shows either property of a client. A route rejects both commits by itself.
+    /// Whether a listed producer may commit offsets although the group has stopped. Kafka validates the
+    /// member ID and the epoch of a TxnOffsetCommit only if the request has them, and not whether the member
+    /// owns the partition (`validateOffsetCommit`). So a removed member can commit without its group
+    /// metadata. A KIP-848 member without a rebalance listener revokes in the background, and then commits
+    /// with its new epoch. No broker shows either property of a client. A route rejects both commits by
+    /// itself.
     async fn may_still_commit(self, run: &Run, side: Side) -> Result<bool, LinkerError> {
         let is_routed = side == Side::Target && self.link.mirror.features.routes_groups;
         if is_routed

@@ -1,5 +1,5 @@
-//! Verifies a move after the switch: the committed offsets equal their translation, the group commits on its new cluster, and no
-//! member remains on the old one. Also records the pause.
+//! Verifies a move after the switch: the committed offsets equal their translation, the group commits on its
+//! new cluster, and no member remains on the old one. Also records the pause.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The burst drill: samples the family's traffic, and plays it at a multiple of its rate into a scratch topic, which has one
-//! partition for each active partition of the family.
+//! The burst drill: samples the family's traffic, and plays it at a multiple of its rate into a scratch
+//! topic, which has one partition for each active partition of the family.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,8 @@ use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, wri
 
 const FACTOR: u32 = 5;
 const DURATION: Duration = Duration::from_secs(30);
-/// The family's rate is the higher of two: by the timestamps of this window, and by the growth during `GROWTH_SAMPLE`.
+/// The family's rate is the higher of two: by the timestamps of this window, and by the growth during
+/// `GROWTH_SAMPLE`.
 const RATE_WINDOW_MS: i64 = 300_000;
 const GROWTH_SAMPLE: Duration = Duration::from_secs(2);
 /// The busiest partitions carry the rate of all.
@@ -177,7 +178,8 @@ impl Drill {
         result
     }
 
-    /// A topic with the replication of the family's most replicated topic: the cluster's default may be a single replica.
+    /// A topic with the replication of the family's most replicated topic: the cluster's default may be a
+    /// single replica.
     async fn like_family(
         &self,
         client: &Client,

@@ -1,6 +1,6 @@
-//! The load of a burst drill. Each batch has a fixed time at which it is due, and its latency counts from that time, so a cluster
-//! that slows the producer cannot hide its delay. The offsets of a new topic with one producer follow from the schedule, so a
-//! consumer computes that time from a batch's offset.
+//! The load of a burst drill. Each batch has a fixed time at which it is due, and its latency counts from
+//! that time, so a cluster that slows the producer cannot hide its delay. The offsets of a new topic with one
+//! producer follow from the schedule, so a consumer computes that time from a batch's offset.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Recognizes a failure, and its end, in repeated snapshots of one cluster. Pure: the caller supplies snapshots and times.
+//! Recognizes a failure, and its end, in repeated snapshots of one cluster. Pure: the caller supplies
+//! snapshots and times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -209,7 +210,8 @@ impl Disruption {
 mod tests {
     use super::*;
 
-    /// Observes every 200 ms a partition that grows steadily and a group that commits every 2 s, except within `stalled`.
+    /// Observes every 200 ms a partition that grows steadily and a group that commits every 2 s, except
+    /// within `stalled`.
     fn watched(kind: FailureKind, stalled: std::ops::Range<i64>, until_ms: i64) -> Disruption {
         let id = TopicPartition::new("views", 0);
         let at = |now_ms: i64| {

@@ -1,5 +1,6 @@
-//! What drills must undo: scratch topics, and failures that await their `restore` program. Each is noted in the cache beforehand, so
-//! that a restarted service undoes it. If the cache is lost too, a scratch topic's short retention still removes its records.
+//! What drills must undo: scratch topics, and failures that await their `restore` program. Each is noted in
+//! the cache beforehand, so that a restarted service undoes it. If the cache is lost too, a scratch topic's
+//! short retention still removes its records.
 
 use std::collections::BTreeSet;
 

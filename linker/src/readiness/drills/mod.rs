@@ -1,4 +1,5 @@
-//! Drills. None writes to a family's topics or moves a group. The rollback drill runs commands, so it is part of the service.
+//! Drills. None writes to a family's topics or moves a group. The rollback drill runs commands, so it is part
+//! of the service.
 
 mod burst;
 mod burst_load;

@@ -189,7 +189,8 @@ impl Watch<'_> {
         disruption.observe(snapshot, env.now_ms());
     }
 
-    /// For a group whose latest records after `since_ms` were within its budget: when its last late record had arrived.
+    /// For a group whose latest records after `since_ms` were within its budget: when its last late record
+    /// had arrived.
     fn fresh_since(&self, group: &GroupPlan, since_ms: i64) -> Option<i64> {
         let (budget_ms, now_ms) = (group.freshness_budget_ms, self.drill.family.env().now_ms());
         let (mut fresh, mut late_until_ms) = (0, 0);
@@ -251,7 +252,8 @@ impl Watch<'_> {
         Ok(disruption)
     }
 
-    /// Runs the failure's programs while it watches. Once the first program has started, the second one always runs.
+    /// Runs the failure's programs while it watches. Once the first program has started, the second one
+    /// always runs.
     async fn cause(&self, failure: &FailureConfig, disruption: Disruption) -> Result<Recovered, LinkerError> {
         let (family, operation, env) = (&self.drill.family, &*self.drill.operation, self.drill.family.env());
         let (leftovers, name) = (&family.leftovers, self.drill.options.run.as_deref().unwrap_or_default());
@@ -289,7 +291,8 @@ impl Watch<'_> {
         }
     }
 
-    /// `caused` is the time at which the failure's first program started, and the time at which its programs have ended.
+    /// `caused` is the time at which the failure's first program started, and the time at which its programs
+    /// have ended.
     async fn until_recovered(
         &self,
         mut disruption: Disruption,
@@ -401,7 +404,8 @@ impl Watch<'_> {
     }
 }
 
-/// Runs a program of the service configuration. Its output goes to the service's log; its arguments may be secret.
+/// Runs a program of the service configuration. Its output goes to the service's log; its arguments may be
+/// secret.
 pub(super) async fn run(command: &[String]) -> Result<(), LinkerError> {
     let Some((program, arguments)) = command.split_first() else { return Ok(()) };
     let mut process = tokio::process::Command::new(program);

@@ -20,8 +20,8 @@ use crate::readiness::probes::Probe;
 /// The service waits for a record for this many budgets, and at least for `WAIT_MS_MIN`.
 const BUDGETS_TO_WAIT: u64 = 3;
 const WAIT_MS_MIN: u64 = 10_000;
-/// A stage is polled after this part of its time so far. Its end is taken to be midway between two polls, which is off by at most
-/// a tenth of its time.
+/// A stage is polled after this part of its time so far. Its end is taken to be midway between two polls,
+/// which is off by at most a tenth of its time.
 const POLL_PART: i64 = 5;
 const POLL_MS_MIN: i64 = 25;
 /// After the group's last stage, the commit is polled less often, because the budget does not depend on it.
@@ -113,7 +113,8 @@ impl Polls<'_> {
         (self.previous_ms, self.sent_ms) = (self.sent_ms, self.env.now_ms());
     }
 
-    /// After a poll that has found the record. The response time counts, because a reader would wait for it too.
+    /// After a poll that has found the record. The response time counts, because a reader would wait for it
+    /// too.
     fn arrival(&self) -> Milestone {
         Milestone::At(self.env.now_ms() - (self.sent_ms - self.previous_ms) / 2)
     }
@@ -211,7 +212,8 @@ impl Following<'_> {
         Ok(Some(committed.get(id).is_some_and(|committed| committed.offset >= next)))
     }
 
-    /// The ranker is queried only after the feature store has the event, which spares it requests that must fail.
+    /// The ranker is queried only after the feature store has the event, which spares it requests that must
+    /// fail.
     async fn probes(&self) {
         if let Some(query) = &self.sample.feature_store {
             let milestone = self.probe(query, FreshnessStage::FeatureStore).await;
@@ -242,7 +244,8 @@ impl Following<'_> {
         loop {
             let has_event = match probe.has_event(entity, self.sample.event_ms).await {
                 Ok(has_event) => has_event,
-                // The record stays in the percentiles with the time of the outage; dropping it would leave only the fast ones.
+                // The record stays in the percentiles with the time of the outage; dropping it would leave
+                // only the fast ones.
                 Err(problem) => {
                     report(Some(problem));
                     if self.expired().is_some() {

@@ -1,5 +1,5 @@
-//! Measures a family's freshness: samples records as they become readable ([`sample`]), follows each one through the later stages
-//! ([`follow`]), and keeps the traces of the plan's window.
+//! Measures a family's freshness: samples records as they become readable ([`sample`]), follows each one
+//! through the later stages ([`follow`]), and keeps the traces of the plan's window.
 
 mod follow;
 mod metrics;
@@ -176,7 +176,8 @@ impl Freshness {
         }
     }
 
-    /// A group without samples and without a problem has none, so its earlier measurement stays in effect: idle is not stale.
+    /// A group without samples and without a problem has none, so its earlier measurement stays in effect:
+    /// idle is not stale.
     pub fn measurements(&self) -> Vec<Measurement> {
         let report = self.report();
         let each = report.groups.iter().filter_map(|group| {

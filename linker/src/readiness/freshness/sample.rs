@@ -1,5 +1,6 @@
-//! Samples records on the side that is written first. After a random pause, a long poll at the end of a broker's partitions returns
-//! the next batch at the moment when consumers can read it, so the append time needs no broker clock.
+//! Samples records on the side that is written first. After a random pause, a long poll at the end of a
+//! broker's partitions returns the next batch at the moment when consumers can read it, so the append time
+//! needs no broker clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use super::{Freshness, measured_groups};
 use crate::readiness::probes::event_time_ms;
 use crate::readiness::reading::{Offsets, by_leader, poll, records_of};
 
-/// Leaders and the groups' topics are looked up again after this many sampling intervals, or at most after `PERIOD_MAX`.
+/// Leaders and the groups' topics are looked up again after this many sampling intervals, or at most after
+/// `PERIOD_MAX`.
 const INTERVALS_PER_PERIOD: u32 = 15;
 const PERIOD_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
@@ -36,7 +38,8 @@ const PARTITIONS_MAX: usize = 1_000;
 const GROUPS_PER_SAMPLE: usize = 4;
 /// The records of a batch that are candidates for a sample.
 const CANDIDATES_MAX: usize = 32;
-/// The budget of a group with a probe does not apply to its commits, which may be as rare as a Flink job's checkpoints.
+/// The budget of a group with a probe does not apply to its commits, which may be as rare as a Flink job's
+/// checkpoints.
 const PROBED_COMMIT_MS_MAX: u64 = 900_000;
 /// No further record is sampled while this many are followed.
 const FOLLOWED_MAX: usize = 1_000;
@@ -216,7 +219,8 @@ impl Sampler<'_> {
         }
     }
 
-    /// Samples follow the traffic, so they would hardly ever hit a quiet partition on which the group is stuck.
+    /// Samples follow the traffic, so they would hardly ever hit a quiet partition on which the group is
+    /// stuck.
     async fn stuck(&self, group: &GroupPlan, side: Side, mut committed: Offsets) -> Option<Problem> {
         let (family, name) = (&self.freshness.family, &group.name);
         committed
@@ -249,7 +253,8 @@ impl Sampler<'_> {
             (&self.freshness.family, self.freshness.family.env(), period);
         let is_over = || env.elapsed() >= *until || family.origin() != *origin;
         while !is_over() {
-            // Exponential pauses cannot fall into step with a periodic producer or commit, and may be cut short at any time.
+            // Exponential pauses cannot fall into step with a periodic producer or commit, and may be cut
+            // short at any time.
             let uniform = (env.random_u64() >> 11) as f64 / (1_u64 << 53) as f64;
             let left = until.saturating_sub(env.elapsed());
             env.sleep(Duration::from_secs_f64(
@@ -339,7 +344,8 @@ impl Sampler<'_> {
         }
     }
 
-    /// The first record that reaches all of the group's stages, and whether the group commits offsets of its topic.
+    /// The first record that reaches all of the group's stages, and whether the group commits offsets of its
+    /// topic.
     fn choose<'r>(
         &self,
         group: &GroupPlan,

@@ -38,7 +38,8 @@ pub(in crate::readiness) fn event_time_ms(record: &RecordView, field: &RecordFie
     time_ms(&field_of(record, field)?).filter(|ms| *ms > 0)
 }
 
-/// Reads RFC 3339 text, which is UTC if it has no offset, or a number since the epoch, whose size reveals its unit.
+/// Reads RFC 3339 text, which is UTC if it has no offset, or a number since the epoch, whose size reveals its
+/// unit.
 pub(super) fn time_ms(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).unwrap_or_default().trim();
     if let Ok(seconds) = text.parse::<f64>()

@@ -1,5 +1,5 @@
-//! Probes read the event time of an entity's latest features from a feature store or a ranker. They only read, and no error
-//! contains an entity.
+//! Probes read the event time of an entity's latest features from a feature store or a ranker. They only
+//! read, and no error contains an entity.
 
 mod fields;
 mod http;
@@ -83,7 +83,8 @@ impl Probe {
         Ok(stored_ms >= event_ms || stored_ms == event_ms - event_ms.rem_euclid(1_000))
     }
 
-    /// Until the probe has found some entity, a missing one more likely shows a wrong key than stale features.
+    /// Until the probe has found some entity, a missing one more likely shows a wrong key than stale
+    /// features.
     pub fn doubt(&self) -> Option<Problem> {
         (!self.has_found_value.load(Ordering::Relaxed)).then(|| {
             Problem::new(

@@ -196,7 +196,8 @@ fn feast_key(feast: &FeastConfig, entity: &[u8]) -> Option<Vec<u8>> {
     )
 }
 
-/// A `google.protobuf.Timestamp`: the varint fields 1 (seconds) and 2 (nanoseconds), each omitted if it is zero.
+/// A `google.protobuf.Timestamp`: the varint fields 1 (seconds) and 2 (nanoseconds), each omitted if it is
+/// zero.
 fn protobuf_timestamp_ms(mut bytes: &[u8]) -> Option<i64> {
     let mut ms = 0_i64;
     while let Some(tag) = bytes.split_off_first() {

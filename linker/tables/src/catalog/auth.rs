@@ -19,7 +19,8 @@ pub type Secret = Arc<dyn Fn() -> Result<String> + Send + Sync>;
 pub enum RestAuth {
     None,
     Token(Secret),
-    /// The client credentials grant. The default token URL is the catalog's own, and the default scope is `catalog`.
+    /// The client credentials grant. The default token URL is the catalog's own, and the default scope is
+    /// `catalog`.
     OAuth {
         token_url: Option<String>,
         client_id: String,
@@ -162,7 +163,8 @@ async fn request_token(host: &Host, client: &reqwest::Client, login: &Login<'_>)
     };
     let in_body = post(format!("client_id={id}&client_secret={secret}&scope={scope}"));
     let mut response = in_body.send().await.map_err(no_response)?;
-    // Iceberg's clients send the secret in the body, but RFC 6749, section 2.3.1, requires servers to support only Basic.
+    // Iceberg's clients send the secret in the body, but RFC 6749, section 2.3.1, requires servers to support
+    // only Basic.
     if matches!(response.status().as_u16(), 400 | 401)
         && let Ok(second) = post(format!("scope={scope}")).basic_auth(id, Some(secret)).send().await
         && second.status().is_success()

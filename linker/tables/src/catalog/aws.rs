@@ -11,7 +11,8 @@ pub(crate) enum Aws {
 }
 
 impl Aws {
-    /// Other catalogs, such as SeaweedFS, use the signing name `s3tables` without having the limits of a table bucket.
+    /// Other catalogs, such as SeaweedFS, use the signing name `s3tables` without having the limits of a
+    /// table bucket.
     pub(super) fn of(settings: &RestSettings) -> Option<Aws> {
         let RestAuth::SigV4 { service, .. } = &settings.auth else { return None };
         let warehouse = settings.warehouse.as_deref().unwrap_or_default();
@@ -30,7 +31,8 @@ impl Aws {
         }
     }
 
-    /// The catalog rejects every request for a table with a larger metadata file, even one that would expire snapshots.
+    /// The catalog rejects every request for a table with a larger metadata file, even one that would expire
+    /// snapshots.
     pub fn metadata_bytes_max(self) -> u64 {
         match self {
             Aws::Glue => 20_000_000,

@@ -1,4 +1,5 @@
-//! Glue and S3 Tables on loopback. The mock rejects what these pages of AWS rule out, and every unknown request:
+//! Glue and S3 Tables on loopback. The mock rejects what these pages of AWS rule out, and every unknown
+//! request:
 //!
 //! - <https://docs.aws.amazon.com/glue/latest/dg/iceberg-rest-apis.html>
 //! - <https://docs.aws.amazon.com/glue/latest/dg/limitation-glue-iceberg-rest-api.html>
@@ -6,8 +7,8 @@
 //! - <https://docs.aws.amazon.com/AmazonS3/latest/userguide/s3-tables-buckets-naming.html>
 //! - <https://docs.aws.amazon.com/AmazonS3/latest/API/developing-s3-tables-APIs.html>
 //!
-//! That Glue needs a location and limits comments is reported in <https://github.com/duckdb/duckdb-iceberg/issues/1128>
-//! and <https://github.com/apache/iceberg/pull/16746>.
+//! That Glue needs a location and limits comments is reported in
+//! <https://github.com/duckdb/duckdb-iceberg/issues/1128> and <https://github.com/apache/iceberg/pull/16746>.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The catalog that needs only a warehouse. A commit creates `vN.metadata.json` if it is absent, and the highest
-//! number is the current version. `version-hint.text` serves other readers; Towpath never trusts it.
+//! The catalog that needs only a warehouse. A commit creates `vN.metadata.json` if it is absent, and the
+//! highest number is the current version. `version-hint.text` serves other readers; Towpath never trusts it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,7 +105,8 @@ impl Embedded {
         if !self.put_if_absent(&location, serde_json::to_vec(&metadata)?).await? {
             return Err(Error::conflict());
         }
-        // The put of a stale writer succeeds if that version has been deleted, but a higher version exists then.
+        // The put of a stale writer succeeds if that version has been deleted, but a higher version exists
+        // then.
         let versions = self.versions(name).await?;
         if versions.keys().next_back() != Some(&number) {
             return Err(Error::conflict());

@@ -1,7 +1,8 @@
 //! Keeps the comments of top-level columns within Glue's limit.
 //!
-//! A comment says which fields a column stores, so it cannot be truncated. The catalog gets the name of a table property
-//! instead, which has the comment and commits together with the schema. The rest of the crate sees only whole comments.
+//! A comment says which fields a column stores, so it cannot be truncated. The catalog gets the name of a
+//! table property instead, which has the comment and commits together with the schema. The rest of the crate
+//! sees only whole comments.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub(super) fn shorten(schema: &Schema, properties: &mut HashMap<String, String>)
     Ok(builder.with_identifier_field_ids(schema.identifier_field_ids()).build()?)
 }
 
-/// Also removes a property together with its last schema, because the name of a dropped field can be personal data.
+/// Also removes a property together with its last schema, because the name of a dropped field can be personal
+/// data.
 pub(super) fn shorten_in(updates: &mut Vec<TableUpdate>, base: &TableMetadata) -> Result<()> {
     let mut added = HashMap::new();
     let mut schemas = Vec::from_iter(base.schemas_iter());

@@ -1,5 +1,5 @@
-//! Catalogs: they find a table's current metadata, and replace it atomically. They never retry a commit on newer
-//! metadata, because only the writer knows whether that is safe.
+//! Catalogs: they find a table's current metadata, and replace it atomically. They never retry a commit on
+//! newer metadata, because only the writer knows whether that is safe.
 
 mod auth;
 mod aws;
@@ -71,8 +71,8 @@ trait Backend: Send + Sync {
 
     async fn create(&self, name: &Name, creation: Creation) -> Result<Version>;
 
-    /// Applies the updates unless the table has changed since `base`. Even a conflict does not prove that they were
-    /// not applied: a proxy or the store's client may have sent the request twice.
+    /// Applies the updates unless the table has changed since `base`. Even a conflict does not prove that
+    /// they were not applied: a proxy or the store's client may have sent the request twice.
     async fn commit(&self, base: &Version, updates: Vec<TableUpdate>) -> Result<Version>;
 
     /// Finishes a commit that reported an error but was applied.

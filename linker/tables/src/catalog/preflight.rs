@@ -1,4 +1,5 @@
-//! Says what will not work for a table in its catalog, before the table's file is applied. It changes nothing.
+//! Says what will not work for a table in its catalog, before the table's file is applied. It changes
+//! nothing.
 
 use futures::future::BoxFuture;
 use towpath_plans::model::{format_rounded, format_size};
@@ -48,7 +49,8 @@ impl Catalog {
             return Ok(None);
         };
         let storage = Storage::new(self.clients.clone());
-        // Maintenance deletes the files that the table does not refer to, and Glue keeps the files of a dropped table.
+        // Maintenance deletes the files that the table does not refer to, and Glue keeps the files of a
+        // dropped table.
         if matches!(storage.has_objects(&location).await, Ok(true)) {
             return Err(Error::rejected(
                 format!("{location} contains files, but no table of this catalog"),

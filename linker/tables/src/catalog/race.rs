@@ -30,7 +30,8 @@ impl Catalog {
             let file_access = table.storage().check_access(table.metadata().location()).await;
             let raced = self.race(table.clone(), file_access.is_ok()).await;
             let dropped = self.backend.drop_table(table.version()).await;
-            // Glue cannot purge a table. Towpath has chosen the location, which ends in the table's random name.
+            // Glue cannot purge a table. Towpath has chosen the location, which ends in the table's random
+            // name.
             if self.aws == Some(Aws::Glue) && dropped.is_ok() && file_access.is_ok() {
                 for (url, _) in table.storage().list(table.metadata().location()).await? {
                     table.storage().delete(&url).await?;

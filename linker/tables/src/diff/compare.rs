@@ -58,8 +58,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// The last N records before a move must be the last N rows before it, though direct writes change their order.
-    /// A move to a wrong offset shifts the two against each other, which leaves rows or records without a partner.
+    /// The last N records before a move must be the last N rows before it, though direct writes change their
+    /// order. A move to a wrong offset shifts the two against each other, which leaves rows or records
+    /// without a partner.
     fn by_content(&mut self, window: &Window, rows: &[Entry], records: &[Entry]) {
         let is_countable = !window.is_compacted && !window.has_holes;
         let first_in_topic = window.position.first_ordinal - window.records_before_move;

@@ -1,5 +1,5 @@
-//! Finds where a table must continue in a log whose offsets it cannot trust. Timestamps cannot decide that, because
-//! producers choose them, so a record is skipped only if the table has an equal row.
+//! Finds where a table must continue in a log whose offsets it cannot trust. Timestamps cannot decide that,
+//! because producers choose them, so a record is skipped only if the table has an equal row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,8 @@ pub fn rewind<'a>(
             if let Some(window) = plan.windows.get(resumption.partition as usize)
                 && (resumption.is_broken || last_unread > last_read)
             {
-                // Rows from before a move may have had other rules, and must not make the table repeat a whole log.
+                // Rows from before a move may have had other rules, and must not make the table repeat a
+                // whole log.
                 let first_unread = if is_same_log { first_unread_since } else { first_unread };
                 // The records after the last row may also be undecodable, or later records of an erased key.
                 let after_rows = last_read.map_or(window.log_start, |last| last + 1);

@@ -1,4 +1,5 @@
-//! Checks the metadata by which readers skip files. If it is wrong, a query misses rows that a full scan returns.
+//! Checks the metadata by which readers skip files. If it is wrong, a query misses rows that a full scan
+//! returns.
 
 use std::collections::HashMap;
 
@@ -57,7 +58,8 @@ impl<'a> Claims<'a> {
                 return Ok(Some(format!("the bounds of {name}")));
             }
             if let Some(nulls) = self.file.null_value_counts().get(&id) {
-                // Iceberg's Java writer does not count a floating-point field of a null struct, so no rewrite would pass.
+                // Iceberg's Java writer does not count a floating-point field of a null struct, so no rewrite
+                // would pass.
                 let denies_nulls = *nulls == 0 && !array.data_type().is_floating();
                 let denies_values = self.file.value_counts().get(&id) == Some(nulls);
                 if values.iter().any(|value| if value.is_some() { denies_values } else { denies_nulls }) {
@@ -81,8 +83,8 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// Returns the URL and the wrong claim of the manifests and delete files that readers would skip. It checks the manifests
-/// with a sequence number above `after`.
+/// Returns the URL and the wrong claim of the manifests and delete files that readers would skip. It checks
+/// the manifests with a sequence number above `after`.
 pub(super) async fn check_manifests(
     contents: &Contents,
     after: Option<i64>,

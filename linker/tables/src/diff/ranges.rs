@@ -1,4 +1,5 @@
-//! Digests of compared ranges of ordinals, with which a later diff verifies rows that the topic no longer has.
+//! Digests of compared ranges of ordinals, with which a later diff verifies rows that the topic no longer
+//! has.
 
 use std::collections::BTreeMap;
 

@@ -119,7 +119,8 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Compaction may have removed a row's record in favor of a record that the snapshot does not contain yet.
+    /// Compaction may have removed a row's record in favor of a record that the snapshot does not contain
+    /// yet.
     async fn later_keys(&mut self, topic: &dyn Topic, window: &Window) -> Result<()> {
         let end = topic.describe().await?.partitions.get(window.partition as usize).map_or(0, |log| log.end);
         let mut offset = window.offsets.end;

@@ -1,4 +1,5 @@
-//! Groups the digests of rows and records by identity in a temporary file, so that a diff's memory does not follow the table's size.
+//! Groups the digests of rows and records by identity in a temporary file, so that a diff's memory does not
+//! follow the table's size.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};

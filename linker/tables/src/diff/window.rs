@@ -91,7 +91,8 @@ impl Plan {
 
     fn sample(&mut self, table: &Table, mode: Mode, share: f64, since: Option<i64>) -> Result<()> {
         let metadata = table.metadata();
-        // Some catalogs show only the current snapshot, after which nothing is new. The sample is then of the whole log.
+        // Some catalogs show only the current snapshot, after which nothing is new. The sample is then of the
+        // whole log.
         let oldest = || {
             let oldest = metadata.snapshots().min_by_key(|snapshot| snapshot.sequence_number());
             oldest.filter(|snapshot| Some(snapshot.snapshot_id()) != metadata.current_snapshot_id())
@@ -103,8 +104,8 @@ impl Plan {
         {
             (sampled, self.sample_after) = (state.partitions, Some(snapshot.sequence_number()));
         }
-        // One fraction for all partitions keeps the sample in few files. With `mode: latest`, only the last records
-        // of a partition are known not to have been replaced.
+        // One fraction for all partitions keeps the sample in few files. With `mode: latest`, only the last
+        // records of a partition are known not to have been replaced.
         let fraction = match mode {
             Mode::Append => table.env().random_u64() as f64 / u64::MAX as f64,
             Mode::Latest => 1.0,

@@ -1,4 +1,5 @@
-//! Finds the rows that may belong to a requested key although they do not match it. They keep a search from passing.
+//! Finds the rows that may belong to a requested key although they do not match it. They keep a search from
+//! passing.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -40,8 +41,8 @@ enum Cause {
     NoColumn(String),
 }
 
-/// A tombstone or an invalid record has only its record key. A request matches the hash of that key only if the producers use
-/// the value of `erase.column` as the key, and not a text such as `customer:47`.
+/// A tombstone or an invalid record has only its record key. A request matches the hash of that key only if
+/// the producers use the value of `erase.column` as the key, and not a text such as `customer:47`.
 #[derive(Default)]
 struct HashedKeys {
     has_identity_as_key: bool,
@@ -306,8 +307,9 @@ fn placeholders(rules: &Rules, schema: &Schema) -> Vec<Vec<u8>> {
     texts.into_iter().flat_map(|text| [rules.hash(&text), Some(text)]).flatten().collect()
 }
 
-/// For each row, why it would be suspect if it lacked `erase.column`. A mask may have dropped that field under another
-/// name. Without a mask the row still has the field, so it is suspect only if it has a requested number.
+/// For each row, why it would be suspect if it lacked `erase.column`. A mask may have dropped that field
+/// under another name. Without a mask the row still has the field, so it is suspect only if it has a
+/// requested number.
 fn suspects_without_column(
     requests: &Erasures,
     rules: &Rules,

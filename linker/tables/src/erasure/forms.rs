@@ -5,7 +5,8 @@ use crate::rows::input;
 /// The magic byte and the schema ID of a registry's wire format.
 const FRAME_BYTES: usize = 5;
 
-/// The numbers that a record key may stand for. Without the key's schema these are guesses, so they erase no row.
+/// The numbers that a record key may stand for. Without the key's schema these are guesses, so they erase no
+/// row.
 pub(super) fn numbers_in(key: &[u8]) -> Vec<i64> {
     let varint = |mut bytes: &[u8]| {
         let value = input::varint(&mut bytes).ok()?;

@@ -15,7 +15,8 @@ use crate::rows::keys::{Key, KeyEncoding, KeyFields, KeyReader, SCHEMA_HEADER, S
 use crate::rows::{self, Registry, Rules, Typing};
 use crate::{Error, Result, Table, TopicRecord, files};
 
-/// Matching is synchronous, so the schemas are learned beforehand. A key whose schema was not learned is undecodable.
+/// Matching is synchronous, so the schemas are learned beforehand. A key whose schema was not learned is
+/// undecodable.
 #[derive(Default)]
 pub(super) struct KeySchemas {
     registry: Option<Box<dyn Registry>>,
@@ -81,7 +82,8 @@ impl Erasures {
         }
     }
 
-    /// The value of `erase.column` whose erasure a tombstone requests. It is a copy, so that the fetch can be freed.
+    /// The value of `erase.column` whose erasure a tombstone requests. It is a copy, so that the fetch can be
+    /// freed.
     pub(crate) async fn requested_by(
         &self,
         rules: &Rules,

@@ -1,4 +1,5 @@
-//! Removes the rows of given keys from every file of a table, and verifies the result. See docs/guides/masking.md.
+//! Removes the rows of given keys from every file of a table, and verifies the result. See
+//! docs/guides/masking.md.
 
 mod blind_spots;
 mod forms;
@@ -64,8 +65,8 @@ pub fn erase<'a>(writer: &'a mut Writer, due: &'a Erasures) -> BoxFuture<'a, Res
         let (mut erased, rules) = (Erased::default(), writer.rules().clone());
         remove_rows(writer, due, &mut erased).await?;
         if erased.files_rewritten == 0 {
-            // A purge ends time travel and running queries. That is pointless for a key that the table never had,
-            // and for each retry while a tag keeps the key.
+            // A purge ends time travel and running queries. That is pointless for a key that the table never
+            // had, and for each retry while a tag keeps the key.
             let table = writer.table().await?;
             let (found, suspects) = search::locate(&table, &rules, due).await?;
             if !can_purge_any(&table, &suspects).await? {

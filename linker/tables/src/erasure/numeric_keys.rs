@@ -1,4 +1,5 @@
-//! Checks requested keys against a numeric `erase.column`, in which a key of another form would match nothing.
+//! Checks requested keys against a numeric `erase.column`, in which a key of another form would match
+//! nothing.
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -12,7 +13,8 @@ use crate::{Error, Result, Table, files};
 /// Spells each key as the column stores it, for example `47` as `47.00`.
 ///
 /// # Errors
-/// A key can be no value of the column, and matches no row in another way: in `_rest`, or as the key of a tombstone.
+/// A key can be no value of the column, and matches no row in another way: in `_rest`, or as the key of a
+/// tombstone.
 pub fn fit_to_column<'a>(
     table: &'a Table,
     rules: &'a Rules,

@@ -20,7 +20,8 @@ use crate::rows::keys::is_text;
 /// A record of Kafka Connect contains its schema, whose name these two columns can have.
 pub(super) const EVENT_TYPE: &str = "_kafka.event_type";
 pub(super) const ERROR: &str = "_kafka.error";
-/// Their values do not come from a record's key, value or headers, except for an event type at the end of an error.
+/// Their values do not come from a record's key, value or headers, except for an event type at the end of an
+/// error.
 pub(super) const OWN_COLUMNS: [&str; 8] = [
     "_kafka.cluster",
     "_kafka.partition",
@@ -31,7 +32,8 @@ pub(super) const OWN_COLUMNS: [&str; 8] = [
     "_kafka.kind",
     ERROR,
 ];
-/// The fields of Iceberg's metadata that contain only its keywords, or random names of files. Every other field is searched.
+/// The fields of Iceberg's metadata that contain only its keywords, or random names of files. Every other
+/// field is searched.
 const OWN_FIELDS: [&str; 7] =
     ["type", "transform", "operation", "table-uuid", "location", "manifest-list", "metadata-file"];
 /// The objects of Iceberg's metadata whose names are chosen by users.

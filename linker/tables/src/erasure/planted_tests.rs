@@ -1,4 +1,5 @@
-//! Plants a key in a random place, type and spelling of a random table, and compares the verdict with a plain search.
+//! Plants a key in a random place, type and spelling of a random table, and compares the verdict with a plain
+//! search.
 
 use std::collections::HashMap;
 

@@ -17,7 +17,8 @@ use crate::rows::keys::{Key, KeyFields, is_text};
 use crate::rows::{self, Kind, Pushed, Registry, RowBuilder, Rules};
 use crate::{Result, State, TopicRecord};
 
-/// By default, Java and PyIceberg truncate a bound to this many characters, and increment the last one of an upper bound.
+/// By default, Java and PyIceberg truncate a bound to this many characters, and increment the last one of an
+/// upper bound.
 pub(super) const BOUND_LENGTH: usize = 16;
 
 /// A number with fewer digits occurs by chance in dates and in metadata.
@@ -33,14 +34,16 @@ pub struct Request {
     pub at_ms: i64,
     /// The pseudonym of the key's masked form, if the table had a secret.
     hashed: Option<String>,
-    /// The length and a keyed checksum let a search for substrings skip most positions without computing a pseudonym.
+    /// The length and a keyed checksum let a search for substrings skip most positions without computing a
+    /// pseudonym.
     length: usize,
     checksum: u8,
     /// The table's next ordinals. Earlier rows are erased even if their producer's clock was ahead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ordinals: Vec<i64>,
     form: Form,
-    /// Short keyed hashes of what a truncated bound has of the key and of its masked form. Earlier requests lack them.
+    /// Short keyed hashes of what a truncated bound has of the key and of its masked form. Earlier requests
+    /// lack them.
     #[serde(default)]
     beginnings: Option<Vec<u32>>,
     /// Earlier requests lack them.
@@ -48,7 +51,8 @@ pub struct Request {
     spellings: Option<Spellings>,
 }
 
-/// The other spellings of a request's key. They are computed with the request, because the key is not known afterwards.
+/// The other spellings of a request's key. They are computed with the request, because the key is not known
+/// afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Spellings {
@@ -116,7 +120,8 @@ fn connect_structs(rules: &Rules, key: &[u8]) -> Vec<Vec<u8>> {
     structs.collect()
 }
 
-/// What the person's tombstones may store as their record key. Without `erase.column`, the name of its field is a guess.
+/// What the person's tombstones may store as their record key. Without `erase.column`, the name of its field
+/// is a guess.
 fn record_keys(rules: &Rules, key: &[u8]) -> Vec<Vec<u8>> {
     if rules.file().erase.column == KEY {
         return Vec::new();
@@ -178,8 +183,8 @@ impl Forms {
 }
 
 impl Request {
-    /// A tombstone has its key in the producer's own spelling. To Kafka another spelling is another key, which may be
-    /// in use, so it is reported and not erased.
+    /// A tombstone has its key in the producer's own spelling. To Kafka another spelling is another key,
+    /// which may be in use, so it is reported and not erased.
     pub fn of_tombstone(pseudonym_key: &[u8; 32], rules: &Rules, key: &[u8], at_ms: i64) -> Request {
         let mut request = Request::new(pseudonym_key, rules, None, key, at_ms);
         if rules.file().erase.column == KEY
@@ -482,7 +487,8 @@ impl Erasures {
             (StoredKeys::new(rules, schema, batch)?, column::<LargeBinaryArray>(batch, "raw")?);
         let found = places(batch)?.into_iter().zip(texts).enumerate().map(|(row, (place, texts))| {
             if texts.is_empty() && kinds.value(row) != "value" {
-                // Tombstones and invalid records have no fields, so they are matched by their record key and their raw bytes.
+                // Tombstones and invalid records have no fields, so they are matched by their record key and
+                // their raw bytes.
                 let raw = if raws.is_valid(row) { raws.value(row) } else { &[] };
                 self.match_key(index, keys.get(row), place).max(index.within(raw, place))
             } else if rules.file().erase.column == KEY {
@@ -544,15 +550,16 @@ impl Erasures {
         Some(if self.is_mentioned_in(bytes) { Occurrence::Key } else { Occurrence::OtherSpelling })
     }
 
-    /// For folders and metadata, which are full of small numbers. Such a number counts only if it is the whole text.
+    /// For folders and metadata, which are full of small numbers. Such a number counts only if it is the
+    /// whole text.
     pub(super) fn is_named_in(&self, text: &[u8]) -> bool {
         let counts = |found: &[u8]| found.len() == text.len() || !is_short_number(found);
         self.index.as_deref().is_some_and(|index| index.has_similar(text, counts))
             || (text.len() == 64 && self.occurrence_in(text).is_some())
     }
 
-    /// Must see records before their rows are matched. It learns the schemas of their keys, and the masked forms that a request
-    /// does not know because the key is encoded or the table had no secret yet.
+    /// Must see records before their rows are matched. It learns the schemas of their keys, and the masked
+    /// forms that a request does not know because the key is encoded or the table had no secret yet.
     pub(crate) async fn recognize(
         &self,
         rules: &Rules,
@@ -694,7 +701,8 @@ impl Index {
         found
     }
 
-    /// Visits the parts of `bytes` that have one of the lengths and checksums, and says whether each is a whole word.
+    /// Visits the parts of `bytes` that have one of the lengths and checksums, and says whether each is a
+    /// whole word.
     fn candidates(&self, all: &Checksums, bytes: &[u8], mut visit: impl FnMut(&[u8], bool)) {
         let mut is_binary = None;
         for (&length, checksums) in all.range(1..bytes.len() + 1) {
@@ -705,8 +713,9 @@ impl Index {
                     let is_binary = *is_binary.get_or_insert_with(|| {
                         bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
                     });
-                    // `user-47` is not in `user-4711`. In Avro and Protobuf, however, the adjacent length or tag can be
-                    // any letter or digit, so only a short key that continues as a number is ruled out.
+                    // `user-47` is not in `user-4711`. In Avro and Protobuf, however, the adjacent length or
+                    // tag can be any letter or digit, so only a short key that continues as a number is ruled
+                    // out.
                     let is_word = |byte: &u8| {
                         if is_binary {
                             length < 16 && byte.is_ascii_digit()

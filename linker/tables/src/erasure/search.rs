@@ -1,4 +1,5 @@
-//! Decodes every object under a table's location, whether or not a snapshot refers to it, and searches it for keys.
+//! Decodes every object under a table's location, whether or not a snapshot refers to it, and searches it for
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::iter::once;
@@ -270,7 +271,8 @@ impl Searcher<'_> {
         Ok(Parquet::Other)
     }
 
-    /// The newest schema with all columns of the file. A column that was masked or dropped later is still in the file.
+    /// The newest schema with all columns of the file. A column that was masked or dropped later is still in
+    /// the file.
     fn schema_of(&self, file: &SchemaDescriptor) -> Option<Arc<Schema>> {
         let fitting = self.table.metadata().schemas_iter().filter(|schema| {
             let mut leaves = file.columns().iter().map(|leaf| leaf.self_type().get_basic_info());
@@ -386,7 +388,8 @@ impl Searcher<'_> {
         }
     }
 
-    /// Whether the table's properties truncate a column's bounds to this length, and below the default length.
+    /// Whether the table's properties truncate a column's bounds to this length, and below the default
+    /// length.
     fn is_cut_short(&self, column: &str, length: usize) -> bool {
         let mode =
             |scope: &str| self.table.metadata().properties().get(&format!("write.metadata.metrics.{scope}"));

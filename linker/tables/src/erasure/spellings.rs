@@ -1,4 +1,5 @@
-//! The ways in which producers spell one key. Journaled requests depend on these texts, so none of them may change.
+//! The ways in which producers spell one key. Journaled requests depend on these texts, so none of them may
+//! change.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -6,8 +7,9 @@ use uuid::Uuid;
 
 use super::forms::unescaped;
 
-/// A text that two spellings share only if their standard says that they are the same: a UUID in any case (RFC 9562), and
-/// an address with its domain in any case (RFC 5321). The prefix keeps it from being equal to a key.
+/// A text that two spellings share only if their standard says that they are the same: a UUID in any case
+/// (RFC 9562), and an address with its domain in any case (RFC 5321). The prefix keeps it from being equal to
+/// a key.
 pub(super) fn standard(text: &[u8]) -> Option<Vec<u8>> {
     let [lower, _] = same(text)?;
     Some([b"\0standard\0", lower.as_bytes()].concat())
@@ -55,7 +57,8 @@ pub(super) fn in_connect_struct<'a>(field: &str, key: &'a [u8]) -> Option<&'a [u
     (!value.contains(&b'=')).then_some(value)
 }
 
-/// How Kafka Connect's `JsonConverter` writes a decimal: the shortest two's complement of its digits, as quoted Base64.
+/// How Kafka Connect's `JsonConverter` writes a decimal: the shortest two's complement of its digits, as
+/// quoted Base64.
 pub(super) fn connect_decimal(key: &[u8]) -> Option<Vec<u8>> {
     number(key)?;
     let unscaled: i128 = std::str::from_utf8(key).ok()?.replace('.', "").parse().ok()?;
@@ -98,7 +101,8 @@ pub(super) fn number(text: &[u8]) -> Option<String> {
     Some([sign, whole, if fraction.is_empty() { "" } else { "." }, fraction].concat())
 }
 
-/// The other texts that a stored value may stand for, in which a search also looks for the [`similar`] spellings.
+/// The other texts that a stored value may stand for, in which a search also looks for the [`similar`]
+/// spellings.
 pub(super) fn readings(bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut all = Vec::from_iter(unescaped(bytes));
     if bytes.contains(&b'%') {

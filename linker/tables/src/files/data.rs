@@ -1,6 +1,7 @@
 //! Writes rows to data files within a fixed amount of memory, however many partitions they belong to.
 //!
-//! Batches wait in one buffer. When it is full, each partition's rows become a row group of that partition's file.
+//! Batches wait in one buffer. When it is full, each partition's rows become a row group of that partition's
+//! file.
 
 use std::mem::take;
 use std::ops::Range;

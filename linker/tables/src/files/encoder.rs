@@ -1,5 +1,5 @@
-//! Encodes one Parquet file, a whole row group at a time, into a local file without a name. Between row groups it
-//! holds no column buffers, and a killed process leaves nothing on the disk.
+//! Encodes one Parquet file, a whole row group at a time, into a local file without a name. Between row
+//! groups it holds no column buffers, and a killed process leaves nothing on the disk.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -35,7 +35,8 @@ struct Bounded {
 }
 
 impl Layout {
-    /// Strings, binaries and the `private` fields get no statistics, which would copy their values into metadata.
+    /// Strings, binaries and the `private` fields get no statistics, which would copy their values into
+    /// metadata.
     pub fn new(schema: &Schema, private: &[i32]) -> Result<Layout> {
         use PrimitiveType::{Date, Int, Long, Timestamp, Timestamptz};
         let arrow = Arc::new(schema_to_arrow_schema(schema)?);

@@ -21,8 +21,8 @@ use crate::{Error, Result};
 /// Iceberg numbers partition fields from 1000.
 const NO_PARTITION_FIELD: i32 = 999;
 
-/// The table's spec plus the fields that it lacks, or `None` if it lacks none. A column from a registry schema exists
-/// only after its first record, and is bound then.
+/// The table's spec plus the fields that it lacks, or `None` if it lacks none. A column from a registry
+/// schema exists only after its first record, and is bound then.
 pub(crate) fn extended_spec(
     file: &TableFile,
     schema: &Arc<Schema>,
@@ -165,12 +165,13 @@ impl Partitioner {
     }
 }
 
-/// The time transforms of `iceberg` are not used. They panic or return null for distant times such as PostgreSQL's `infinity`,
-/// and before 1970 they assign the last second of a day to the next day.
+/// The time transforms of `iceberg` are not used. They panic or return null for distant times such as
+/// PostgreSQL's `infinity`, and before 1970 they assign the last second of a day to the next day.
 fn apply(transform: Transform, source: ArrayRef) -> Result<ArrayRef> {
     let micros = source.as_primitive_opt::<TimestampMicrosecondType>();
     let days: Option<Int32Array> = match micros {
-        // New rows are in range. A rewrite can meet others, and the nearest hour keeps them visible to queries for a range.
+        // New rows are in range. A rewrite can meet others, and the nearest hour keeps them visible to
+        // queries for a range.
         Some(micros) if transform == Transform::Hour => {
             let hour =
                 |micros: i64| micros.div_euclid(HOUR_MICROS).clamp(i32::MIN.into(), i32::MAX.into()) as i32;

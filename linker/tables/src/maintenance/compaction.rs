@@ -11,8 +11,8 @@ const MERGED_FILES_MAX: usize = 1000;
 const MERGED_BYTES_MAX: u64 = 256 << 20;
 const DELETED_PERCENT_MAX: u64 = 20;
 
-/// Each group becomes one file. Only files whose row counts have the same number of digits are merged, so a row is
-/// rewritten once for each tenfold growth of its file.
+/// Each group becomes one file. Only files whose row counts have the same number of digits are merged, so a
+/// row is rewritten once for each tenfold growth of its file.
 pub(super) fn groups(contents: &Contents) -> Vec<Vec<&LiveFile>> {
     let mut similar = IndexMap::<_, Vec<&LiveFile>>::new();
     for live in &contents.data {

@@ -24,8 +24,8 @@ pub(super) async fn trim(writer: &mut Writer) -> Result<u64> {
     expire(writer, SNAPSHOTS_KEPT).await
 }
 
-/// Keeps the metadata well below the catalog's limit, beyond which not even an expiry is possible. Returns the number
-/// of expired snapshots.
+/// Keeps the metadata well below the catalog's limit, beyond which not even an expiry is possible. Returns
+/// the number of expired snapshots.
 ///
 /// # Errors
 /// The metadata is close to the limit, and Towpath may not or cannot reduce it.
@@ -59,7 +59,8 @@ pub(super) fn tags(table: &Table) -> Result<BTreeMap<String, i64>> {
     Ok(others.filter_map(|(name, tag)| Some((name.clone(), tag["snapshot-id"].as_i64()?))).collect())
 }
 
-/// Keeps the current snapshot, the tagged ones and the `newest` ones. Returns the number of expired snapshots.
+/// Keeps the current snapshot, the tagged ones and the `newest` ones. Returns the number of expired
+/// snapshots.
 pub(super) async fn expire(writer: &mut Writer, newest: usize) -> Result<u64> {
     // A new tag does not move `main`, so the commit would not notice a tag that the cached metadata lacks.
     writer.release();
@@ -102,7 +103,8 @@ pub(super) async fn remove_schemas(
     let unwanted =
         metadata.schemas_iter().filter(|schema| !used.contains(&schema.schema_id()) && is_unwanted(schema));
     let schema_ids = Vec::from_iter(unwanted.map(|schema| schema.schema_id()));
-    // Older catalogs do not know this update. That must not keep the files from being deleted, and a search reports the names.
+    // Older catalogs do not know this update. That must not keep the files from being deleted, and a search
+    // reports the names.
     if !schema_ids.is_empty()
         && let Err(error) = writer.update(&table, vec![TableUpdate::RemoveSchemas { schema_ids }]).await
     {

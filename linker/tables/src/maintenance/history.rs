@@ -1,4 +1,5 @@
-//! A table property that records how the rows differ from the topic on purpose. It commits with the rows that it describes.
+//! A table property that records how the rows differ from the topic on purpose. It commits with the rows that
+//! it describes.
 
 use std::collections::HashMap;
 

@@ -25,8 +25,9 @@ pub struct Remasked {
     pub obstacles: Vec<Finding>,
 }
 
-/// Records the writer's rules, and must succeed before the writer's first round. If the mask is stricter than before, it
-/// rewrites every file and deletes the earlier files. Returns `None` if there was nothing to rewrite or delete.
+/// Records the writer's rules, and must succeed before the writer's first round. If the mask is stricter than
+/// before, it rewrites every file and deletes the earlier files. Returns `None` if there was nothing to
+/// rewrite or delete.
 pub fn apply_mask<'a>(
     writer: &'a mut Writer,
     erasures: &'a Erasures,

@@ -67,7 +67,8 @@ pub fn maintain(writer: &mut Writer) -> BoxFuture<'_, Result<Maintained>> {
     })
 }
 
-/// Planning reads every manifest, so a large table that receives records is planned only after every fifth commit.
+/// Planning reads every manifest, so a large table that receives records is planned only after every fifth
+/// commit.
 fn is_worth_planning(table: &Table, files: u64) -> bool {
     table.metadata().current_snapshot().is_some_and(|snapshot| {
         files < 500

@@ -172,7 +172,8 @@ pub(crate) async fn in_snapshots(table: &Table) -> Result<Vec<Object>> {
     Ok(objects.collect())
 }
 
-/// Everything that a reader of any snapshot can reach. An unreadable manifest is an error, never an empty manifest.
+/// Everything that a reader of any snapshot can reach. An unreadable manifest is an error, never an empty
+/// manifest.
 pub(super) async fn referenced(table: &Table) -> Result<HashSet<ObjectId>> {
     let metadata = table.metadata();
     let mut urls = vec![table.metadata_location()];

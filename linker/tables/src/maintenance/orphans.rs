@@ -12,7 +12,8 @@ use super::{DAY_MS, expiry};
 use crate::snapshot::Change;
 use crate::{Error, Finding, Result, Table, Writer, storage};
 
-/// Lists when each orphan was first seen. An object's own age does not say since when readers can no longer find it.
+/// Lists when each orphan was first seen. An object's own age does not say since when readers can no longer
+/// find it.
 pub(crate) const ORPHAN_LIST: &str = "metadata/towpath-orphans.json";
 pub(crate) const VERSION_HINT: &str = "metadata/version-hint.text";
 /// How far the store's clock may be ahead. S3 rejects requests beyond this difference.
@@ -67,8 +68,8 @@ pub(crate) struct Purged {
 }
 
 /// Leaves only the current rows: expires all earlier snapshots, and deletes their files and all orphans.
-/// A tag is an obstacle if its snapshot's sequence number is below `clean_from`. Of the earlier schemas, only the unwanted
-/// ones are removed, because a search needs them for the files that still have a dropped column.
+/// A tag is an obstacle if its snapshot's sequence number is below `clean_from`. Of the earlier schemas, only
+/// the unwanted ones are removed, because a search needs them for the files that still have a dropped column.
 pub(crate) async fn purge(
     writer: &mut Writer,
     clean_from: i64,
@@ -80,8 +81,9 @@ pub(crate) async fn purge(
     if !owns_files(writer, &before) {
         return Ok(purged);
     }
-    // The listing precedes the commit. A commit of Towpath that uses a listed file is therefore either visible afterwards,
-    // or based on an earlier snapshot and bound to fail. This covers a successor, and a request that is still in flight.
+    // The listing precedes the commit. A commit of Towpath that uses a listed file is therefore either
+    // visible afterwards, or based on an earlier snapshot and bound to fail. This covers a successor, and a
+    // request that is still in flight.
     let mut listed = objects::list(&before).await?;
     if let Err(error) = objects::add_uploads(&before, &mut listed).await {
         tracing::info!(%error, "only Towpath's own incomplete uploads are known");
@@ -100,7 +102,8 @@ pub(crate) async fn purge(
     }
     let (mut due, mut spared) = (Vec::new(), 0);
     for orphan in orphans {
-        // Other engines retry a commit with the same files, so deleting their recent files could corrupt the table.
+        // Other engines retry a commit with the same files, so deleting their recent files could corrupt the
+        // table.
         let may_be_committed = !table.catalog().is_embedded()
             && !orphan.name.contains("towpath-")
             && !orphan.is_in(&was_referenced)?
@@ -169,8 +172,9 @@ pub(crate) fn obstacles(writer: &Writer, table: &Table, clean_from: i64) -> Resu
     Ok(obstacles)
 }
 
-/// If another program deletes the table's files, only a listing shows that those from before `written_ms` are gone: a
-/// catalog may expire snapshots long before it deletes their files, and Nessie shows only the current snapshot.
+/// If another program deletes the table's files, only a listing shows that those from before `written_ms` are
+/// gone: a catalog may expire snapshots long before it deletes their files, and Nessie shows only the current
+/// snapshot.
 pub(super) async fn undeleted(writer: &mut Writer, written_ms: i64) -> Result<Option<Finding>> {
     let table = writer.table().await?;
     if owns_files(writer, &table) {
@@ -219,7 +223,8 @@ async fn orphans_among(table: &Table, listed: Vec<Object>) -> Result<Vec<Object>
     Ok(orphans)
 }
 
-/// A renamed table keeps its location, and a catalog may give the same location to a new table with the old name.
+/// A renamed table keeps its location, and a catalog may give the same location to a new table with the old
+/// name.
 async fn shared_location(table: &Table, orphans: &[Object]) -> Result<Option<Finding>> {
     let uuid = table.metadata().uuid().to_string();
     for orphan in orphans {

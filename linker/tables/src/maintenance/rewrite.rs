@@ -58,7 +58,8 @@ impl Contents {
         Ok(visible.boxed())
     }
 
-    /// A delete file applies to one partition. Only other engines delete rows of a partitioned table in this way.
+    /// A delete file applies to one partition. Only other engines delete rows of a partitioned table in this
+    /// way.
     fn can_merge_deletes(&self) -> bool {
         self.table.metadata().partition_specs_iter().all(|spec| spec.is_unpartitioned())
     }
@@ -135,7 +136,8 @@ impl Rewrite {
         Ok(())
     }
 
-    /// Fails with a conflict if the table has changed since `contents` was loaded, so no concurrent delete is undone.
+    /// Fails with a conflict if the table has changed since `contents` was loaded, so no concurrent delete is
+    /// undone.
     pub async fn commit(
         mut self,
         writer: &mut Writer,
@@ -143,7 +145,8 @@ impl Rewrite {
         reason: &str,
         mut change: Change,
     ) -> Result<Table> {
-        // Readers estimate the row count from the number of deletes, so the deletes of removed files must not remain.
+        // Readers estimate the row count from the number of deletes, so the deletes of removed files must not
+        // remain.
         let merges = contents.can_merge_deletes()
             && (contents.has_deletes_to_merge()
                 || self.removed.iter().any(|url| contents.deletes.count(url) > 0));

@@ -1,7 +1,8 @@
 //! The values of the rows in progress, column by column, and their conversion into Arrow arrays.
 //!
-//! Arrow's own builders cannot remove a partly decoded record, and need a call for every null. Here a decoder names the slot that
-//! it writes, and skipped slots become null. So absent fields, new columns and promotions need no handling.
+//! Arrow's own builders cannot remove a partly decoded record, and need a call for every null. Here a decoder
+//! names the slot that it writes, and skipped slots become null. So absent fields, new columns and promotions
+//! need no handling.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ const REPORTED_NAME_BYTES_MAX: usize = 100;
 #[derive(Default)]
 struct Buffer {
     valid: Vec<bool>,
-    /// Per slot: an integer, the bits of a double, the end of its bytes in `data`, or the end of its elements in the children.
-    /// A null slot repeats the previous word, which is correct in all of these cases.
+    /// Per slot: an integer, the bits of a double, the end of its bytes in `data`, or the end of its elements
+    /// in the children. A null slot repeats the previous word, which is correct in all of these cases.
     words: Vec<i64>,
     data: Vec<u8>,
     /// The number of columns that get a slot for each row or element in this column.
@@ -35,7 +36,8 @@ struct Buffer {
 }
 
 impl Buffer {
-    /// The next batch is about as large. Growing by doubling would copy its values, and reserve up to twice their size.
+    /// The next batch is about as large. Growing by doubling would copy its values, and reserve up to twice
+    /// their size.
     fn successor(&self) -> Buffer {
         let [slots, bytes] = [self.words.len(), self.data.len()].map(|length| length + length / 8);
         Buffer {

@@ -93,7 +93,8 @@ impl RowBuilder {
                 Ok(())
             });
         }
-        // What looks like an unknown ID may be the first bytes of personal data, and a table can be masked later.
+        // What looks like an unknown ID may be the first bytes of personal data, and a table can be masked
+        // later.
         if out.rules.file().format == Format::Registry && !matches!(decoded, Err(Failure::UnknownSchema)) {
             outcome.schema_id = Framed::of(record).map(|framed| framed.id);
         }

@@ -51,7 +51,8 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// Stored hashes depend on this text, so it must never change. A promotion of the column does not change it either.
+    /// Stored hashes depend on this text, so it must never change. A promotion of the column does not change
+    /// it either.
     pub fn text(self) -> Cow<'a, [u8]> {
         let text = match self {
             Cell::Bytes(bytes) => return Cow::Borrowed(bytes),
@@ -82,7 +83,8 @@ pub(super) fn scalar_text(json: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// JSON Schema counts `1.0` and `1.0E7` as integers, and pandas and Gson write identifiers that way. Nothing is rounded.
+/// JSON Schema counts `1.0` and `1.0E7` as integers, and pandas and Gson write identifiers that way. Nothing
+/// is rounded.
 #[inline(always)]
 pub(super) fn integer(token: &str) -> Option<i64> {
     token.parse().ok().or_else(|| scaled_integer(token))

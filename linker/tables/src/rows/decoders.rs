@@ -41,7 +41,8 @@ pub(super) struct ValueDecoder {
     event_type: Option<String>,
     /// The event types among which the schema's root chooses.
     alternatives: Vec<String>,
-    /// A field that the mask lists, and that this schema has as a struct, map or union of which nothing is stored.
+    /// A field that the mask lists, and that this schema has as a struct, map or union of which nothing is
+    /// stored.
     pub mistyped: Option<String>,
     partition_ranges: Vec<PartitionRange>,
 }
@@ -211,7 +212,8 @@ fn check_listed(event_type: &str, file: &TableFile) -> Result<(), String> {
     Ok(())
 }
 
-/// Only their fields distinguish schemas without a name. Table files contain the result, so it must never change.
+/// Only their fields distinguish schemas without a name. Table files contain the result, so it must never
+/// change.
 fn name_in_mask(event_type: &str, shape: &Shape) -> String {
     if event_type != UNTITLED {
         return event_type.to_owned();

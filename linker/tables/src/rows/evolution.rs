@@ -1,4 +1,5 @@
-//! Assigns the fields of a schema to columns. A column is added or promoted where necessary, and never renamed or removed.
+//! Assigns the fields of a schema to columns. A column is added or promoted where necessary, and never
+//! renamed or removed.
 
 use std::collections::HashSet;
 
@@ -92,8 +93,8 @@ impl Layout {
         }
     }
 
-    /// A known name takes precedence over a number or alias. A schema thus keeps its columns however the table evolves, which the
-    /// diff relies on.
+    /// A known name takes precedence over a number or alias. A schema thus keeps its columns however the
+    /// table evolves, which the diff relies on.
     fn first_name(&self, member: &Member, existing: &[usize], taken: &HashSet<String>) -> String {
         let columns = existing.iter().map(|index| &self.columns[*index]);
         let mut free = columns
@@ -110,7 +111,8 @@ impl Layout {
         found.map_or(member.name.as_str(), Column::first_name).to_owned()
     }
 
-    /// `earlier` is a column of the same field with another type. `names` are in lower case, as SQL engines compare them.
+    /// `earlier` is a column of the same field with another type. `names` are in lower case, as SQL engines
+    /// compare them.
     fn add_member(
         &mut self,
         member: &Member,
@@ -150,7 +152,8 @@ impl Layout {
         index
     }
 
-    /// A table with [`Typing::Original`] does not know the units of its existing rows, so its fields keep their columns.
+    /// A table with [`Typing::Original`] does not know the units of its existing rows, so its fields keep
+    /// their columns.
     fn unit(&self, shape: &Shape) -> Option<&'static str> {
         match &shape.form {
             Form::Leaf(_) if shape.treatment == Treatment::Keep && self.typing() == Typing::Declared => {

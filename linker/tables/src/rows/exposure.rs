@@ -24,7 +24,8 @@ const IMAGES: [&str; 11] = [
     "NewImage",
 ];
 
-/// Counts the sampled rows in which a field repeats a hashed field. Without a secret, as in a draft, it compares with the key.
+/// Counts the sampled rows in which a field repeats a hashed field. Without a secret, as in a draft, it
+/// compares with the key.
 #[derive(Default)]
 pub(super) struct Copies {
     rows_with_field: BTreeMap<String, usize>,

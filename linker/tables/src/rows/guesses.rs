@@ -1,5 +1,5 @@
-//! Proposes the type of a number or string from its name and its samples. The type keeps every digit of the samples, and has a
-//! YAML comment if the samples alone do not determine it.
+//! Proposes the type of a number or string from its name and its samples. The type keeps every digit of the
+//! samples, and has a YAML comment if the samples alone do not determine it.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
@@ -123,7 +123,8 @@ fn exact_type(words: &Words, samples: &[&str]) -> String {
     }
 }
 
-/// Whether the number's digits can be printed from a double. Beside an integer above 2^53, others would be rounded.
+/// Whether the number's digits can be printed from a double. Beside an integer above 2^53, others would be
+/// rounded.
 fn is_double(token: &str, exact: &str, scale: usize) -> bool {
     token.parse::<f64>().is_ok_and(|value| {
         let is_in_range = value.abs() < 2_f64.powi(53) || token.contains(['e', 'E']);

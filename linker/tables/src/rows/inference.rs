@@ -75,7 +75,8 @@ fn fields_of<'a>(objects: &[&'a str]) -> IndexMap<String, Samples<'a>> {
     fields
 }
 
-/// Whether a name looks like an ID or an address. Such names would make endless columns, and put personal data into the schema.
+/// Whether a name looks like an ID or an address. Such names would make endless columns, and put personal
+/// data into the schema.
 fn is_data(name: &str) -> bool {
     let digits = name.bytes().filter(u8::is_ascii_digit).count();
     digits == name.len()
@@ -85,8 +86,9 @@ fn is_data(name: &str) -> bool {
         || ["*", "<<"].contains(&name)
 }
 
-/// Whether the names of sampled objects are data, such as the users who reacted to a post. A struct has fields that most of
-/// its objects share. A map has values of one type, under names that vary or that are values elsewhere in the sample.
+/// Whether the names of sampled objects are data, such as the users who reacted to a post. A struct has
+/// fields that most of its objects share. A map has values of one type, under names that vary or that are
+/// values elsewhere in the sample.
 fn is_map(fields: &IndexMap<String, Samples<'_>>, objects: &[&str], texts: &HashSet<String>) -> bool {
     if fields.len() > STRUCT_FIELDS_MAX || fields.keys().any(|name| is_data(name)) {
         return true;
@@ -109,7 +111,8 @@ fn class_of(sample: &str) -> Option<char> {
     }
 }
 
-/// Leaves out the names that are data, in objects that cannot be a map: the record itself, or objects that also have fields.
+/// Leaves out the names that are data, in objects that cannot be a map: the record itself, or objects that
+/// also have fields.
 fn omit_data(fields: &mut IndexMap<String, Samples<'_>>, objects: usize, people: &HashSet<String>) {
     let is_fixed = |samples: &Samples<'_>| objects > 2 && samples.len() * 10 >= objects * 9;
     fields.retain(|name, samples| !is_data(name) && (is_fixed(samples) || !people.contains(name)));

@@ -1,4 +1,5 @@
-//! Reads the fields of record keys, so that an erasure can compare them with a request. A table stores only a key's bytes.
+//! Reads the fields of record keys, so that an erasure can compare them with a request. A table stores only a
+//! key's bytes.
 
 use std::collections::HashMap;
 
@@ -21,7 +22,8 @@ pub const SCHEMA_HEADER: &[u8] = b"__key_schema_id";
 /// Binary keys without a schema can look like millions of different IDs.
 const SCHEMAS_MAX: usize = 256;
 
-/// How keys that are not plain text are encoded. The key's column records the greatest value, because a hash does not show it.
+/// How keys that are not plain text are encoded. The key's column records the greatest value, because a hash
+/// does not show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyEncoding {
@@ -232,7 +234,8 @@ impl KeyReader {
                     invalid: OnInvalid::Halt,
                     ..rules.file().clone()
                 };
-                // A request names the fields of a key as its schema does, whatever the catalog makes of columns.
+                // A request names the fields of a key as its schema does, whatever the catalog makes of
+                // columns.
                 let mut builder = RowBuilder::blank(&Rules::new(&file, None)?, "", typing)?;
                 builder.learn(id, schema);
                 KeyDecoder::Binary(Box::new(builder))

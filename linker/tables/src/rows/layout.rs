@@ -1,7 +1,7 @@
 //! The columns of a table, and their translation from and to an Iceberg schema.
 //!
-//! Where a column's name and type do not say which field it stores, its doc string does. The schema is therefore the only state,
-//! and it commits together with the data.
+//! Where a column's name and type do not say which field it stores, its doc string does. The schema is
+//! therefore the only state, and it commits together with the data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ pub(super) struct Origin {
     pub renamed: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub protobuf: Vec<String>,
-    /// The types of [`Layout::unnamed_leaves`], if one is a hash or JSON. Elements of lists and maps have no doc strings.
+    /// The types of [`Layout::unnamed_leaves`], if one is a hash or JSON. Elements of lists and maps have no
+    /// doc strings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub contains: Vec<String>,
     /// The unit of the times that the column, or its list or map, has as plain numbers.
@@ -98,7 +99,8 @@ impl Column {
     }
 }
 
-/// A column with single values, and the paths under which its field has been known. The first path is the oldest.
+/// A column with single values, and the paths under which its field has been known. The first path is the
+/// oldest.
 pub(super) struct Place {
     pub column: usize,
     pub paths: Vec<String>,

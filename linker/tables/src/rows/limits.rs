@@ -1,4 +1,5 @@
-//! The limits on records and schemas, which docs/guides/tables.md#limits lists, and the reasons why a record is invalid.
+//! The limits on records and schemas, which docs/guides/tables.md#limits lists, and the reasons why a record
+//! is invalid.
 
 use std::fmt;
 
@@ -11,7 +12,8 @@ pub(super) const VALUE_DEPTH_MAX: usize = 64;
 pub(super) const TREE_BYTES_MAX: usize = 1 << 20;
 /// Includes the schemas that it references.
 pub(super) const SCHEMA_BYTES_MAX: usize = 4 << 20;
-/// Deeper values are stored as JSON. A level takes three levels in the table's metadata, whose readers limit nesting too.
+/// Deeper values are stored as JSON. A level takes three levels in the table's metadata, whose readers limit
+/// nesting too.
 pub(super) const COLUMN_DEPTH_MAX: usize = 20;
 pub(super) const COLUMNS_MAX: usize = 4_000;
 pub(super) const REPORTED_FIELDS_MAX: usize = 200;
@@ -106,7 +108,8 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Counts the fields of a schema while it is expanded. Types that refer to each other can expand exponentially.
+/// Counts the fields of a schema while it is expanded. Types that refer to each other can expand
+/// exponentially.
 #[derive(Default)]
 pub(super) struct FieldCount(usize);
 

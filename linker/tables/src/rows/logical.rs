@@ -1,4 +1,5 @@
-//! The logical types that schemas declare, such as those of Kafka Connect and Debezium, and their values in every format.
+//! The logical types that schemas declare, such as those of Kafka Connect and Debezium, and their values in
+//! every format.
 
 use apache_avro::{BigDecimal, Decimal};
 use serde_json::Value;
@@ -13,14 +14,16 @@ use crate::calendar::{CYCLE_DAYS, CYCLE_YEARS, DAY_MICROS, Day};
 
 /// The most digits of an Iceberg decimal.
 const PRECISION_MAX: i64 = 38;
-/// Limits on a decimal that is stored as text. The conversion takes quadratic time, and a scale can demand billions of zeros.
+/// Limits on a decimal that is stored as text. The conversion takes quadratic time, and a scale can demand
+/// billions of zeros.
 const DECIMAL_BYTES_MAX: usize = 512;
 const SCALE_MAX: u32 = 400;
 /// The numbers that Debezium sends for PostgreSQL's infinite timestamps without a zone.
 const INFINITY_MICROS: i64 = 9_223_372_036_825_200_000;
 const NEGATIVE_INFINITY_MICROS: i64 = -9_223_372_036_832_400_000;
 
-/// How a table interprets values. It never changes, because the table's readers, hashes and diff depend on it.
+/// How a table interprets values. It never changes, because the table's readers, hashes and diff depend on
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Typing {
     /// The table's schema has no mark. Only Avro's standard types and three of Debezium's are converted.
@@ -46,7 +49,8 @@ pub(super) enum Logical {
         precision: u8,
         scale: i32,
     },
-    /// Each value has its own scale. No Iceberg decimal holds all such values, so the column has their exact text.
+    /// Each value has its own scale. No Iceberg decimal holds all such values, so the column has their exact
+    /// text.
     VariableDecimal,
     /// 16 bytes.
     Uuid,
@@ -79,7 +83,8 @@ impl Converted {
     }
 }
 
-/// The unit of a logical type of Avro or Kafka Connect that stays a number. Tables store these names in their schemas.
+/// The unit of a logical type of Avro or Kafka Connect that stays a number. Tables store these names in their
+/// schemas.
 pub(super) fn unit_of(name: &str) -> Option<&'static str> {
     Some(match name {
         "time-millis" | "org.apache.kafka.connect.data.Time" | "io.debezium.time.Time" => "time_ms",
@@ -94,8 +99,8 @@ pub(super) fn unit_of(name: &str) -> Option<&'static str> {
 }
 
 impl Logical {
-    /// `name` and `parameters` are those of a Connect schema. Times of day and nanoseconds stay integers, because Spark has no
-    /// type for the former, and Iceberg's format version 2 has none for the latter.
+    /// `name` and `parameters` are those of a Connect schema. Times of day and nanoseconds stay integers,
+    /// because Spark has no type for the former, and Iceberg's format version 2 has none for the latter.
     pub fn of_connect(name: &str, parameters: &Value) -> Option<Logical> {
         let number = |key: &str| parameters[key].as_i64().or_else(|| parameters[key].as_str()?.parse().ok());
         Some(match name {
@@ -193,7 +198,8 @@ impl Logical {
     }
 }
 
-/// PostgreSQL's JDBC driver defines its infinities in milliseconds, so the same numbers can occur in either unit.
+/// PostgreSQL's JDBC driver defines its infinities in milliseconds, so the same numbers can occur in either
+/// unit.
 #[cold]
 pub(super) fn infinity(ms: i64, typing: Typing) -> Option<i64> {
     (typing == Typing::Declared && matches!(ms, INFINITY_MICROS | NEGATIVE_INFINITY_MICROS)).then_some(ms)

@@ -1,8 +1,9 @@
 //! Turns Kafka records into the rows of a table.
 //!
-//! A record's schema is translated once into a `Shape`. The mask marks the shape's fields, and the `Layout` assigns them to
-//! columns, adding columns where necessary. A decoder then walks the record and the shape together, and appends to the `Buffers`
-//! of these columns. No tree of values is built. [`independent`] computes the same rows with libraries, for the diff.
+//! A record's schema is translated once into a `Shape`. The mask marks the shape's fields, and the `Layout`
+//! assigns them to columns, adding columns where necessary. A decoder then walks the record and the shape
+//! together, and appends to the `Buffers` of these columns. No tree of values is built. [`independent`]
+//! computes the same rows with libraries, for the diff.
 
 mod avro;
 mod buffers;
@@ -98,7 +99,8 @@ pub struct Findings {
     pub misfits: Misfits,
     /// The fields of `columns` and of schemas that the mask dropped.
     pub dropped: BTreeSet<String>,
-    /// How many other fields and headers it dropped. Only their records name them, and a name can be an address.
+    /// How many other fields and headers it dropped. Only their records name them, and a name can be an
+    /// address.
     pub dropped_unnamed: u64,
 }
 

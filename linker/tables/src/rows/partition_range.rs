@@ -1,4 +1,5 @@
-//! The values for which a partition transform has no result. Queries would miss their rows, so their records are invalid.
+//! The values for which a partition transform has no result. Queries would miss their rows, so their records
+//! are invalid.
 
 use std::ops::RangeInclusive;
 

@@ -42,8 +42,8 @@ pub struct Preview {
     pub(super) copies: BTreeSet<(String, String)>,
 }
 
-/// Rules that the `applied` file has already are not checked again, because their fields may no longer occur in the sample.
-/// The same applies to the renamed fields of an existing `table`.
+/// Rules that the `applied` file has already are not checked again, because their fields may no longer occur
+/// in the sample. The same applies to the renamed fields of an existing `table`.
 pub async fn preview(
     rules: &Rules,
     applied: Option<&TableFile>,
@@ -61,7 +61,8 @@ pub async fn preview(
     let (builder, preview) =
         decode_sample(rules, sample, registry, table.map_or(Typing::Declared, Table::typing)).await?;
     let shapes = builder.decoders.shapes();
-    // The fields of an empty topic are unknown. A mistyped rule then drops its field, which the table reports.
+    // The fields of an empty topic are unknown. A mistyped rule then drops its field, which the table
+    // reports.
     if !shapes.is_empty() {
         let fields = shapes
             .into_iter()

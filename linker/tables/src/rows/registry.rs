@@ -32,12 +32,14 @@ pub enum SchemaKind {
 pub struct SchemaText {
     pub kind: SchemaKind,
     pub text: String,
-    /// The name and text of each direct or indirect reference. A schema follows the schemas that it references.
+    /// The name and text of each direct or indirect reference. A schema follows the schemas that it
+    /// references.
     pub references: Vec<(String, String)>,
 }
 
 pub trait Registry: Send + Sync {
-    /// Returns `None` only if the registry responds that it has no such schema, because the record then becomes an invalid row.
+    /// Returns `None` only if the registry responds that it has no such schema, because the record then
+    /// becomes an invalid row.
     fn schema(&self, id: SchemaId) -> BoxFuture<'_, Result<Option<SchemaText>, RowsError>>;
 }
 

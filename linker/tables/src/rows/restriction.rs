@@ -27,7 +27,8 @@ fn remaining(rules: &Rules, layout: &Layout, place: &Place) -> Treatment {
     }
 }
 
-/// The fields that have a column although the mask drops them, or a plain column although the mask hashes them.
+/// The fields that have a column although the mask drops them, or a plain column although the mask hashes
+/// them.
 pub fn mask_violations(rules: &Rules, schema: &Schema) -> Vec<String> {
     let layout = Layout::of(schema, 0);
     let places =
@@ -35,8 +36,9 @@ pub fn mask_violations(rules: &Rules, schema: &Schema) -> Vec<String> {
     places.map(|place| place.paths[0].clone()).collect()
 }
 
-/// A column has the values of all names that its field has had, and a row does not say which name its record used. A stricter
-/// mask that treats the names differently would either keep values that it hides, or destroy values that it allows.
+/// A column has the values of all names that its field has had, and a row does not say which name its record
+/// used. A stricter mask that treats the names differently would either keep values that it hides, or destroy
+/// values that it allows.
 pub(crate) fn check_renamed(applied: &TableFile, file: &TableFile, schema: &Schema) -> Result<(), RowsError> {
     for Place { paths, .. } in Layout::of(schema, 0).places() {
         if paths.iter().any(|path| file.treatment(path) > applied.treatment(path))
@@ -80,7 +82,8 @@ impl Restriction {
         for place in before.places() {
             treatments[place.column] = remaining(rules, &before, &place);
         }
-        // A column whose type changes needs a new ID. So does a list or map of it, because readers match those by their own ID.
+        // A column whose type changes needs a new ID. So does a list or map of it, because readers match
+        // those by their own ID.
         let mut is_replaced = vec![false; treatments.len()];
         for (index, column) in after.columns.iter_mut().enumerate().rev() {
             let count = column.children.len();

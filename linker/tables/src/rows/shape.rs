@@ -213,7 +213,8 @@ impl Shape {
         }
     }
 
-    /// Sets the paths and treatments, and returns whether anything is stored. Without a `file`, everything is dropped.
+    /// Sets the paths and treatments, and returns whether anything is stored. Without a `file`, everything is
+    /// dropped.
     pub fn mask(&mut self, path: String, file: Option<&TableFile>) -> bool {
         let kept_if = |is_stored: bool| if is_stored { Treatment::Keep } else { Treatment::Drop };
         self.treatment = match &mut self.form {

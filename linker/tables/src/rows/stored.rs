@@ -51,7 +51,8 @@ pub(crate) fn erase_ids(schema: &Schema, erase: &Erase) -> Vec<i32> {
     erase.columns().flat_map(|column| field_ids(schema, column)).collect()
 }
 
-/// The types of an `erase.column` that has only ever had numbers. A hashed decimal is `None` if its scale is unknown.
+/// The types of an `erase.column` that has only ever had numbers. A hashed decimal is `None` if its scale is
+/// unknown.
 pub(crate) struct NumericColumn(Vec<Option<Leaf>>);
 
 impl NumericColumn {
@@ -84,7 +85,8 @@ impl NumericColumn {
     }
 
     /// The canonical text of `key` as a value of the column.
-    /// `number` is the shortest plain text of `key`. Nothing is rounded, because that could erase another person.
+    /// `number` is the shortest plain text of `key`. Nothing is rounded, because that could erase another
+    /// person.
     pub fn fit(&self, key: &str, number: &str) -> Option<Vec<u8>> {
         self.0.iter().find_map(|leaf| match leaf {
             None => Some(key.as_bytes().to_vec()),

@@ -1,4 +1,5 @@
-//! Checks that the topic continues where the table ends. Only a move or an accepted gap sets offsets without reading.
+//! Checks that the topic continues where the table ends. Only a move or an accepted gap sets offsets without
+//! reading.
 
 use std::fmt;
 
@@ -73,7 +74,8 @@ fn differs(stored: &Option<String>, described: &Option<String>) -> bool {
     stored.is_some() && described.is_some() && stored != described
 }
 
-/// Returns a gap for each partition if the topic was created again, and otherwise for those that have lost rows.
+/// Returns a gap for each partition if the topic was created again, and otherwise for those that have lost
+/// rows.
 pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>> {
     if differs(&state.cluster_id, &info.cluster_id) {
         return Err(Error::new(
@@ -113,8 +115,8 @@ pub(super) fn check_identity(state: &State, info: &TopicInfo) -> Result<Vec<Gap>
     Ok(gaps.collect())
 }
 
-/// Records the topic's IDs and new partitions. A new table starts at the log start offsets. A partition that is added
-/// later starts at 0, so that the loss of its first records is noticed.
+/// Records the topic's IDs and new partitions. A new table starts at the log start offsets. A partition that
+/// is added later starts at 0, so that the loss of its first records is noticed.
 pub(super) fn follow(state: &mut State, info: &TopicInfo) {
     let is_new = state.partitions.is_empty();
     for log in info.partitions.iter().skip(state.partitions.len()) {
@@ -126,8 +128,9 @@ pub(super) fn follow(state: &mut State, info: &TopicInfo) {
     state.topic_id = info.topic_id.clone().or(state.topic_id.take());
 }
 
-/// Fetches from the last record that the table read, and returns what follows that record. A log that was truncated
-/// and has grown again has another record there, which needs neither leader epochs nor topic IDs to detect.
+/// Fetches from the last record that the table read, and returns what follows that record. A log that was
+/// truncated and has grown again has another record there, which needs neither leader epochs nor topic IDs to
+/// detect.
 pub(super) async fn fetch_next(
     topic: &dyn Topic,
     info: &TopicInfo,
@@ -144,7 +147,8 @@ pub(super) async fn fetch_next(
             _ => gap(HaltKind::Overtaken, log.start),
         };
     }
-    // A new leader may report a lower end for a moment, so only a fetch shows whether the next offset is gone.
+    // A new leader may report a lower end for a moment, so only a fetch shows whether the next offset is
+    // gone.
     let last = position.last.filter(|last| last.offset >= log.start && next <= log.end);
     let Some(mut fetched) = topic.fetch(partition as i32, last.map_or(next, |last| last.offset)).await?
     else {
@@ -210,8 +214,8 @@ impl Writer {
         })
     }
 
-    /// Continues after a re-created topic, a truncation or deleted records. The table keeps its rows, and skips no
-    /// record that it lacks.
+    /// Continues after a re-created topic, a truncation or deleted records. The table keeps its rows, and
+    /// skips no record that it lacks.
     pub fn accept_gap<'a>(
         &'a mut self,
         topic: &'a dyn Topic,

@@ -1,5 +1,5 @@
-//! The key index of each data file of `mode: latest`, on the local disk. An index is derived from its data file when
-//! it is first needed, so a lost disk, a standby and an outside compaction need no special case.
+//! The key index of each data file of `mode: latest`, on the local disk. An index is derived from its data
+//! file when it is first needed, so a lost disk, a standby and an outside compaction need no special case.
 //!
 //! An index has one entry for each row, in runs that are sorted by the key's hash.
 

@@ -1,7 +1,8 @@
 //! Notices when the keys of `mode: latest` get another schema ID.
 //!
-//! The ID is part of a key's bytes, so the producer's partitioner, compaction and the table all see a new key, and the old row
-//! stays. Comparing decoded keys would not help: the two records are usually in different partitions, and so have no order.
+//! The ID is part of a key's bytes, so the producer's partitioner, compaction and the table all see a new
+//! key, and the old row stays. Comparing decoded keys would not help: the two records are usually in
+//! different partitions, and so have no order.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use crate::rows::{Registry, Rules, SchemaId};
 use crate::snapshot::Change;
 use crate::{Result, State, Table, TopicRecord, files};
 
-/// Binary keys without a schema can look like millions of different IDs, and each ID costs a request to the registry.
+/// Binary keys without a schema can look like millions of different IDs, and each ID costs a request to the
+/// registry.
 const IDS_MAX: usize = 8;
 /// Every snapshot repeats the recorded IDs.
 const RECORDED_MAX: usize = 32;
@@ -85,7 +87,8 @@ impl KeyPrefixes {
         Ok(prefixes)
     }
 
-    /// An ID counts only if its schema decodes the key. Other bytes could be personal data, which the state must not contain.
+    /// An ID counts only if its schema decodes the key. Other bytes could be personal data, which the state
+    /// must not contain.
     async fn confirm(
         self,
         table: &Table,
@@ -101,7 +104,8 @@ impl KeyPrefixes {
             if state.key_schemas.contains(&id.to_string()) {
                 continue;
             }
-            // The rows do not need this schema, so the table continues. The next key with this ID repeats the request.
+            // The rows do not need this schema, so the table continues. The next key with this ID repeats the
+            // request.
             let Ok(schema) = registry.schema(id).await else {
                 tracing::warn!(table = rules.file().table, "the registry did not return the schema of a key");
                 break;

@@ -1,4 +1,5 @@
-//! `mode: latest`: a record deletes, by position, every row that has its partition and key and a lower ordinal.
+//! `mode: latest`: a record deletes, by position, every row that has its partition and key and a lower
+//! ordinal.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -32,7 +33,8 @@ impl Newest {
         self.0.len() >= KEYS_MAX
     }
 
-    /// Notes the batch's keys. Returns the batch without tombstones and without rows that it supersedes itself.
+    /// Notes the batch's keys. Returns the batch without tombstones and without rows that it supersedes
+    /// itself.
     pub fn supersede(&mut self, batch: &RecordBatch) -> Result<RecordBatch> {
         let keys = index::keys(batch)?;
         let kinds = index::kafka_column(batch, "kind").and_then(|kinds| kinds.as_string_opt::<i32>());
@@ -84,7 +86,8 @@ impl Writer {
                 ..Change::default()
             };
             match self.commit_state(&table, &change, state.clone()).await {
-                // An outside compaction has moved the rows. The data files are still right, but the positions are not.
+                // An outside compaction has moved the rows. The data files are still right, but the positions
+                // are not.
                 Err(error)
                     if error.kind == ErrorKind::Conflict && self.status.state.commit == state.commit =>
                 {
@@ -106,8 +109,9 @@ impl Writer {
         Ok(files.into_iter().filter(|live| live.is_data()).map(|live| live.file).collect())
     }
 
-    /// Deletes the rows whose keys the topic no longer has. Compaction removes a tombstone only after the earlier
-    /// records of its key, so this finds every deletion that the writer missed. Readers never see a partial table.
+    /// Deletes the rows whose keys the topic no longer has. Compaction removes a tombstone only after the
+    /// earlier records of its key, so this finds every deletion that the writer missed. Readers never see a
+    /// partial table.
     pub(super) async fn sweep(&mut self, round: &Round<'_>) -> Result<()> {
         let (table, info) = (self.table().await?, round.topic.describe().await?);
         if let Some(position) =

@@ -45,7 +45,8 @@ pub struct Writer {
     deletes: Deletes,
 }
 
-/// The state with the highest epoch. A rollback restores an earlier summary, but must not revive an earlier writer.
+/// The state with the highest epoch. A rollback restores an earlier summary, but must not revive an earlier
+/// writer.
 fn ownership(table: &Table) -> Result<State> {
     let state = table.state()?;
     Ok(State::of_properties(table.metadata())?.filter(|last| last.epoch > state.epoch).unwrap_or(state))
@@ -105,7 +106,8 @@ impl Writer {
         &self.rules
     }
 
-    /// The current table. When this returns, a commit that failed earlier is either visible or can never be applied.
+    /// The current table. When this returns, a commit that failed earlier is either visible or can never be
+    /// applied.
     pub fn table(&mut self) -> BoxFuture<'_, Result<Table>> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS {
@@ -114,7 +116,8 @@ impl Writer {
                     let state = recovery::verified_state(&table).await?;
                     self.commit_state(&table, &Change::default(), state).await
                 } else if self.needs_fence {
-                    // Every commit asserts the snapshot of `main`, so an empty snapshot invalidates those in flight.
+                    // Every commit asserts the snapshot of `main`, so an empty snapshot invalidates those in
+                    // flight.
                     self.commit(&table, Change::default()).await
                 } else {
                     return Ok(table);
@@ -221,7 +224,8 @@ impl Writer {
                     ErrorKind::Unavailable => base.env().sleep(delays.next_delay().unwrap_or_default()).await,
                     _ => break,
                 }
-                // The attempt may have been applied, or may be applied later, so none of its files is deleted.
+                // The attempt may have been applied, or may be applied later, so none of its files is
+                // deleted.
                 current = self.load().await?;
                 if self.status.state.commit == state.commit {
                     self.catalog.publish(&current).await?;

@@ -1,6 +1,7 @@
 //! Checks the offsets against the rows, after another program has expired all of Towpath's snapshots.
 //!
-//! A rollback does not reset the table's properties. Once the history is gone, only the rows show whether there was one.
+//! A rollback does not reset the table's properties. Once the history is gone, only the rows show whether
+//! there was one.
 
 use arrow_array::{Int32Array, Int64Array};
 use futures::TryStreamExt;
@@ -44,7 +45,8 @@ pub(super) async fn verified_state(table: &Table) -> Result<State> {
         }
     }
     if state.is_latest {
-        // Compaction may have removed the tombstones that were rolled back, however recently the writer read them.
+        // Compaction may have removed the tombstones that were rolled back, however recently the writer read
+        // them.
         state.current_ms = 0;
     }
     Ok(state)

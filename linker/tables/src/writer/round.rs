@@ -34,8 +34,8 @@ pub struct Round<'a> {
 pub trait Observer: Send + Sync {
     fn progress(&self, so_far: &Written);
 
-    /// With `erase.tombstones`, receives the keys and timestamps before their offsets commit. After a failed commit,
-    /// it receives them again.
+    /// With `erase.tombstones`, receives the keys and timestamps before their offsets commit. After a failed
+    /// commit, it receives them again.
     fn tombstones(&self, keys: Vec<(Bytes, i64)>) -> BoxFuture<'_, Result<()>>;
 }
 
@@ -88,11 +88,13 @@ impl Writer {
             reading.run(self).await?;
 
             let Reading { mut state, output, mut written, key_prefixes, has_holes, failure, .. } = reading;
-            // Fetches address the topic by name, so they may have reached a topic that was created in the meantime.
+            // Fetches address the topic by name, so they may have reached a topic that was created in the
+            // meantime.
             if let Some(gap) = check_identity(&state, &round.topic.describe().await?)?.first() {
                 return Err(gap.halt(&self.rules.file().table));
             }
-            // A tombstone that was produced after `current_ms` stays in the log for at least `delete.retention.ms`.
+            // A tombstone that was produced after `current_ms` stays in the log for at least
+            // `delete.retention.ms`.
             let is_late = info
                 .compaction
                 .is_some_and(|topic| env.now_ms() - state.current_ms >= topic.delete_retention_ms);

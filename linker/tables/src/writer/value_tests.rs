@@ -66,7 +66,8 @@ async fn an_extreme_value_has_the_partition_of_the_specification_or_is_invalid()
     let timestamp = json!({ "type": "long", "logicalType": "timestamp-micros" });
     let millis = json!({ "type": "long", "connect.name": "io.debezium.time.Timestamp" });
     let date = json!({ "type": "int", "logicalType": "date" });
-    // In `java.time`, the infinity is 294247-01-10, the first timestamp is -290308-12-21, and the last date is 5881580-07-11.
+    // In `java.time`, the infinity is 294247-01-10, the first timestamp is -290308-12-21, and the last date
+    // is 5881580-07-11.
     for (field, schema, value, expected) in [
         ("day(value)", &timestamp, INFINITY, Some(106_751_991)),
         ("day(value)", &millis, INFINITY, Some(106_751_991)),

@@ -1,7 +1,8 @@
 //! Every gate's printed fix makes that gate pass.
 //!
-//! The test reads a fix as a user does. It edits the plan as the text says, and links the result with the real reader. An action on
-//! a cluster is modelled by its effect on the observations. The scenario `printed_fixes_make_their_gates_pass` uses real clusters.
+//! The test reads a fix as a user does. It edits the plan as the text says, and links the result with the
+//! real reader. An action on a cluster is modelled by its effect on the observations. The scenario
+//! `printed_fixes_make_their_gates_pass` uses real clusters.
 
 use regex::{Captures, Regex};
 use serde_json::{Value, json};

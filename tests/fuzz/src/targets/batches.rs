@@ -1,5 +1,5 @@
-//! No bytes make the batch views, the record iterator, compaction or the conversion of old formats panic or exceed their
-//! budget, with right checksums too.
+//! No bytes make the batch views, the record iterator, compaction or the conversion of old formats panic or
+//! exceed their budget, with right checksums too.
 
 use bytes::{Bytes, BytesMut};
 use towpath_wire::batch::{

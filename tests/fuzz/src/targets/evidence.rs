@@ -1,7 +1,7 @@
 //! No bundle makes the verifier or the report panic.
 //!
-//! A fuzzer cannot guess hashes, but the author of a bundle can compute them. So the input is also read as one body per line, and
-//! those bodies are chained and signed.
+//! A fuzzer cannot guess hashes, but the author of a bundle can compute them. So the input is also read as
+//! one body per line, and those bodies are chained and signed.
 
 use towpath_plans::evidence::{Body, Chain, Signer, export, verify, verify_bytes};
 use towpath_wording::report::report;

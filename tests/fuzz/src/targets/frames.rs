@@ -1,7 +1,9 @@
-//! A message that passes the guard decodes, and no bytes make the parsers of request heads, private APIs and group metadata panic.
+//! A message that passes the guard decodes, and no bytes make the parsers of request heads, private APIs and
+//! group metadata panic.
 //!
-//! Input: side (one byte), API key (one byte), version (one byte), body. A side above 127 takes the body as entropy
-//! for a message of the right shape, so that the fuzzer need not guess lengths, and flips its last bytes into it.
+//! Input: side (one byte), API key (one byte), version (one byte), body. A side above 127 takes the body as
+//! entropy for a message of the right shape, so that the fuzzer need not guess lengths, and flips its last
+//! bytes into it.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;

@@ -1,4 +1,5 @@
-//! No file makes the readers of plans and of table files panic, and an accepted plan has the same hash after the journal has stored it.
+//! No file makes the readers of plans and of table files panic, and an accepted plan has the same hash after
+//! the journal has stored it.
 
 use towpath_plans::Plan;
 use towpath_plans::model::{PlanFile, check_plans, decode};

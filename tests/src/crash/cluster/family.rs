@@ -1,4 +1,5 @@
-//! The linked family of a run: its source, its linking service, and the cutovers and rollbacks that meet the faults.
+//! The linked family of a run: its source, its linking service, and the cutovers and rollbacks that meet the
+//! faults.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,7 +19,8 @@ use crate::process::output_of;
 
 pub const TOPIC: &str = "views";
 pub const GROUP: &str = "ranker";
-/// After a takeover the target cannot distinguish forwarded records from direct writes, and the run has none of those.
+/// After a takeover the target cannot distinguish forwarded records from direct writes, and the run has none
+/// of those.
 const MOVES: [&str; 4] = [
     "cutover views --group ranker",
     "cutover views --producers --accept-direct",
@@ -75,7 +77,8 @@ impl Family {
         self.towpath(MOVES[self.moves % MOVES.len()]).await
     }
 
-    /// A fault may block or interrupt a move. Once the fault is over, repeating the command must complete the move.
+    /// A fault may block or interrupt a move. Once the fault is over, repeating the command must complete the
+    /// move.
     pub async fn complete_move(
         &mut self,
         first_attempt: Result<()>,

@@ -13,7 +13,8 @@ use super::network::{CLIENTS, Network, STORE, WAL_STORE, host_of};
 use super::supervisor::Supervisor;
 use crate::brokers::led_by;
 
-/// Longer than the detection of a failure and the takeover, so that a short fault ends in any of their phases.
+/// Longer than the detection of a failure and the takeover, so that a short fault ends in any of their
+/// phases.
 const SHORT_MAX_MS: u64 = 4_000;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_MAX: Duration = Duration::from_secs(3);
@@ -39,7 +40,8 @@ pub enum Fault {
     CutPair,
     CutStore,
     CutWalStore,
-    /// No broker reaches the WAL store. Short, but often long enough for the brokers to upload their records and stop serving.
+    /// No broker reaches the WAL store. Short, but often long enough for the brokers to upload their records
+    /// and stop serving.
     WalStoreOutage,
 }
 

@@ -1,4 +1,5 @@
-//! What the idempotent producers, the consumers and the observer of offsets saw, and its checks. It does no I/O.
+//! What the idempotent producers, the consumers and the observer of offsets saw, and its checks. It does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

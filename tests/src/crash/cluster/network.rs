@@ -1,4 +1,5 @@
-//! The network of a run: one namespace for each broker, on a bridge in the namespace of the clients and the store.
+//! The network of a run: one namespace for each broker, on a bridge in the namespace of the clients and the
+//! store.
 
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;

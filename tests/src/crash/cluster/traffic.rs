@@ -1,7 +1,7 @@
 //! The clients without transactions: Java and librdkafka producers and consumers, and an observer of offsets.
 //!
-//! Both producers write to the cluster: to the linked topic, and to a topic of its own. A classic group consumes the
-//! linked topic with one member on each side, and a KIP-848 group consumes the other topic.
+//! Both producers write to the cluster: to the linked topic, and to a topic of its own. A classic group
+//! consumes the linked topic with one member on each side, and a KIP-848 group consumes the other topic.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -197,7 +197,8 @@ async fn run_consumer(
     bail!("a consumer of {group} exited")
 }
 
-/// Polls the committed offsets of all groups, and the high watermarks of [`TOPIC`]. Requests fail during faults.
+/// Polls the committed offsets of all groups, and the high watermarks of [`TOPIC`]. Requests fail during
+/// faults.
 async fn observe(client: client::Client, partitions: i32, shared: Arc<Mutex<Shared>>) -> Result<()> {
     let partitions: Vec<_> = (0..partitions).map(|index| TopicPartition::new(TOPIC, index)).collect();
     loop {

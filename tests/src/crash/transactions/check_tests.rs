@@ -16,7 +16,8 @@ struct Run {
 }
 
 impl Run {
-    /// A producer's transaction with one record in each topic. The broker shows the records that `shown` marks.
+    /// A producer's transaction with one record in each topic. The broker shows the records that `shown`
+    /// marks.
     fn produce(&mut self, decision: Decision, shown: [bool; 2]) -> Seen {
         self.add(None, decision, &[(ORDERS, None, shown[0]), (COPIES, None, shown[1])])
     }

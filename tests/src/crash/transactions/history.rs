@@ -60,7 +60,8 @@ impl fmt::Display for TransactionId {
     }
 }
 
-/// Identifies a record, and determines its key and value. A worker writes its records in the order of their ids.
+/// Identifies a record, and determines its key and value. A worker writes its records in the order of their
+/// ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordId {
     pub transaction: TransactionId,

@@ -1,5 +1,5 @@
-//! A worker with librdkafka, which predates KIP-890 part 2. As a loop, it is a member of a consumer group, and only
-//! its generation keeps it from committing for partitions that it has lost (KIP-447).
+//! A worker with librdkafka, which predates KIP-890 part 2. As a loop, it is a member of a consumer group,
+//! and only its generation keeps it from committing for partitions that it has lost (KIP-447).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -202,7 +202,8 @@ impl Member {
         {
             inputs.push(Input { partition: message.partition(), offset: message.offset() });
         }
-        // A member that has lost its partitions has no generation, and the broker could not reject its offsets.
+        // A member that has lost its partitions has no generation, and the broker could not reject its
+        // offsets.
         let is_owner = self.assignment() == assignment
             && assignment >= self.first_valid_assignment
             && self.consumer.assignment()?.count() > 0

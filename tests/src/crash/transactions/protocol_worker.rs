@@ -1,5 +1,5 @@
-//! A worker with the harness's own producer. Besides commits and aborts, it abandons transactions, lets them time out,
-//! and continues them after it has been fenced.
+//! A worker with the harness's own producer. Besides commits and aborts, it abandons transactions, lets them
+//! time out, and continues them after it has been fenced.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -88,7 +88,8 @@ impl Session<'_> {
 
     async fn next_transaction(&self) -> Option<Transaction> {
         let Some(group) = self.worker.group() else { return Some(self.worker.random_transaction()) };
-        // Reading fails while the broker is down. A loop that never reads again fails the run's check of progress.
+        // Reading fails while the broker is down. A loop that never reads again fails the run's check of
+        // progress.
         let inputs = self.consume(group).await.unwrap_or_default();
         if inputs.is_empty() {
             self.worker.env.sleep(self.worker.pause()).await;

@@ -1,4 +1,5 @@
-//! A proxy between Kafka clients and one broker that delays, cuts off and repeats the requests of transactions.
+//! A proxy between Kafka clients and one broker that delays, cuts off and repeats the requests of
+//! transactions.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -33,7 +34,8 @@ pub struct RequestFaults {
     pub delayed: u64,
     /// The request arrived, and the client lost its connection instead of receiving the response.
     pub unanswered: u64,
-    /// The client lost its connection and retried. The request arrived later, on the old connection (KAFKA-17754).
+    /// The client lost its connection and retried. The request arrived later, on the old connection
+    /// (KAFKA-17754).
     pub late: u64,
     /// A copy of the request arrived on a new connection, after the response.
     pub repeated: u64,
@@ -171,10 +173,11 @@ impl Shared {
     }
 
     fn fault(&self, api: ApiKey, version: i16) -> Option<Fault> {
-        // Before KIP-890 part 2, nothing in a request names its transaction. A broker can recognize a late request
-        // by its connection, but not a copy on a new one.
+        // Before KIP-890 part 2, nothing in a request names its transaction. A broker can recognize a late
+        // request by its connection, but not a copy on a new one.
         let (may_be_late, may_repeat) = match api {
-            // Apache Kafka does not protect older clients from these: it tears transactions, and rejects correct batches.
+            // Apache Kafka does not protect older clients from these: it tears transactions, and rejects
+            // correct batches.
             ApiKey::EndTxn | ApiKey::TxnOffsetCommit if self.is_apache_kafka && version < 5 => (false, false),
             ApiKey::Produce if self.is_apache_kafka && version < 12 => (false, false),
             ApiKey::Produce | ApiKey::InitProducerId => (true, true),

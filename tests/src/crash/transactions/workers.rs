@@ -122,7 +122,8 @@ impl Workers {
                     });
                 }
                 Library::Librdkafka => {
-                    // Not a blocking task: a runtime waits for those, and a consumer without a broker closes slowly.
+                    // Not a blocking task: a runtime waits for those, and a consumer without a broker closes
+                    // slowly.
                     let (bootstrap, token) = (bootstrap.to_owned(), tasks.token());
                     std::thread::spawn(move || {
                         let result = librdkafka_worker::run(&mut worker, &bootstrap);

@@ -1,4 +1,5 @@
-//! A request of each API that asks for rights. What the requests would change is left as it is where the protocol has a way to try.
+//! A request of each API that asks for rights. What the requests would change is left as it is where the
+//! protocol has a way to try.
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -219,7 +220,8 @@ pub fn lists() -> Vec<Question> {
     ])
 }
 
-/// Requests that need a right on the cluster, or for which one will do. `name` is that of a topic and a group without ACLs.
+/// Requests that need a right on the cluster, or for which one will do. `name` is that of a topic and a group
+/// without ACLs.
 pub fn about_cluster(name: &str) -> Vec<Question> {
     let topic = || TopicName(text(name));
     let mut all = of_configs(BROKER, "1");

@@ -22,7 +22,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects from one of this machine's addresses, and logs in by PLAIN if there are a name and a password.
+    /// Connects from one of this machine's addresses, and logs in by PLAIN if there are a name and a
+    /// password.
     pub async fn open(
         from: Ipv4Addr,
         to: SocketAddr,
@@ -128,8 +129,8 @@ pub fn refusal(code: i16) -> String {
     refusals.iter().find(|error| error.code() == code).map(ToString::to_string).unwrap_or_default()
 }
 
-/// Of a response as `Debug` prints it: refusals, operations and names of ours, wherever they are. Clusters differ in the rest, as
-/// in the order of a list.
+/// Of a response as `Debug` prints it: refusals, operations and names of ours, wherever they are. Clusters
+/// differ in the rest, as in the order of a list.
 fn about_rights(response: &str) -> String {
     let mut told: Vec<String> = Vec::new();
     for field in response.split(['{', '}', ',']) {

@@ -1,6 +1,7 @@
 //! Towpath's logins to Apache Kafka from `client.properties` files: key stores, OAuth, IAM and Kerberos.
 //!
-//! A login that needs a cargo feature must work if the build has the feature, and must name the feature otherwise.
+//! A login that needs a cargo feature must work if the build has the feature, and must name the feature
+//! otherwise.
 
 pub mod secured;
 
@@ -235,7 +236,8 @@ async fn a_family_migrates(secured: &Secured, source: &Client, login: &str) {
     };
     mirrored(10).await;
     if login == "oauth" {
-        // Only the service is active. By its second renewal, the tokens of the first connections of both daemons have expired.
+        // Only the service is active. By its second renewal, the tokens of the first connections of both
+        // daemons have expired.
         let renewed = secured.tokens_issued.load(Ordering::SeqCst) + 2;
         let has_renewed =
             async || Ok((secured.tokens_issued.load(Ordering::SeqCst) >= renewed).then_some(()));

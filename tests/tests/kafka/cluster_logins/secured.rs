@@ -1,4 +1,5 @@
-//! One Apache Kafka with a listener for each kind of login, with its KDC, its token issuer and the clients' key stores.
+//! One Apache Kafka with a listener for each kind of login, with its KDC, its token issuer and the clients'
+//! key stores.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

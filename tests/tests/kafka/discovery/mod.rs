@@ -1,4 +1,5 @@
-//! `towpath discover` on Apache Kafka: from a `client.properties` file to a completed family, with no edit to a plan.
+//! `towpath discover` on Apache Kafka: from a `client.properties` file to a completed family, with no edit to
+//! a plan.
 
 #[path = "../../links/discovery/commands.rs"]
 mod commands;
@@ -110,7 +111,8 @@ async fn discover_proposes_seven_families_and_the_first_is_completed_from_its_ge
     estate.kafka.stop().await.unwrap();
 }
 
-/// Kafka 2.8 cannot list transactions, and reports no group types. 4.2 has the most recent versions of the requests.
+/// Kafka 2.8 cannot list transactions, and reports no group types. 4.2 has the most recent versions of the
+/// requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "starts two more versions of Kafka"]
 async fn discover_scans_the_oldest_and_the_newest_kafka_and_creates_nothing() {

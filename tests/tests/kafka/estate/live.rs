@@ -25,7 +25,8 @@ impl Writer {
     pub(super) fn start(bootstrap: &str) -> Writer {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", bootstrap).set("linger.ms", "5").set("broker.address.family", "v4");
-        // Few requests in flight, and no record twice: on a busy machine they would pile up until they time out.
+        // Few requests in flight, and no record twice: on a busy machine they would pile up until they time
+        // out.
         config.set("enable.idempotence", "true");
         let producer: ThreadedProducer<DefaultProducerContext> = config.create().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
@@ -39,7 +40,8 @@ impl Writer {
                     producer.send(record).map_err(|(error, _)| error).unwrap();
                     *ends.entry(partition).or_default() += 1;
                 }
-                // The workload's pace, not a wait for anything. Members commit after every record, and must keep up on a busy machine.
+                // The workload's pace, not a wait for anything. Members commit after every record, and must
+                // keep up on a busy machine.
                 std::thread::sleep(Duration::from_millis(50));
             }
             producer.flush(LIMIT).unwrap();

@@ -1,4 +1,5 @@
-//! A real Apache Kafka, Towpath's broker and the linking service in one process, with a writer and live groups.
+//! A real Apache Kafka, Towpath's broker and the linking service in one process, with a writer and live
+//! groups.
 
 mod live;
 mod sheet;
@@ -259,7 +260,8 @@ impl Estate {
         .unwrap();
     }
 
-    /// What the fence member committed before its last commit, by the journal: the last one may not have been applied.
+    /// What the fence member committed before its last commit, by the journal: the last one may not have been
+    /// applied.
     pub async fn source_positions(&self) -> BTreeMap<i32, i64> {
         wait::until("positions committed back", LIMIT, async || {
             let recorded = self.service().journal().recorded();

@@ -1,4 +1,5 @@
-//! Kafka Connect with an exactly-once source (KIP-618), which writes records and source offsets in one transaction.
+//! Kafka Connect with an exactly-once source (KIP-618), which writes records and source offsets in one
+//! transaction.
 
 use std::io::Write as _;
 

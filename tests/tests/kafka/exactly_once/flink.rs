@@ -1,4 +1,5 @@
-//! Flink's exactly-once sink, which commits a transaction for each checkpoint. Its client predates KIP-890 part 2.
+//! Flink's exactly-once sink, which commits a transaction for each checkpoint. Its client predates KIP-890
+//! part 2.
 
 use towpath_tests::java_program::{FLINK, Program};
 use towpath_tests::wait;

@@ -1,4 +1,5 @@
-//! Kafka Streams with `exactly_once_v2`, a repartition topic and a state store. Its client uses KIP-890 part 2.
+//! Kafka Streams with `exactly_once_v2`, a repartition topic and a state store. Its client uses KIP-890
+//! part 2.
 
 use anyhow::Result;
 use towpath_tests::java_program::Program;

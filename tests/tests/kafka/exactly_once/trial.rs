@@ -108,7 +108,8 @@ impl Trial {
         })
     }
 
-    /// Waits for `count` outputs. Returns all committed outputs, by partition and offset, as read after another kill.
+    /// Waits for `count` outputs. Returns all committed outputs, by partition and offset, as read after
+    /// another kill.
     pub async fn finish(mut self, count: usize) -> Result<Vec<Pair>> {
         self.await_output(count).await?;
         // A duplicate could still be in an open transaction.

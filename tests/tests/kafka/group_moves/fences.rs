@@ -1,4 +1,5 @@
-//! The fence at the source: which clients it keeps out, what a rebalance does to it, how it leaves, and when it lapses.
+//! The fence at the source: which clients it keeps out, what a rebalance does to it, how it leaves, and when
+//! it lapses.
 
 use std::collections::BTreeMap;
 
@@ -102,7 +103,7 @@ async fn a_rebalance_that_leaves_the_fence_in_its_group_is_no_lapse() {
     // A second member's join is answered when the first has joined again, as its heartbeat asks it to.
     let kept_up = async {
         loop {
-            assert_eq!(own.heartbeat(&held).await.unwrap(), Membership::Stands);
+            assert_eq!(own.heartbeat(&held).await.unwrap(), Membership::Present);
         }
     };
     let joined = tokio::select! {
@@ -111,10 +112,10 @@ async fn a_rebalance_that_leaves_the_fence_in_its_group_is_no_lapse() {
     };
     assert!(joined.generation > held.generation);
     other.leave(Some(&joined), "a test").await.unwrap();
-    assert_eq!(own.heartbeat(&held).await.unwrap(), Membership::Stands);
+    assert_eq!(own.heartbeat(&held).await.unwrap(), Membership::Present);
     // After a restart the journal's generation is all that is known.
     let restarted = fence("towpath-fence-views");
-    assert_eq!(restarted.heartbeat(&held).await.unwrap(), Membership::Stands);
+    assert_eq!(restarted.heartbeat(&held).await.unwrap(), Membership::Present);
     restarted.leave(Some(&held), "a test").await.unwrap();
     assert!(matches!(own.heartbeat(&held).await.unwrap(), Membership::Gone(_)));
     Pool::shared().give_back(kafka);
@@ -130,7 +131,7 @@ async fn a_fence_leaves_by_its_own_member_id_and_a_newer_one_stays() {
     assert!(matches!(old.heartbeat(&before).await.unwrap(), Membership::Gone(_)));
     let other = old.leave(Some(&before), "a test").await.unwrap();
     assert_eq!(other.map(|other| other.member_id), Some(now.member_id.clone()));
-    assert_eq!(new.heartbeat(&now).await.unwrap(), Membership::Stands);
+    assert_eq!(new.heartbeat(&now).await.unwrap(), Membership::Present);
     // Without a member id it leaves by instance id, whichever member holds that.
     assert_eq!(old.leave(None, "a test").await.unwrap(), None);
     assert_eq!(new.describe_group().await.unwrap().fence, None);

@@ -1,4 +1,5 @@
-//! Groups of a type that DescribeGroups reports as missing: streams groups (KIP-1071) and share groups (KIP-932).
+//! Groups of a type that DescribeGroups reports as missing: streams groups (KIP-1071) and share groups
+//! (KIP-932).
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -12,7 +13,8 @@ use towpath_wire::client::admin::{find_coordinator, list_groups, share_group_off
 use super::positions::commit;
 use crate::estate::{Estate, FAMILY, GROUP, LIMIT, TOPIC, fill, request, without_successors};
 
-// The client has no schemas for the heartbeats of these groups, so the test encodes them, in the flexible format (KIP-482).
+// The client has no schemas for the heartbeats of these groups, so the test encodes them, in the flexible
+// format (KIP-482).
 const NULL: &[u8] = &[0];
 const NO_TAGS: &[u8] = &[0];
 const EMPTY_ARRAY: &[u8] = &[1];

@@ -27,7 +27,8 @@ pub async fn start(folder: &Path, name: &str, bootstrap: &str, guarantee: &str) 
     Process::spawn(name, java, &Output::File(folder.join(format!("{name}.log"))))
 }
 
-/// The folder with the jar of Kafka Streams and the compiled application. The store is in memory, so RocksDB is not needed.
+/// The folder with the jar of Kafka Streams and the compiled application. The store is in memory, so RocksDB
+/// is not needed.
 async fn build(jars: &Path) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     SOURCE.hash(&mut hasher);

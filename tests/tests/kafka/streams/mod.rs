@@ -1,4 +1,5 @@
-//! A real Kafka Streams application is moved while its input is produced at the source, and counts every record once.
+//! A real Kafka Streams application is moved while its input is produced at the source, and counts every
+//! record once.
 
 pub mod application;
 

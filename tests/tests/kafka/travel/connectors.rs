@@ -26,7 +26,8 @@ struct Estate {
 }
 
 impl Estate {
-    /// The source has offsets 10 to 19, which are 0 to 9 on the target. The connectors `sink` and `feed` run on the source.
+    /// The source has offsets 10 to 19, which are 0 to 9 on the target. The connectors `sink` and `feed` run
+    /// on the source.
     async fn start() -> Estate {
         let clusters = Clusters::start().await;
         let views = TopicPartition::new("views", 0);

@@ -1,5 +1,5 @@
-//! What travels with a family besides its records: schemas, connectors and quotas. The tests run `towpath` as a user does.
-//! They need no JVM, but start too many processes for the fast tier.
+//! What travels with a family besides its records: schemas, connectors and quotas. The tests run `towpath` as
+//! a user does. They need no JVM, but start too many processes for the fast tier.
 
 mod connectors;
 #[path = "../../links/kafka_target/proxy.rs"]
@@ -89,7 +89,8 @@ struct Towpath {
 }
 
 impl Towpath {
-    /// Starts a command. Its result is the exit code and the output, with each run of white space as one space.
+    /// Starts a command. Its result is the exit code and the output, with each run of white space as one
+    /// space.
     fn begin(&self, line: &str) -> tokio::task::JoinHandle<(i32, String)> {
         let mut command = Command::new(built("towpath").unwrap());
         command.args(line.split(' ')).current_dir(self.service.folder());

@@ -1,4 +1,5 @@
-//! A model of one context of Confluent Schema Registry, after `KafkaSchemaRegistry.register` and `setMode` and its REST resources.
+//! A model of one context of Confluent Schema Registry, after `KafkaSchemaRegistry.register` and `setMode`
+//! and its REST resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

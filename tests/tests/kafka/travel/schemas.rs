@@ -27,7 +27,8 @@ struct Estate {
 }
 
 impl Estate {
-    /// The group `ranker` has a committed offset. Schema 1 belongs to another topic, and differs between the registries.
+    /// The group `ranker` has a committed offset. Schema 1 belongs to another topic, and differs between the
+    /// registries.
     async fn start() -> Estate {
         Estate::start_in("").await
     }
@@ -280,7 +281,8 @@ async fn the_subjects_of_a_completed_family_stay_writable_when_another_family_sh
         .await;
     target.model().compatibility.insert("orders-value".into(), "FULL".into());
 
-    // The topic shares id 7, has a record with an id of `orders` alone, and references a version that `money` lacks on the target.
+    // The topic shares id 7, has a record with an id of `orders` alone, and references a version that `money`
+    // lacks on the target.
     source.model().add("views-value", 1, 7, avro("Key"));
     source.model().add("money", 2, 42, avro("NewMoney"));
     source.model().add("views-value", 2, 43, priced(2));

@@ -22,7 +22,8 @@ pub enum Fault {
     Unanswered(&'static str),
     /// It fails with a message that repeats the request, as Connect's messages can.
     Rejected(&'static str),
-    /// A stop times out and stays in the queue. It takes effect before the next stop, or after the next resume.
+    /// A stop times out and stays in the queue. It takes effect before the next stop, or after the next
+    /// resume.
     QueuedStop,
 }
 
@@ -42,7 +43,8 @@ pub struct Workers {
     pub fault: Option<Fault>,
     pub has_queued_stop: bool,
     pub worker_id: String,
-    /// The next connector that is resumed commits these offsets, is reported as running a few times, and fails.
+    /// The next connector that is resumed commits these offsets, is reported as running a few times, and
+    /// fails.
     pub fails_at: Option<Vec<Value>>,
     pub polls_until_failure: Option<u8>,
     pub overlap: Arc<Mutex<Overlap>>,

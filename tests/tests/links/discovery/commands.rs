@@ -29,7 +29,8 @@ pub async fn discover(folder: &Path, arguments: &str) -> Discovery {
         .unwrap()
 }
 
-/// Adds the ACLs that `kafka-acls.sh --add` would add for these arguments, and waits until the broker has them.
+/// Adds the ACLs that `kafka-acls.sh --add` would add for these arguments, and waits until the broker has
+/// them.
 pub async fn add_acls(admin: &Client, arguments: &str) {
     let words: Vec<&str> = arguments.split(' ').map(|word| word.trim_matches('\'')).collect();
     let values = |flag: &str| -> Vec<&str> {
@@ -75,7 +76,8 @@ pub async fn add_acls(admin: &Client, arguments: &str) {
     listed.await.unwrap();
 }
 
-/// Scans and runs the printed commands until nothing is hidden. A topic must be visible before its other permissions are checked.
+/// Scans and runs the printed commands until nothing is hidden. A topic must be visible before its other
+/// permissions are checked.
 pub async fn grant_what_is_printed(admin: &Client, folder: &Path, arguments: &str) -> Discovery {
     for _ in 0..2 {
         let gaps = discover(folder, arguments).await.inventory.gaps;

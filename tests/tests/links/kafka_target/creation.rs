@@ -1,4 +1,5 @@
-//! Mirror topics keep the source's durability and retention, and their creation spares the target's controller.
+//! Mirror topics keep the source's durability and retention, and their creation spares the target's
+//! controller.
 
 use towpath_api::{Request, exit};
 use towpath_linker::producers::Direct;

@@ -20,8 +20,8 @@ impl Estate {
 async fn link_names_a_cooperative_member_that_waits_and_the_member_gets_no_record() {
     let estate = Estate::start(&[]).await;
     produce(&estate.source.client, &partition(), 10).await.unwrap();
-    // librdkafka joins only if one of its topics exists, and subscribes only to that one. Outside the plan, the topic would make
-    // the member another application's.
+    // librdkafka joins only if one of its topics exists, and subscribes only to that one. Outside the plan,
+    // the topic would make the member another application's.
     for cluster in [&estate.source, &estate.target] {
         create_topic(&cluster.client, NewTopic::new("other", 1)).await.unwrap();
     }

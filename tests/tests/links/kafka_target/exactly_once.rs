@@ -1,4 +1,5 @@
-//! The committed offsets of a transactional application, with open transactions and with input that is mirrored in both directions.
+//! The committed offsets of a transactional application, with open transactions and with input that is
+//! mirrored in both directions.
 
 use std::time::Duration;
 

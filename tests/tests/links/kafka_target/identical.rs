@@ -34,7 +34,8 @@ const IDENTICAL: &str = "offsets: identical";
 /// The bundled broker reports its producer ID expiry as Kafka did before 3.4.
 const KEEPS_MARKERS: (&str, &str) = ("delete.retention.ms", "604800000");
 
-/// The source has ten records from `start` on. Like most Kafka clusters, both sides deny the service WriteTxnMarkers.
+/// The source has ten records from `start` on. Like most Kafka clusters, both sides deny the service
+/// WriteTxnMarkers.
 async fn starting_at(start: i64, configs: &[(&str, &str)]) -> Estate {
     let estate = Estate::start(configs).await;
     estate.source.rules.lock().denies_markers = true;

@@ -1,4 +1,5 @@
-//! The evidence accounts for every offset of both clusters, and counts only the redeliveries that can have happened.
+//! The evidence accounts for every offset of both clusters, and counts only the redeliveries that can have
+//! happened.
 
 use std::collections::BTreeMap;
 
@@ -150,7 +151,8 @@ async fn an_accepted_loss_is_counted_as_lost() {
     estate.stop().await;
 }
 
-/// Writes `originals` to the target, and plays a link that copies them as `copies`. Returns the diff's samples.
+/// Writes `originals` to the target, and plays a link that copies them as `copies`. Returns the diff's
+/// samples.
 async fn differences_of_copy(
     estate: &Estate,
     originals: &[(&str, &str)],

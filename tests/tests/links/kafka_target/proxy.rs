@@ -1,5 +1,5 @@
-//! A bundled broker behind a proxy that hides its private APIs, so that the link treats it as a Kafka cluster. [`Rules`] add
-//! what Kafka clusters do and the bundled broker does not.
+//! A bundled broker behind a proxy that hides its private APIs, so that the link treats it as a Kafka
+//! cluster. [`Rules`] add what Kafka clusters do and the bundled broker does not.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -62,7 +62,8 @@ pub struct Rules {
     pub session_ms_max: Option<i32>,
     /// Configs that a policy requires of new topics.
     pub required: Vec<&'static str>,
-    /// `max.message.bytes` of a cluster with `compression.type=uncompressed`, counting only the values of records.
+    /// `max.message.bytes` of a cluster with `compression.type=uncompressed`, counting only the values of
+    /// records.
     pub uncompressed_bytes_max: Option<usize>,
     /// A connection's next request is handled while its JoinGroup waits, as by Redpanda and AutoMQ.
     pub reads_ahead: bool,

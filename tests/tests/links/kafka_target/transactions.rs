@@ -1,6 +1,7 @@
 //! A group moves while a producer has a transaction open on the source.
 //!
-//! The tests write the source's topic with MirrorAppend, so that they control the offsets and timestamps of each transaction.
+//! The tests write the source's topic with MirrorAppend, so that they control the offsets and timestamps of
+//! each transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! A running service conforms to the OpenAPI document that it serves, on every route and for every kind of outcome.
+//! A running service conforms to the OpenAPI document that it serves, on every route and for every kind of
+//! outcome.
 
 mod client;
 

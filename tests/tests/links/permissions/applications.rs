@@ -1,4 +1,5 @@
-//! From `discover` to the instruction to redeploy, with a Kafka cluster as the target that does not know the applications yet.
+//! From `discover` to the instruction to redeploy, with a Kafka cluster as the target that does not know the
+//! applications yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +91,8 @@ impl Clusters {
         .await
     }
 
-    /// Starts the service that `discover` has configured, with the permissions that it needs. Also returns the plan.
+    /// Starts the service that `discover` has configured, with the permissions that it needs. Also returns
+    /// the plan.
     async fn serve(&self) -> (Arc<Service>, String) {
         self.discover(&self.target.address).await.unwrap();
         self.run("plan permissions plans/views.yaml --apply --source-admin source-admin --target-admin target-admin")

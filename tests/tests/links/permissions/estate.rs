@@ -1,4 +1,5 @@
-//! Two clusters that check ACLs, and a service between them that has only what `towpath plan permissions` prints.
+//! Two clusters that check ACLs, and a service between them that has only what `towpath plan permissions`
+//! prints.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -76,7 +77,8 @@ pub struct Estate {
 }
 
 impl Estate {
-    /// Creates the topic and the group, and grants what is not optional. `group_settings` continue the group's entry in the plan.
+    /// Creates the topic and the group, and grants what is not optional. `group_settings` continue the
+    /// group's entry in the plan.
     pub async fn start(
         folder: &Path,
         source: Cluster,

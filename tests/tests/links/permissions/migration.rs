@@ -1,4 +1,5 @@
-//! A whole migration. Before each command, each permission that it needs is removed in turn, and its dry run must name it.
+//! A whole migration. Before each command, each permission that it needs is removed in turn, and its dry run
+//! must name it.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! What `towpath plan permissions` prints is enough for a migration, and a dry run names each permission that is missing.
+//! What `towpath plan permissions` prints is enough for a migration, and a dry run names each permission that
+//! is missing.
 
 mod applications;
 pub mod estate;

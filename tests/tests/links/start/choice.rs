@@ -117,8 +117,9 @@ fn start_of(estate: &Estate, topic: &str) -> i64 {
     estate.service.family(FAMILY).unwrap().link.mirror.partition(&first(topic)).unwrap().replicator.start
 }
 
-/// Creates a topic with one offset for each character: a lower-case letter is a transactional record of that producer, the upper-case
-/// letter is its commit marker, and a dot is an ordinary record. `old` is two hours old.
+/// Creates a topic with one offset for each character: a lower-case letter is a transactional record of that
+/// producer, the upper-case letter is its commit marker, and a dot is an ordinary record. `old` is two hours
+/// old.
 async fn write_transactions(estate: &Estate, name: &str, old: &str, new: &str) {
     let source_topic_id = Uuid::from_u128(7);
     let topic = NewTopic::new(name, 1)

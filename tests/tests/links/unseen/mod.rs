@@ -1,4 +1,5 @@
-//! Consumers and faults that a plan does not show: each is reported, and blocks the command that would harm it.
+//! Consumers and faults that a plan does not show: each is reported, and blocks the command that would harm
+//! it.
 
 mod complete;
 mod cutover;

@@ -1,4 +1,5 @@
-//! The client for Azure Blob Storage, configured by the usual environment variables. Its put-if-absent is `If-None-Match: *`.
+//! The client for Azure Blob Storage, configured by the usual environment variables. Its put-if-absent is
+//! `If-None-Match: *`.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Requests to a bucket that `object_store` does not offer, such as those for its versioning state and lifecycle rules.
+//! Requests to a bucket that `object_store` does not offer, such as those for its versioning state and
+//! lifecycle rules.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Evaluates the lifecycle rules that apply to the store at `url`. Returns `None` if the store is not in a bucket.
+/// Evaluates the lifecycle rules that apply to the store at `url`. Returns `None` if the store is not in a
+/// bucket.
 pub async fn check_lifecycle(url: &str) -> Option<Lifecycle> {
     check_lifecycle_in(url, &process_environment()).await
 }

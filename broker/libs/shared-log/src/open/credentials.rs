@@ -1,7 +1,7 @@
 //! Refreshes temporary credentials in the background.
 //!
-//! The providers of `object_store` discard a credential five minutes before it expires. From then on, every request waits for the
-//! credential service, and fails with it.
+//! The providers of `object_store` discard a credential five minutes before it expires. From then on, every
+//! request waits for the credential service, and fails with it.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::advice;
 
-/// The provider responds from its cache until the credential is about to expire, so a poll rarely sends a request.
+/// The provider responds from its cache until the credential is about to expire, so a poll rarely sends a
+/// request.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A provider does not reveal the expiry, but it begins to refresh at most this long before.
 const USABLE_FOR: Duration = Duration::from_secs(300);

@@ -1,6 +1,6 @@
-//! A local folder as an object store. Large objects are written with direct I/O, so that they do not evict what is
-//! read from the page cache, and in pieces, so that other writes wait for one piece at most. Everything else is
-//! `object_store`'s own.
+//! A local folder as an object store. Large objects are written with direct I/O, so that they do not evict
+//! what is read from the page cache, and in pieces, so that other writes wait for one piece at most.
+//! Everything else is `object_store`'s own.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -23,8 +23,8 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::disk_pace::{DiskPace, PIECE_BYTES_MAX as PIECE_BYTES};
 
-/// Direct I/O needs the buffer's address, the file offset and the size to be multiples of the disk's block size. No
-/// disk has larger blocks.
+/// Direct I/O needs the buffer's address, the file offset and the size to be multiples of the disk's block
+/// size. No disk has larger blocks.
 const ALIGNMENT: usize = 4096;
 
 /// The root of a volume has this folder, which only the superuser can read.
@@ -39,8 +39,8 @@ pub(super) struct Folder {
     identity: (u64, u64),
     /// Keeps the file system busy, so that only a forced or lazy unmount succeeds.
     _opened: File,
-    /// The conditional puts that have not succeeded. Their writers read the object back to learn the outcome, but a file is visible
-    /// before its directory entry is durable.
+    /// The conditional puts that have not succeeded. Their writers read the object back to learn the outcome,
+    /// but a file is visible before its directory entry is durable.
     in_doubt: Mutex<BTreeSet<Path>>,
 }
 
@@ -53,7 +53,8 @@ impl Folder {
         Ok(Folder { files, root: folder.to_owned(), identity, _opened: opened, in_doubt: Mutex::default() })
     }
 
-    /// `LocalFileSystem` would create a missing root again, or write to the disk below a mount point, where no recovery looks.
+    /// `LocalFileSystem` would create a missing root again, or write to the disk below a mount point, where
+    /// no recovery looks.
     async fn check_root(&self) -> Result<()> {
         let is_replaced = match tokio::fs::metadata(&self.root).await {
             // A file in its place fails each request by itself.

@@ -1,5 +1,5 @@
-//! The client for Google Cloud Storage, configured by the usual environment variables. Its put-if-absent is the precondition
-//! `x-goog-if-generation-match: 0`.
+//! The client for Google Cloud Storage, configured by the usual environment variables. Its put-if-absent is
+//! the precondition `x-goog-if-generation-match: 0`.
 
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey};
 use towpath_env::Problem;

@@ -10,11 +10,12 @@ use url::Url;
 
 /// Time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for one request, body included: a 64 MiB segment at 2 MiB/s just fits. Callers with small requests, or
-/// on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the probe.
+/// Time limit for one request, body included: a 64 MiB segment at 2 MiB/s just fits. Callers with small
+/// requests, or on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the
+/// probe.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(32);
-/// The client's own retries (503, 429). Few: callers retry within their own limits and resolve unknown outcomes, which
-/// the client cannot.
+/// The client's own retries (503, 429). Few: callers retry within their own limits and resolve unknown
+/// outcomes, which the client cannot.
 const CLIENT_RETRIES: usize = 2;
 /// The client starts no retry later than this.
 const CLIENT_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +40,8 @@ fn options_with(is_plain_http: bool, has_authorities: bool) -> Result<ClientOpti
             "install ca-certificates, or set SSL_CERT_FILE (for S3 also AWS_CA_BUNDLE) to a PEM file",
         ));
     }
-    // The verifier of the system's authorities cannot be built without any, although plain HTTP never uses it.
+    // The verifier of the system's authorities cannot be built without any, although plain HTTP never uses
+    // it.
     Ok(base_options(is_plain_http).with_no_system_certificates(!has_authorities))
 }
 

@@ -1,4 +1,5 @@
-//! The region and the encryption of a store, as its response headers report them. `object_store` does not expose these headers.
+//! The region and the encryption of a store, as its response headers report them. `object_store` does not
+//! expose these headers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +78,8 @@ pub async fn locate_store_in(
     if let Some(bucket) = url.strip_prefix("s3://").and_then(|rest| rest.split('/').next())
         && !noted.lock().headers.contains_key(REGION)
     {
-        // The empty path makes this a HeadBucket request. S3 reports the region even if it denies the request.
+        // The empty path makes this a HeadBucket request. S3 reports the region even if it denies the
+        // request.
         let bucket = open(&format!("s3://{bucket}"), environment, connector).await?;
         let _ = bucket.head(&Path::default()).await;
     }

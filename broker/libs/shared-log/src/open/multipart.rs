@@ -23,7 +23,8 @@ struct Upload {
     initiated: Option<String>,
 }
 
-/// The key and the RFC 3339 start time of each upload below `folder`. The bucket's URL and `folder` end in a slash.
+/// The key and the RFC 3339 start time of each upload below `folder`. The bucket's URL and `folder` end in a
+/// slash.
 ///
 /// # Errors
 /// The store denies the request, or does not support it.

@@ -52,13 +52,14 @@ pub(super) fn builder(bucket: &str, environment: &[(String, String)]) -> Result<
     Ok(builder.with_bucket_name(bucket).with_client_options(client).with_retry(http::retry()))
 }
 
-/// The client expects the bucket in the endpoint's host name; people configure the store's own host, as they do for
-/// other tools.
+/// The client expects the bucket in the endpoint's host name; people configure the store's own host, as they
+/// do for other tools.
 fn hosted(mut endpoint: Url, bucket: &str) -> Url {
     let host = endpoint.host_str().unwrap_or_default();
     if !host.starts_with(&format!("{bucket}.")) {
         let named = format!("{bucket}.{host}");
-        // Fails only for a name that cannot be part of a host name, and the store refuses such a bucket itself.
+        // Fails only for a name that cannot be part of a host name, and the store refuses such a bucket
+        // itself.
         let _ = endpoint.set_host(Some(&named));
     }
     endpoint

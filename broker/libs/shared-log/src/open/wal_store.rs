@@ -1,4 +1,5 @@
-//! The settings of a broker's separate WAL store, which may be in another account or at another endpoint than its main store.
+//! The settings of a broker's separate WAL store, which may be in another account or at another endpoint than
+//! its main store.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ const AZURE_KEYS: [&str; 6] = [
     "AZURE_STORAGE_SAS_TOKEN",
 ];
 
-/// The process's environment, in which each `TOWPATH_WAL_NAME` replaces `NAME`. An empty value removes the variable.
+/// The process's environment, in which each `TOWPATH_WAL_NAME` replaces `NAME`. An empty value removes the
+/// variable.
 pub fn wal_store_environment(url: &str) -> Vec<(String, String)> {
     with_overrides(url, process_environment())
 }
@@ -42,8 +44,8 @@ fn with_overrides(url: &str, environment: Vec<(String, String)>) -> Vec<(String,
     all.into_iter().filter(|(name, value)| !value.is_empty() && !name.starts_with(PREFIX)).collect()
 }
 
-/// If the WAL store has its own account, removes the endpoint and the keys of the main account. The WAL store stays in the
-/// same Azure cloud, because an account with its name in another cloud belongs to somebody else.
+/// If the WAL store has its own account, removes the endpoint and the keys of the main account. The WAL store
+/// stays in the same Azure cloud, because an account with its name in another cloud belongs to somebody else.
 fn leave_azure_account(all: &mut BTreeMap<String, String>) {
     let account = azure_setting(all, PREFIX, &AZURE_ACCOUNTS, "AccountName");
     if account.is_none() || account == azure_setting(all, "", &AZURE_ACCOUNTS, "AccountName") {

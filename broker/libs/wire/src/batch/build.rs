@@ -11,8 +11,8 @@ const CONTROL_VERSION: i16 = 0;
 
 /// Builds one v2 batch: for internal topics, control markers and conversion from old formats.
 ///
-/// Offsets count up from the base offset unless set by [`BatchBuilder::append_at`]. Each record is encoded when it is
-/// appended, so the builder holds the records once.
+/// Offsets count up from the base offset unless set by [`BatchBuilder::append_at`]. Each record is encoded
+/// when it is appended, so the builder holds the records once.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     base_offset: i64,
@@ -123,8 +123,8 @@ impl BatchBuilder {
 
     /// Appends a record at the given offset, for batches with gaps.
     ///
-    /// Returns `false`, and appends nothing, when the offset is not after the last one or more than `i32::MAX` after
-    /// the base offset: begin another batch.
+    /// Returns `false`, and appends nothing, when the offset is not after the last one or more than
+    /// `i32::MAX` after the base offset: begin another batch.
     #[must_use]
     pub fn append_at(
         &mut self,

@@ -2,8 +2,8 @@
 
 use super::Codec;
 
-/// What can be wrong with a batch. Positions count bytes from the start of the records field. The caller adds topic
-/// and partition to the message.
+/// What can be wrong with a batch. Positions count bytes from the start of the records field. The caller adds
+/// topic and partition to the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end inside a batch: normal at the end of a fetch response, wrong in a produce request.

@@ -55,8 +55,8 @@ pub enum ControlKind {
 
 /// One v2 batch, header and records, over borrowed or shared bytes.
 ///
-/// Made by [`super::split`], [`super::views`] or [`Batch::new`], so that its bytes are exactly one batch: with a
-/// complete header, the right length, and magic 2. Nothing else is checked yet.
+/// Made by [`super::split`], [`super::views`] or [`Batch::new`], so that its bytes are exactly one batch:
+/// with a complete header, the right length, and magic 2. Nothing else is checked yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Batch<B = Bytes> {
     bytes: B,
@@ -244,7 +244,8 @@ impl<B: AsRef<[u8]>> Batch<B> {
         self.i16(PRODUCER_EPOCH)
     }
 
-    /// Whether the header is that of KafkaJS without idempotence, which writes the epoch 0 where Kafka specifies -1.
+    /// Whether the header is that of KafkaJS without idempotence, which writes the epoch 0 where Kafka
+    /// specifies -1.
     pub fn is_from_kafkajs(&self) -> bool {
         (self.producer_id(), self.producer_epoch(), self.base_sequence()) == (-1, 0, 0)
     }
@@ -272,7 +273,8 @@ impl<B: AsRef<[u8]>> Batch<B> {
         &self.bytes.as_ref()[HEADER_BYTES..]
     }
 
-    /// The type of the control record; `None` when the batch is not a control batch or its record is malformed.
+    /// The type of the control record; `None` when the batch is not a control batch or its record is
+    /// malformed.
     pub fn control_kind(&self) -> Option<ControlKind> {
         if !self.is_control() || self.codec().ok()? != Codec::None {
             return None;
@@ -287,8 +289,8 @@ impl<B: AsRef<[u8]>> Batch<B> {
         })
     }
 
-    /// Checks what Kafka's `LogValidator` demands of the header of a produced batch: no control batch, consecutive
-    /// offsets, a known codec, consistent producer fields.
+    /// Checks what Kafka's `LogValidator` demands of the header of a produced batch: no control batch,
+    /// consecutive offsets, a known codec, consistent producer fields.
     pub fn check_produced(&self) -> Result<(), BatchError> {
         let (count, delta) = (self.record_count(), self.last_offset_delta());
         let idempotent = self.producer_id() >= 0;
@@ -310,7 +312,8 @@ impl<B: AsRef<[u8]>> Batch<B> {
 }
 
 impl Batch<Bytes> {
-    /// The records, decompressed into at most `bytes_max` bytes. Uncompressed records are slices of the batch.
+    /// The records, decompressed into at most `bytes_max` bytes. Uncompressed records are slices of the
+    /// batch.
     pub fn records(&self, bytes_max: usize) -> Result<Records, BatchError> {
         Records::new(self, bytes_max)
     }

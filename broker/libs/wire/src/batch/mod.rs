@@ -1,17 +1,18 @@
 //! Record batches (message format v2) as views over the bytes that arrived.
 //!
-//! Owns the layout of the 61-byte batch header, splitting a records field into batches, the CRC, the three fields
-//! that a broker patches in place, a read-only iterator over records, and removing records from a batch
-//! ([`OpenBatch`], for compaction: the remaining records are copied unchanged). A batch is never decoded and
-//! re-encoded: what a producer sent is stored, mirrored and fetched byte for byte. Only [`BatchBuilder`] encodes, for
-//! new batches (internal topics, control markers, conversion from old formats, small batches that return to a source together).
+//! Owns the layout of the 61-byte batch header, splitting a records field into batches, the CRC, the three
+//! fields that a broker patches in place, a read-only iterator over records, and removing records from a
+//! batch ([`OpenBatch`], for compaction: the remaining records are copied unchanged). A batch is never
+//! decoded and re-encoded: what a producer sent is stored, mirrored and fetched byte for byte. Only
+//! [`BatchBuilder`] encodes, for new batches (internal topics, control markers, conversion from old formats,
+//! small batches that return to a source together).
 //!
-//! Splitting and header access allocate nothing. No input makes this module panic, unless it violates the documented
-//! preconditions of the patch functions.
+//! Splitting and header access allocate nothing. No input makes this module panic, unless it violates the
+//! documented preconditions of the patch functions.
 //!
-//! The layout is Apache Kafka's `DefaultRecordBatch`: base offset i64, length i32, leader epoch i32, magic i8,
-//! CRC u32 (CRC-32C of everything after it), attributes i16, last offset delta i32, base timestamp i64, max
-//! timestamp i64, producer id i64, producer epoch i16, base sequence i32, record count i32, records.
+//! The layout is Apache Kafka's `DefaultRecordBatch`: base offset i64, length i32, leader epoch i32, magic
+//! i8, CRC u32 (CRC-32C of everything after it), attributes i16, last offset delta i32, base timestamp i64,
+//! max timestamp i64, producer id i64, producer epoch i16, base sequence i32, record count i32, records.
 
 mod build;
 mod codec;

@@ -22,8 +22,9 @@ pub fn patch_leader_epoch(batch: &mut [u8], leader_epoch: i32) {
     batch[LEADER_EPOCH..LEADER_EPOCH + 4].copy_from_slice(&leader_epoch.to_be_bytes());
 }
 
-/// Sets timestamp type LogAppendTime and `timestamp_ms` in the batch that `batch` starts with and recomputes its CRC,
-/// as Kafka's `DefaultRecordBatch.setMaxTimestamp` does. Readers then see this timestamp for every record.
+/// Sets timestamp type LogAppendTime and `timestamp_ms` in the batch that `batch` starts with and recomputes
+/// its CRC, as Kafka's `DefaultRecordBatch.setMaxTimestamp` does. Readers then see this timestamp for every
+/// record.
 ///
 /// # Panics
 /// When `batch` does not start with a complete batch: pass bytes that [`super::views`] has accepted.
@@ -33,7 +34,8 @@ pub fn patch_log_append_time(batch: &mut [u8], timestamp_ms: i64) {
     patch_crc(batch);
 }
 
-/// Makes the batch that `batch` starts with one that this idempotent producer sends outside a transaction, and recomputes its CRC.
+/// Makes the batch that `batch` starts with one that this idempotent producer sends outside a transaction,
+/// and recomputes its CRC.
 ///
 /// # Panics
 /// As [`patch_log_append_time`].
@@ -65,7 +67,8 @@ pub fn patch_producer(batch: &mut [u8], producer_id: i64, epoch: i16) {
     patch_producer_id(batch, producer_id);
 }
 
-/// Adds `delta` to the sequence numbers of the batch that `batch` starts with, and recomputes its CRC. They wrap from `i32::MAX` to 0.
+/// Adds `delta` to the sequence numbers of the batch that `batch` starts with, and recomputes its CRC. They
+/// wrap from `i32::MAX` to 0.
 ///
 /// # Panics
 /// As [`patch_log_append_time`].
@@ -76,7 +79,8 @@ pub fn shift_sequence(batch: &mut [u8], delta: i32) {
     patch_crc(batch);
 }
 
-/// The same batch compressed with gzip, for a broker that lacks Zstandard. `None` unless `bytes` are one valid Zstandard batch.
+/// The same batch compressed with gzip, for a broker that lacks Zstandard. `None` unless `bytes` are one
+/// valid Zstandard batch.
 pub(crate) fn zstd_as_gzip(bytes: &[u8]) -> Option<Vec<u8>> {
     const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
     Batch::new(bytes).ok().filter(|batch| batch.codec() == Ok(Codec::Zstd))?.check_crc().ok()?;

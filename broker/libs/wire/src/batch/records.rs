@@ -21,8 +21,8 @@ pub struct RecordView {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// Iterator over the records of a batch. Ends after the first error. A record count other than the header's is an
-/// error.
+/// Iterator over the records of a batch. Ends after the first error. A record count other than the header's
+/// is an error.
 #[derive(Clone, Debug)]
 pub struct Records {
     rest: Bytes,

@@ -1,7 +1,7 @@
 //! Removing records from a batch, as a log cleaner does: the remaining records are copied unchanged.
 //!
-//! A rewritten batch keeps base offset, last offset delta, leader epoch, producer fields, codec and timestamp type.
-//! Record count, highest timestamp, length and CRC are recomputed. The rules are Apache Kafka's
+//! A rewritten batch keeps base offset, last offset delta, leader epoch, producer fields, codec and timestamp
+//! type. Record count, highest timestamp, length and CRC are recomputed. The rules are Apache Kafka's
 //! (`MemoryRecords.filterTo`, `DefaultRecordBatch.writeEmptyHeader`).
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -87,8 +87,8 @@ impl OpenBatch {
         }
     }
 
-    /// The batch with only the records that `keep` marks, and with a delete horizon if one is given (KIP-534: it
-    /// replaces the base timestamp, which the timestamps of the records are relative to).
+    /// The batch with only the records that `keep` marks, and with a delete horizon if one is given (KIP-534:
+    /// it replaces the base timestamp, which the timestamps of the records are relative to).
     ///
     /// `keep` has an element for each record of [`OpenBatch::records`].
     pub fn rebuild(&self, keep: &[bool], delete_horizon_ms: Option<i64>) -> Result<Bytes, BatchError> {

@@ -1,4 +1,5 @@
-//! Explains a failed connection to an address that comes from the cluster's metadata, not from the configuration.
+//! Explains a failed connection to an address that comes from the cluster's metadata, not from the
+//! configuration.
 
 use towpath_env::files;
 
@@ -26,7 +27,8 @@ impl Client {
 }
 
 impl ClientError {
-    /// Whether the unreachable address is one that the cluster advertises, and that the configuration does not contain.
+    /// Whether the unreachable address is one that the cluster advertises, and that the configuration does
+    /// not contain.
     pub fn is_advertised_unreachable(&self) -> bool {
         self.fix().is_some_and(|fix| fix.ends_with(ADVERTISED_FIX))
     }

@@ -1,7 +1,7 @@
 //! Reuses the buffers of large responses.
 //!
-//! The allocator returns buffers of several megabytes to the kernel when they are freed. Faulting in and clearing new pages for
-//! each fetch would cost about a quarter of the linking service's CPU time.
+//! The allocator returns buffers of several megabytes to the kernel when they are freed. Faulting in and
+//! clearing new pages for each fetch would cost about a quarter of the linking service's CPU time.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 /// The capacities of reused buffers are multiples of this. Smaller responses are left to the allocator.
 const STEP_BYTES: usize = 1 << 20;
-/// A response's announced size is trusted up to this; a larger buffer grows as the bytes arrive, and is not reused.
+/// A response's announced size is trusted up to this; a larger buffer grows as the bytes arrive, and is not
+/// reused.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 const SPARE_BYTES_MAX: usize = 48 << 20;
 
@@ -21,8 +22,8 @@ pub(super) static BUFFERS: Buffers = Buffers(Mutex::new(VecDeque::new()));
 pub(super) struct Buffers(Mutex<VecDeque<BytesMut>>);
 
 impl Buffers {
-    /// An empty buffer for a response of this size. It is at most about twice as large, because callers limit their memory by the
-    /// sizes of the responses that they keep.
+    /// An empty buffer for a response of this size. It is at most about twice as large, because callers limit
+    /// their memory by the sizes of the responses that they keep.
     pub(super) fn take(&self, size: usize) -> BytesMut {
         if !(STEP_BYTES..=BUFFER_BYTES_MAX).contains(&size) {
             return BytesMut::with_capacity(size.min(BUFFER_BYTES_MAX));

@@ -1,5 +1,5 @@
-//! What a cluster can do, derived from its ApiVersions response. Callers test a capability and never a Kafka release, because managed
-//! services omit APIs that their release has.
+//! What a cluster can do, derived from its ApiVersions response. Callers test a capability and never a Kafka
+//! release, because managed services omit APIs that their release has.
 
 use kafka_protocol::messages::ApiKey;
 

@@ -1,7 +1,7 @@
 //! Encodes requests to frames and decodes frames to responses, with the `kafka-protocol` crate.
 //!
-//! The guard checks a response before the crate decodes it (the crate trusts counts). Byte fields are slices of the
-//! frame, not copies.
+//! The guard checks a response before the crate decodes it (the crate trusts counts). Byte fields are slices
+//! of the frame, not copies.
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::RequestHeader;

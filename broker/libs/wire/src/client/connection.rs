@@ -1,12 +1,12 @@
-//! One pipelined connection to one broker: requests are sent in order without waiting for responses, which arrive in
-//! the same order (the protocol guarantees it) and are matched by correlation id.
+//! One pipelined connection to one broker: requests are sent in order without waiting for responses, which
+//! arrive in the same order (the protocol guarantees it) and are matched by correlation id.
 //!
-//! A request that was handed to the writer counts as written: if the connection ends before its response, its outcome
-//! is unknown. Dropping a call does not harm the connection: its response is read and discarded.
+//! A request that was handed to the writer counts as written: if the connection ends before its response, its
+//! outcome is unknown. Dropping a call does not harm the connection: its response is read and discarded.
 //!
-//! A broker may limit the lifetime of an authentication (`connections.max.reauth.ms`) and closes connections that
-//! send a request afterwards. So the first request late in a session re-authenticates first, on the same connection
-//! (KIP-368).
+//! A broker may limit the lifetime of an authentication (`connections.max.reauth.ms`) and closes connections
+//! that send a request afterwards. So the first request late in a session re-authenticates first, on the same
+//! connection (KIP-368).
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -32,7 +32,8 @@ use super::sasl;
 use super::throttle::ThrottleReporter;
 use super::versions::{ApiVersions, client_versions, encodable};
 
-/// The part of a session's lifetime after which the client re-authenticates. Kafka's own clients use 85 to 95 %.
+/// The part of a session's lifetime after which the client re-authenticates. Kafka's own clients use 85 to 95
+/// %.
 const REAUTHENTICATE_AFTER: f64 = 0.85;
 
 /// From this round trip on, a broker counts as being in another data center.
@@ -51,8 +52,8 @@ pub struct Connection {
     security: Security,
     /// When to re-authenticate, on the environment's monotonic clock; `None`: the session does not expire.
     reauthenticate_at: Mutex<Option<Duration>>,
-    /// Read-locked while a request is queued, write-locked during re-authentication: a broker accepts no other request
-    /// between the messages of an authentication.
+    /// Read-locked while a request is queued, write-locked during re-authentication: a broker accepts no
+    /// other request between the messages of an authentication.
     session_lock: RwLock<()>,
 }
 
@@ -174,8 +175,8 @@ impl Connection {
         self.versions().choose::<R>(self.address(), client_versions::<R>())
     }
 
-    /// The highest version of `R` up to `max` that this broker supports, for callers that fill a later version's
-    /// fields.
+    /// The highest version of `R` up to `max` that this broker supports, for callers that fill a later
+    /// version's fields.
     ///
     /// # Errors
     /// [`ClientError::Unsupported`].
@@ -184,7 +185,8 @@ impl Connection {
         self.versions().choose::<R>(self.address(), VersionRange { min, max: max.min(known) })
     }
 
-    /// Sends a request in the highest version that both sides support and waits for the response. Never retries.
+    /// Sends a request in the highest version that both sides support and waits for the response. Never
+    /// retries.
     ///
     /// # Errors
     /// Never for an error code inside the response: the caller checks those.
@@ -193,7 +195,8 @@ impl Connection {
         self.send_version(request, version).await
     }
 
-    /// [`Connection::send`] in a version no higher than `max`, for requests whose meaning changes in later versions.
+    /// [`Connection::send`] in a version no higher than `max`, for requests whose meaning changes in later
+    /// versions.
     ///
     /// # Errors
     /// As [`Connection::send`].
@@ -217,8 +220,8 @@ impl Connection {
         self.begin(&request, version).await?.wait().await
     }
 
-    /// Queues a request; the response can be awaited later. Requests are written in the order in which `begin`
-    /// returned.
+    /// Queues a request; the response can be awaited later. Requests are written in the order in which
+    /// `begin` returned.
     ///
     /// # Errors
     /// [`ClientError::Busy`] when too many requests are in flight for the attempt timeout,
@@ -244,8 +247,8 @@ impl Connection {
         Ok(Pending { raw, version, may_recompress: false, request: PhantomData })
     }
 
-    /// Returns the response's bytes after the correlation id, for ApiVersions, whose response version is not known in
-    /// advance.
+    /// Returns the response's bytes after the correlation id, for ApiVersions, whose response version is not
+    /// known in advance.
     pub(super) async fn send_undecoded<R: Request + 'static>(
         &self,
         request: &R,
@@ -255,8 +258,8 @@ impl Connection {
         self.begin_frame(api_name::<R>(), frame).await?.wait().await
     }
 
-    /// Queues a request that the `kafka-protocol` crate does not have, with request header version 1 and response
-    /// header version 0. The parts of the body are written without a copy.
+    /// Queues a request that the `kafka-protocol` crate does not have, with request header version 1 and
+    /// response header version 0. The parts of the body are written without a copy.
     ///
     /// # Errors
     /// As [`Connection::begin`].
@@ -316,7 +319,8 @@ impl Connection {
         raw.wait().await.map_err(|error| self.explain_sasl_timeout(error, sent))
     }
 
-    /// A broker rejects a login with an error or by closing the connection. A timeout says nothing about the credentials.
+    /// A broker rejects a login with an error or by closing the connection. A timeout says nothing about the
+    /// credentials.
     fn explain_sasl_timeout(&self, error: ClientError, sent: Duration) -> ClientError {
         if self.env.elapsed().saturating_sub(sent) < self.attempt_timeout {
             return error;
@@ -390,7 +394,8 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Closes the connection if the caller drops a re-authentication half-way: the broker would wait for its next message.
+/// Closes the connection if the caller drops a re-authentication half-way: the broker would wait for its next
+/// message.
 struct Reauthentication<'a> {
     pipe: &'a Pipe,
     ended: bool,
@@ -429,8 +434,8 @@ impl<R: Request + 'static> Pending<R> {
         self.wait_within(limit).await
     }
 
-    /// Waits for the response for at most `limit`, for requests that the broker holds (JoinGroup, long polls). Then
-    /// the connection is closed, since a late response looks the same as a hang.
+    /// Waits for the response for at most `limit`, for requests that the broker holds (JoinGroup, long
+    /// polls). Then the connection is closed, since a late response looks the same as a hang.
     ///
     /// # Errors
     /// As [`Pending::wait`].

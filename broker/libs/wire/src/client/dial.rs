@@ -186,7 +186,8 @@ pub(super) fn silent(address: &str, limit: Duration) -> ClientError {
 fn explain_first(error: ClientError, address: &str, protocol: Protocol) -> ClientError {
     let ClientError::OutcomeUnknown { reason, .. } = &error else { return error };
     if protocol.is_tls() {
-        // With TLS 1.3 a client certificate is judged after the client's handshake is done: an alert comes now.
+        // With TLS 1.3 a client certificate is judged after the client's handshake is done: an alert comes
+        // now.
         return ClientError::Tls {
             address: address.to_owned(),
             reason: reason.clone(),

@@ -1,7 +1,8 @@
 //! Fits requests to the negotiated version, so that callers fill them as for the newest one.
 //!
-//! The `kafka-protocol` crate omits the fields that Kafka declares ignorable, and rejects any other field that the version lacks. This
-//! module removes the fields without which a request is still useful. A caller that relies on one tests its [`super::Capability`].
+//! The `kafka-protocol` crate omits the fields that Kafka declares ignorable, and rejects any other field
+//! that the version lacks. This module removes the fields without which a request is still useful. A caller
+//! that relies on one tests its [`super::Capability`].
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -68,8 +69,8 @@ pub(super) fn response(response: &mut dyn Any) {
     }
 }
 
-/// Kafka 2.3 returns each member's assignment in place of its subscription (KAFKA-9150). A member is taken to subscribe to the topics of
-/// its partitions, or to those of the whole group if it has none.
+/// Kafka 2.3 returns each member's assignment in place of its subscription (KAFKA-9150). A member is taken to
+/// subscribe to the topics of its partitions, or to those of the whole group if it has none.
 fn infer_subscriptions(members: &mut [DescribedGroupMember]) {
     let assigned = |member: &DescribedGroupMember| -> BTreeSet<String> {
         read_assignment(&member.member_assignment).into_iter().map(|id| id.topic).collect()

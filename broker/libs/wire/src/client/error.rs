@@ -192,8 +192,8 @@ impl ClientError {
         }
     }
 
-    /// Whether the cluster lacks the request. Managed services, and brokers with an old `inter.broker.protocol.version`, advertise
-    /// requests that they then reject.
+    /// Whether the cluster lacks the request. Managed services, and brokers with an old
+    /// `inter.broker.protocol.version`, advertise requests that they then reject.
     pub fn is_unsupported(&self) -> bool {
         matches!(self, ClientError::Unsupported { .. })
             || self.code() == Some(ResponseError::UnsupportedVersion)

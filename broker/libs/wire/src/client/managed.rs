@@ -1,4 +1,5 @@
-//! Recognizes the managed services whose access control differs from Apache Kafka's. No API reports that difference.
+//! Recognizes the managed services whose access control differs from Apache Kafka's. No API reports that
+//! difference.
 
 use std::fmt;
 

@@ -1,9 +1,10 @@
 //! The raw Kafka client of the linker and the tests: connections, routing, retries, admin operations.
 //!
-//! It implements the protocol and nothing above it: no consumer, no producer, no offsets of its own. Requests and
-//! responses are the `kafka-protocol` crate's structs; record batches in them stay bytes. [`Client`] routes each
-//! request to the right broker and retries as Kafka's error codes prescribe. [`Connection`] is a single pipelined
-//! connection, for long polls and ordered requests. [`admin`] has the operations of Kafka's admin client.
+//! It implements the protocol and nothing above it: no consumer, no producer, no offsets of its own. Requests
+//! and responses are the `kafka-protocol` crate's structs; record batches in them stay bytes. [`Client`]
+//! routes each request to the right broker and retries as Kafka's error codes prescribe. [`Connection`] is a
+//! single pipelined connection, for long polls and ordered requests. [`admin`] has the operations of Kafka's
+//! admin client.
 //!
 //! It never retries a request that may have been carried out, unless it is idempotent (it returns
 //! [`ClientError::OutcomeUnknown`] instead), and never hides an error code inside a response.

@@ -1,4 +1,5 @@
-//! Spaces new connections to a broker that limits their rate. With IAM, the smallest brokers of Amazon MSK accept four a second.
+//! Spaces new connections to a broker that limits their rate. With IAM, the smallest brokers of Amazon MSK
+//! accept four a second.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Spreads one fetch over several connections to the same broker.
 //!
-//! A connection carries at most one socket buffer for each round trip, and Apache Kafka fixes that buffer at 100 KB by default
-//! (`socket.send.buffer.bytes`). From a distant broker, a larger fetch alone is therefore no faster.
+//! A connection carries at most one socket buffer for each round trip, and Apache Kafka fixes that buffer at
+//! 100 KB by default (`socket.send.buffer.bytes`). From a distant broker, a larger fetch alone is therefore
+//! no faster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl FetchConnections {
         &self.main
     }
 
-    /// Opens the connections for a fetch in which this many partitions have a backlog, and returns how many the fetch should use.
+    /// Opens the connections for a fetch in which this many partitions have a backlog, and returns how many
+    /// the fetch should use.
     pub async fn prepare(
         &mut self,
         client: &Client,
@@ -72,7 +74,8 @@ impl FetchConnections {
         wanted.min(1 + self.additional.len())
     }
 
-    /// Sends `request` in up to `parts` parts, and joins the responses. A request that is split must not belong to a fetch session.
+    /// Sends `request` in up to `parts` parts, and joins the responses. A request that is split must not
+    /// belong to a fetch session.
     ///
     /// # Errors
     /// Any part fails, or has no response within `limit`.

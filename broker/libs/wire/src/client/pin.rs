@@ -1,4 +1,5 @@
-//! Keeps clients on one cluster when an address starts to lead to another, as a bootstrap name does after a DNS change.
+//! Keeps clients on one cluster when an address starts to lead to another, as a bootstrap name does after a
+//! DNS change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +24,8 @@ const BROKERS_MAX: usize = 16;
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The cluster that a configuration must lead to. Clones share it, so it also applies to clients that already exist.
+/// The cluster that a configuration must lead to. Clones share it, so it also applies to clients that already
+/// exist.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterPin(Learned<Pinned>);
 
@@ -65,8 +67,8 @@ impl ClusterPin {
         self.0.lock().switched.contains(address)
     }
 
-    /// Connects to the bootstrap addresses now and then, because a client that knows the brokers would not notice their switch.
-    /// Never returns.
+    /// Connects to the bootstrap addresses now and then, because a client that knows the brokers would not
+    /// notice their switch. Never returns.
     pub async fn watch_bootstrap(config: &ClientConfig, env: &Env) {
         loop {
             env.sleep(BOOTSTRAP_INTERVAL).await;
@@ -81,7 +83,8 @@ impl ClusterPin {
         }
     }
 
-    /// Adopts addresses that were observed earlier, unless they belong to another cluster or newer ones are known.
+    /// Adopts addresses that were observed earlier, unless they belong to another cluster or newer ones are
+    /// known.
     pub fn restore(&self, cluster_id: &str, brokers: Vec<String>) {
         let mut pinned = self.0.lock();
         if pinned.cluster_id == cluster_id && pinned.brokers.is_empty() {
@@ -122,7 +125,8 @@ impl ClusterPin {
     }
 }
 
-/// The ID of the cluster that a new connection to `address` reaches. The pin of `config` neither applies nor changes.
+/// The ID of the cluster that a new connection to `address` reaches. The pin of `config` neither applies nor
+/// changes.
 pub fn cluster_id_at<'a>(
     address: &'a str,
     config: &'a ClientConfig,
@@ -159,7 +163,8 @@ pub struct SavedPin {
 }
 
 impl SavedPin {
-    /// Waits until the store responds. Ignores a damaged object, and one that predates a change of the configured addresses.
+    /// Waits until the store responds. Ignores a damaged object, and one that predates a change of the
+    /// configured addresses.
     pub async fn load(
         config: &ClientConfig,
         store: &dyn ObjectStore,

@@ -106,7 +106,8 @@ impl Pipe {
     /// Ends the connection; the first reason stays.
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
-        // The lock orders this with `admit`: a request is either drained below or finds the connection closed.
+        // The lock orders this with `admit`: a request is either drained below or finds the connection
+        // closed.
         let mut inner = self.inner.lock();
         self.closed.send_if_modified(|closed| {
             let first = closed.is_none();

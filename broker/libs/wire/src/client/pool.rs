@@ -81,7 +81,8 @@ impl Pool {
         self.slots.lock().values().filter_map(|slot| slot.current.lock().clone()).collect()
     }
 
-    /// Drops the connections to addresses outside the cluster; requests in flight there still get their response.
+    /// Drops the connections to addresses outside the cluster; requests in flight there still get their
+    /// response.
     pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
         self.slots.lock().retain(|address, _| keep(address));
     }

@@ -27,8 +27,8 @@ pub struct Records {
 }
 
 impl Connection {
-    /// Queues a Produce request. Each partition may be in it once, as Kafka takes one batch per partition and request. `acks`
-    /// must not be 0, which has no answer.
+    /// Queues a Produce request. Each partition may be in it once, as Kafka takes one batch per partition and
+    /// request. `acks` must not be 0, which has no answer.
     ///
     /// # Errors
     /// As [`Connection::begin`].
@@ -55,7 +55,8 @@ impl Connection {
         self.begin_produce_for(&self.client_id, transactional_id, acks, timeout, records).await
     }
 
-    /// [`Connection::begin_produce_as`] on behalf of another client ID, against whose quota the broker counts the request.
+    /// [`Connection::begin_produce_as`] on behalf of another client ID, against whose quota the broker counts
+    /// the request.
     ///
     /// # Errors
     /// As [`Connection::begin`].
@@ -67,7 +68,8 @@ impl Connection {
         timeout: Duration,
         records: impl IntoIterator<Item = &Records>,
     ) -> Result<Pending<ProduceRequest>, ClientError> {
-        // An ID that was not UTF-8 has grown by its replacement characters, and may no longer fit into a header.
+        // An ID that was not UTF-8 has grown by its replacement characters, and may no longer fit into a
+        // header.
         let client_id = &client_id[..client_id.floor_char_boundary(i16::MAX as usize)];
         let key = ApiKey::Produce as i16;
         let version = self.versions().choose_key(key, "Produce", self.address(), VERSIONS)?;

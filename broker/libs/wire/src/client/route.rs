@@ -1,4 +1,5 @@
-//! Routing: resolves a [`To`] to a broker and its shared connection. Each call is one attempt; the callers retry.
+//! Routing: resolves a [`To`] to a broker and its shared connection. Each call is one attempt; the callers
+//! retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,8 +151,8 @@ impl Client {
         }
     }
 
-    /// Looks up the coordinators of many groups in one request (KIP-699). Fails on older brokers, where each is
-    /// looked up on its own later.
+    /// Looks up the coordinators of many groups in one request (KIP-699). Fails on older brokers, where each
+    /// is looked up on its own later.
     async fn look_up_groups(&self, groups: impl Iterator<Item = &str>) -> Result<(), ClientError> {
         const SEVERAL_KEYS: i16 = 4;
         let connection = self.any_connection().await?;
@@ -225,7 +226,8 @@ impl Client {
         });
     }
 
-    /// Requests metadata from the bootstrap addresses, because a broker or proxy has declared the known brokers stale (KIP-1102).
+    /// Requests metadata from the bootstrap addresses, because a broker or proxy has declared the known
+    /// brokers stale (KIP-1102).
     async fn rebootstrap(&self, topics: Option<&[&str]>) -> Result<ClusterMetadata, ClientError> {
         let mut last = unknown("any broker".to_owned());
         for address in &self.inner.config.bootstrap {

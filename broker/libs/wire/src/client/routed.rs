@@ -1,7 +1,7 @@
 //! The client of one cluster: finds the broker for each request and retries what may be retried.
 //!
-//! The calls that connect or fetch metadata return boxed futures. An `async fn` would add its state to the future of every caller,
-//! and every crate that awaits it would compile it again.
+//! The calls that connect or fetch metadata return boxed futures. An `async fn` would add its state to the
+//! future of every caller, and every crate that awaits it would compile it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -60,13 +60,14 @@ pub(super) struct Inner {
     pub(super) env: Env,
     pub(super) pool: Pool,
     pub(super) cache: Cache,
-    /// By group. Any hanging transaction makes the unstable part of the log grow, which a move must not read again while it pauses a group.
+    /// By group. Any hanging transaction makes the unstable part of the log grow, which a move must not read
+    /// again while it pauses a group.
     pub(super) logged_commits: parking_lot::Mutex<HashMap<String, Arc<tokio::sync::Mutex<LoggedCommits>>>>,
 }
 
 impl Client {
-    /// Connects to the first bootstrap address that responds, or else to a remembered broker of the pinned cluster, and
-    /// fetches the cluster's metadata from it.
+    /// Connects to the first bootstrap address that responds, or else to a remembered broker of the pinned
+    /// cluster, and fetches the cluster's metadata from it.
     ///
     /// # Errors
     /// The error of the last bootstrap address; each address is tried once.
@@ -170,7 +171,8 @@ impl Client {
         self.metadata_of(None).await
     }
 
-    /// As [`Client::metadata_all`], for a long-lived client that uses few of the topics, and must not keep the others in its cache.
+    /// As [`Client::metadata_all`], for a long-lived client that uses few of the topics, and must not keep
+    /// the others in its cache.
     pub fn metadata_all_uncached(&self) -> BoxFuture<'_, Result<ClusterMetadata, ClientError>> {
         Box::pin(async move {
             self.retrying(|| async {
@@ -199,13 +201,13 @@ impl Client {
             .await
     }
 
-    /// Sends a request to the right broker, in the highest version that both sides support. Retries within the request
-    /// timeout after a retriable error code, and after a lost connection if the request is idempotent. When time runs
-    /// out, returns the last response with its error codes.
+    /// Sends a request to the right broker, in the highest version that both sides support. Retries within
+    /// the request timeout after a retriable error code, and after a lost connection if the request is
+    /// idempotent. When time runs out, returns the last response with its error codes.
     ///
-    /// A request about several partitions is retried only if all of them failed with a retriable error; an unknown
-    /// topic only for two seconds. Requests that a broker holds (JoinGroup, SyncGroup, long fetches) block all other
-    /// requests to that broker: use a separate [`Client::connection`] for them.
+    /// A request about several partitions is retried only if all of them failed with a retriable error; an
+    /// unknown topic only for two seconds. Requests that a broker holds (JoinGroup, SyncGroup, long fetches)
+    /// block all other requests to that broker: use a separate [`Client::connection`] for them.
     ///
     /// # Errors
     /// Never for an error code inside the response: the caller checks those.
@@ -281,7 +283,8 @@ impl Client {
         };
         let verdict = retriable::judge(R::KEY, &response);
         self.forget(to, verdict.metadata_stale, verdict.coordinator_stale);
-        // A caller that watches the throttle time waits for it. A retry here would time out on the muted connection.
+        // A caller that watches the throttle time waits for it. A retry here would time out on the muted
+        // connection.
         if verdict.throttled && self.inner.config.throttle_watch.is_some() {
             return Ok(response);
         }
@@ -351,13 +354,14 @@ impl Client {
         Ok(self.shared_connection(to).await?.round_trip())
     }
 
-    /// Drops the cache entries for `to`, after a response on a [`Client::connection`] has shown that they are stale.
+    /// Drops the cache entries for `to`, after a response on a [`Client::connection`] has shown that they are
+    /// stale.
     pub fn forget_route(&self, to: &To) {
         self.forget(to, true, true);
     }
 
-    /// Appends to mirror topics of a Towpath broker. Retries with an unknown outcome too, since the broker recognises
-    /// replays.
+    /// Appends to mirror topics of a Towpath broker. Retries with an unknown outcome too, since the broker
+    /// recognises replays.
     ///
     /// # Errors
     /// Never for an error code inside the response.
@@ -371,7 +375,8 @@ impl Client {
         MirrorAppendResponse::decode(answer).map_err(|error| self.malformed("MirrorAppend", &error))
     }
 
-    /// Sends an operation to a group's coordinator on a Towpath broker. All operations are idempotent and retried.
+    /// Sends an operation to a group's coordinator on a Towpath broker. All operations are idempotent and
+    /// retried.
     ///
     /// # Errors
     /// Never for an error inside the response.
@@ -410,7 +415,8 @@ impl Client {
         })
     }
 
-    /// Sends an operation on the producers of topics to a Towpath broker. All operations are idempotent and retried.
+    /// Sends an operation on the producers of topics to a Towpath broker. All operations are idempotent and
+    /// retried.
     ///
     /// # Errors
     /// Never for an error inside the response.

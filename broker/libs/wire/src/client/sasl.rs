@@ -22,7 +22,8 @@ use super::error::ClientError;
 use super::scram::Opening;
 use crate::scram::Hash;
 
-/// Limits concurrent SCRAM key derivations. When a cluster restarts, every connection logs in at once, and each would get a thread.
+/// Limits concurrent SCRAM key derivations. When a cluster restarts, every connection logs in at once, and
+/// each would get a thread.
 static DERIVATIONS: Semaphore = Semaphore::const_new(4);
 
 /// Authenticates `connection`. Returns the session's lifetime; `None`: it does not expire.
@@ -66,7 +67,8 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Kafka 0.11 exchanges SASL messages without a request around them, and rejects a login by closing the connection.
+    /// Kafka 0.11 exchanges SASL messages without a request around them, and rejects a login by closing the
+    /// connection.
     fn sends_tokens(&self) -> bool {
         !self.connection.versions().offers(super::Capability::SaslRequests)
     }
@@ -123,7 +125,8 @@ impl Exchange<'_> {
         Err(self.refused(refusal, self.check_credentials()))
     }
 
-    /// The Kerberos library blocks while it waits for the KDC, so each step runs on a thread for blocking work.
+    /// The Kerberos library blocks while it waits for the KDC, so each step runs on a thread for blocking
+    /// work.
     async fn gssapi(&mut self, login: &Kerberos) -> Result<(), ClientError> {
         if self.sends_tokens() {
             let reason =

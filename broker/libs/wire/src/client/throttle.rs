@@ -1,4 +1,5 @@
-//! Reports the throttle times in responses (KIP-219): to a caller that shares its quota with more important clients, and to operators.
+//! Reports the throttle times in responses (KIP-219): to a caller that shares its quota with more important
+//! clients, and to operators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,8 @@ impl Throttle {
     }
 }
 
-/// The latest throttled response of each client ID and API, for clients with a few fixed IDs. Clones share it.
+/// The latest throttled response of each client ID and API, for clients with a few fixed IDs. Clones share
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottleLog(Learned<BTreeMap<(String, &'static str), Throttle>>);
 

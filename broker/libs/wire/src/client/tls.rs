@@ -46,10 +46,12 @@ pub struct Handshakes {
     chains: BTreeMap<String, Vec<X509>>,
 }
 
-/// Does the TLS handshake on `stream` and checks the broker's certificate against the trusted roots and the host name.
+/// Does the TLS handshake on `stream` and checks the broker's certificate against the trusted roots and the
+/// host name.
 ///
 /// # Errors
-/// [`ClientError::Tls`], [`ClientError::WrongProtocol`], or [`ClientError::Config`] for files that cannot be read.
+/// [`ClientError::Tls`], [`ClientError::WrongProtocol`], or [`ClientError::Config`] for files that cannot be
+/// read.
 pub(super) async fn encrypt(
     stream: TcpStream,
     address: &str,

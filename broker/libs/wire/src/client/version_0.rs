@@ -1,5 +1,6 @@
-//! Version 0 of the admin APIs for which Kafka 0.11 or 1.x has no other. Kafka 4 removed it (KIP-896), so the `kafka-protocol` crate lacks
-//! it. A request is encoded as version 1 and rewritten. A response is rewritten to version 1, and then guarded and decoded as usual.
+//! Version 0 of the admin APIs for which Kafka 0.11 or 1.x has no other. Kafka 4 removed it (KIP-896), so the
+//! `kafka-protocol` crate lacks it. A request is encoded as version 1 and rewritten. A response is rewritten
+//! to version 1, and then guarded and decoded as usual.
 
 use kafka_protocol::messages::ApiKey;
 

@@ -86,8 +86,9 @@ pub(super) fn encodable<R: Request>() -> VersionRange {
 
 /// The versions that [`super::Client::send`] chooses from.
 ///
-/// Where a later version moves the request's content to other fields, the older version is the highest, so that
-/// callers can fill a request without knowing the broker. Callers that need the later one pass the version.
+/// Where a later version moves the request's content to other fields, the older version is the highest, so
+/// that callers can fill a request without knowing the broker. Callers that need the later one pass the
+/// version.
 pub fn client_versions<R: Request>() -> VersionRange {
     let all = encodable::<R>();
     let cap = |max: i16| VersionRange { min: all.min, max: all.max.min(max) };

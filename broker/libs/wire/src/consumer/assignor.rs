@@ -1,5 +1,5 @@
-//! Assigns partitions to members when the group's leader is not a consumer: the bundled broker, or the holder of the linking
-//! service.
+//! Assigns partitions to members when the group's leader is not a consumer: the bundled broker, or the holder
+//! of the linking service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,12 +9,13 @@ use crate::client::TopicPartition;
 
 /// Gives each partition in `given`, by topic, to one of the members that read the topic.
 ///
-/// Topics with the same readers are divided alike: whoever has a partition of one has that partition of the others, as with
-/// Kafka's range assignor. The partition numbers are balanced within one. A member keeps what it owns, as far as the
-/// balance allows.
+/// Topics with the same readers are divided alike: whoever has a partition of one has that partition of the
+/// others, as with Kafka's range assignor. The partition numbers are balanced within one. A member keeps what
+/// it owns, as far as the balance allows.
 ///
-/// With a cooperative assignor, members own partitions while they join. One that changes hands is given to nobody in
-/// this generation: its owner revokes it and joins again by itself, and the next generation gives it.
+/// With a cooperative assignor, members own partitions while they join. One that changes hands is given to
+/// nobody in this generation: its owner revokes it and joins again by itself, and the next generation gives
+/// it.
 pub fn assign(
     members: &BTreeMap<String, Subscription>,
     given: impl Fn(&str) -> Range<i32>,
@@ -77,8 +78,8 @@ fn topics_by_readers(members: &BTreeMap<String, Subscription>) -> BTreeMap<BTree
     topics
 }
 
-/// A reader for each partition number, balanced within one. Who has less of other topics gets the odd ones, unless others
-/// own them.
+/// A reader for each partition number, balanced within one. Who has less of other topics gets the odd ones,
+/// unless others own them.
 fn divide<'a>(
     readers: &BTreeSet<&'a str>,
     owners: &BTreeMap<i32, Option<&'a str>>,
@@ -222,7 +223,8 @@ mod tests {
                 let (least, most) = (each.iter().min().copied(), each.iter().max().copied());
                 if let (Some(least), Some(most)) = (least, most) {
                     prop_assert_eq!(each.iter().sum::<usize>(), range(topic).len(), "all of {}", topic);
-                    // Topics with the same readers share their numbers: only the longest of them is balanced by itself.
+                    // Topics with the same readers share their numbers: only the longest of them is balanced
+                    // by itself.
                     let alike = TOPICS.iter().filter(|other| {
                         let reads = |name: &str| members.values().map(|m| m.topics.contains(&name.to_owned())).collect::<Vec<_>>();
                         reads(other) == reads(topic)

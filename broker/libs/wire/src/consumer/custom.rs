@@ -10,12 +10,14 @@ pub fn is_custom(assignor: &str) -> bool {
     !ASSIGNORS.contains(&assignor) && !["", RACK_AFFINITY, STREAMS].contains(&assignor)
 }
 
-/// Whether this assignment has user data that only the group's own assignor can write. Its member may fail on any other assignment.
+/// Whether this assignment has user data that only the group's own assignor can write. Its member may fail on
+/// any other assignment.
 pub fn is_opaque_assignment(assignor: &str, assignment: &Bytes) -> bool {
     is_custom(assignor) && user_data_after(assignment, partitions).is_some()
 }
 
-/// The user data of a custom assignor's subscription, unless it is that of a sticky assignor, which custom assignors often extend.
+/// The user data of a custom assignor's subscription, unless it is that of a sticky assignor, which custom
+/// assignors often extend.
 pub fn custom_user_data(assignor: &str, subscription: &Bytes) -> Option<Bytes> {
     let is_sticky = |data: &Bytes| {
         let mut rest = data.clone();

@@ -1,4 +1,5 @@
-//! The user data of Kafka Streams in subscriptions (`SubscriptionInfoData.json`) and assignments (`AssignmentInfo`).
+//! The user data of Kafka Streams in subscriptions (`SubscriptionInfoData.json`) and assignments
+//! (`AssignmentInfo`).
 //!
 //! Versions 7 to 11 are supported, which are those of Kafka Streams 2.6 and later.
 
@@ -89,7 +90,8 @@ fn sized(bytes: &mut Bytes) -> Option<Bytes> {
     Some(bytes.split_to(size))
 }
 
-/// The active tasks of an assignment. `None` if it is invalid, of an unsupported version, or of a named topology.
+/// The active tasks of an assignment. `None` if it is invalid, of an unsupported version, or of a named
+/// topology.
 pub fn active_tasks(assignment: &Bytes) -> Option<Vec<Task>> {
     let mut bytes = assignment.clone();
     bytes.try_get_i16().ok()?;
@@ -138,8 +140,8 @@ pub fn passive_assignment(version: i32, standby: &[&Task]) -> Bytes {
     without_topics(&data)
 }
 
-/// The subscription of an instance without topics or state. The leader of a Streams group fails unless it can decode every
-/// member's user data.
+/// The subscription of an instance without topics or state. The leader of a Streams group fails unless it can
+/// decode every member's user data.
 pub fn passive_subscription(version: i32, process: u128) -> Bytes {
     let mut data = BytesMut::new();
     data.put_i32(version);

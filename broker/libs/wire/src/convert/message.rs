@@ -91,8 +91,8 @@ fn read_blob(body: &mut Bytes) -> Option<Option<Bytes>> {
     }
 }
 
-/// The messages inside a compressed wrapper, with absolute offsets and the timestamps that readers see, and how
-/// many bytes they decompressed to.
+/// The messages inside a compressed wrapper, with absolute offsets and the timestamps that readers see, and
+/// how many bytes they decompressed to.
 pub(super) fn unwrap_messages(
     wrapper: &Message,
     position: usize,
@@ -132,8 +132,8 @@ pub(super) fn unwrap_messages(
     Ok((data_bytes, messages))
 }
 
-/// KIP-31: a v1 wrapper has the offset of its last message, and the offsets inside are relative to the first. Some
-/// librdkafka versions produce wrappers with offset 0; then the inner offsets count from 0.
+/// KIP-31: a v1 wrapper has the offset of its last message, and the offsets inside are relative to the first.
+/// Some librdkafka versions produce wrappers with offset 0; then the inner offsets count from 0.
 fn make_absolute(wrapper_offset: i64, messages: &mut [Message]) -> Option<()> {
     let Some(last) = messages.last() else { return Some(()) };
     let base = match wrapper_offset {
@@ -146,8 +146,8 @@ fn make_absolute(wrapper_offset: i64, messages: &mut [Message]) -> Option<()> {
     Some(())
 }
 
-/// Clients of format v0 include the magic number in the checksum of the LZ4 frame header (KAFKA-3160), and readers of
-/// v0 must not check it. Sets the right checksum, so that a strict decoder accepts the frame.
+/// Clients of format v0 include the magic number in the checksum of the LZ4 frame header (KAFKA-3160), and
+/// readers of v0 must not check it. Sets the right checksum, so that a strict decoder accepts the frame.
 pub fn with_right_checksum(frame: &[u8]) -> Vec<u8> {
     const DESCRIPTOR: usize = 4;
     const CONTENT_SIZE: u8 = 0x08;

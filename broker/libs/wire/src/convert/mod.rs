@@ -1,9 +1,9 @@
 //! Up-conversion of message formats v0 and v1 to record batches, before anything is stored.
 //!
 //! Owns the old layout (Kafka's `LegacyRecord` and `AbstractLegacyRecordBatch`), its compressed wrappers with
-//! absolute (v0) or relative (v1) offsets inside, and the wrong LZ4 header checksum of v0. Keys, values (null or not),
-//! timestamps and their type, and the codec are kept; v0 has no timestamps, so its records get −1. There is no
-//! down-conversion.
+//! absolute (v0) or relative (v1) offsets inside, and the wrong LZ4 header checksum of v0. Keys, values (null
+//! or not), timestamps and their type, and the codec are kept; v0 has no timestamps, so its records get −1.
+//! There is no down-conversion.
 
 mod message;
 #[cfg(test)]
@@ -15,8 +15,8 @@ pub use self::message::with_right_checksum;
 use self::message::{Message, read_message, unwrap_messages};
 use crate::batch::{Batch, BatchBuilder, BatchError, Codec, TimestampType, patch_base_offset, views};
 
-/// Uncompressed messages are grouped into batches of about this size, so that a batch exceeds `max.message.bytes` (1
-/// MB by default) only if a single message does.
+/// Uncompressed messages are grouped into batches of about this size, so that a batch exceeds
+/// `max.message.bytes` (1 MB by default) only if a single message does.
 const RUN_BYTES_MAX: usize = 256 * 1024;
 
 /// What can be wrong with old messages. Positions count bytes from the start of the records field.
@@ -60,19 +60,20 @@ pub fn needs_conversion(records: &[u8]) -> bool {
     records.get(message::MAGIC).is_some_and(|magic| *magic < 2)
 }
 
-/// Converts a message set in format v0 or v1 as a client produces it: to one v2 batch per compressed wrapper or run of
-/// uncompressed messages. Offsets count up from 0, whatever the client wrote.
+/// Converts a message set in format v0 or v1 as a client produces it: to one v2 batch per compressed wrapper
+/// or run of uncompressed messages. Offsets count up from 0, whatever the client wrote.
 ///
-/// `bytes_max` limits the decompressed size of all wrappers together. v2 batches among the messages are copied, with
-/// their base offset set.
+/// `bytes_max` limits the decompressed size of all wrappers together. v2 batches among the messages are
+/// copied, with their base offset set.
 pub fn up_convert(records: Bytes, bytes_max: usize) -> Result<BytesMut, ConvertError> {
     Conversion::new(Offsets::Assign, bytes_max).run(records)
 }
 
-/// Converts a message set in format v0 or v1 as it was fetched from a log: as [`up_convert`], but keeps the offsets.
+/// Converts a message set in format v0 or v1 as it was fetched from a log: as [`up_convert`], but keeps the
+/// offsets.
 ///
-/// Leaves out messages below `from`, since a fetch that begins inside a compressed wrapper returns all of it, and a
-/// truncated last message, as fetch responses may have.
+/// Leaves out messages below `from`, since a fetch that begins inside a compressed wrapper returns all of it,
+/// and a truncated last message, as fetch responses may have.
 pub fn up_convert_keeping_offsets(
     records: Bytes,
     from: i64,

@@ -6,8 +6,8 @@ use crate::batch::{compress, split};
 
 const BUDGET: usize = 1 << 20;
 
-/// (magic, codec, message set): three messages as kafka-python 2.0.2 encodes them. The LZ4 frame of v0 has the
-/// wrong header checksum of that format, and all compressed wrappers have offset 0.
+/// (magic, codec, message set): three messages as kafka-python 2.0.2 encodes them. The LZ4 frame of v0 has
+/// the wrong header checksum of that format, and all compressed wrappers have offset 0.
 const FROM_KAFKA_PYTHON: [(u8, u8, &str); 8] = [
     (
         0,

@@ -1,12 +1,12 @@
 //! Validates every message before `kafka_protocol` decodes it.
 //!
-//! That crate trusts array counts: a 40-byte request can cause a 200 GB allocation and abort the process. So the
-//! guard first checks the bytes against the schemas of all supported messages: each count against the remaining
-//! bytes, each array against a budget for decoded memory. It rejects null where that is not allowed, strings that are
-//! not UTF-8, and tagged fields with a wrong size. It allocates nothing.
+//! That crate trusts array counts: a 40-byte request can cause a 200 GB allocation and abort the process. So
+//! the guard first checks the bytes against the schemas of all supported messages: each count against the
+//! remaining bytes, each array against a budget for decoded memory. It rejects null where that is not
+//! allowed, strings that are not UTF-8, and tagged fields with a wrong size. It allocates nothing.
 //!
-//! What passes decodes within the budget, and whatever the crate encodes passes (both tested, for all messages and
-//! versions). The guard does not check what a message means.
+//! What passes decodes within the budget, and whatever the crate encodes passes (both tested, for all
+//! messages and versions). The guard does not check what a message means.
 
 mod messages;
 pub mod sample;
@@ -59,10 +59,11 @@ pub enum GuardError {
     },
 }
 
-/// Checks a request's body (without its header) before it is decoded. Returns at most how many bytes decoding takes.
+/// Checks a request's body (without its header) before it is decoded. Returns at most how many bytes decoding
+/// takes.
 ///
-/// `budget_bytes` limits the memory of the decoded structures; strings and blobs are slices of the frame and do not
-/// count. Private APIs pass: their decoders do these checks themselves.
+/// `budget_bytes` limits the memory of the decoded structures; strings and blobs are slices of the frame and
+/// do not count. Private APIs pass: their decoders do these checks themselves.
 pub fn check_request(
     api_key: i16,
     api_version: i16,
@@ -95,8 +96,8 @@ pub fn api_keys() -> impl Iterator<Item = i16> {
     messages::APIS.iter().map(|api| api.key)
 }
 
-/// The versions of an API's response that may be decoded, lowest and highest. Requests have the same range, except for
-/// [`versions::BELOW_CRATE_MIN`], whose requests begin at 0.
+/// The versions of an API's response that may be decoded, lowest and highest. Requests have the same range,
+/// except for [`versions::BELOW_CRATE_MIN`], whose requests begin at 0.
 pub fn response_versions(api_key: i16) -> Option<(i16, i16)> {
     find(api_key).map(|api| (*api.response.versions.start(), *api.response.versions.end()))
 }

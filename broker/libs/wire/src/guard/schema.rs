@@ -1,5 +1,5 @@
-//! The types of a schema. Schemas are trees of constants, built with the functions here, so that [`super::messages`]
-//! reads as a table.
+//! The types of a schema. Schemas are trees of constants, built with the functions here, so that
+//! [`super::messages`] reads as a table.
 
 use std::ops::RangeInclusive;
 

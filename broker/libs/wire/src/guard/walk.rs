@@ -9,7 +9,8 @@ const BASE_BYTES: usize = 128;
 /// (nodes are at least five elevenths full).
 const TAGGED_FIRST_BYTES: usize = 640;
 const TAGGED_EACH_BYTES: usize = 128;
-/// Kafka's clients and brokers refuse a longer text, also where its length has more room. Names are kept and logged.
+/// Kafka's clients and brokers refuse a longer text, also where its length has more room. Names are kept and
+/// logged.
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Why a walk stopped.
@@ -20,8 +21,8 @@ pub(super) enum Stop {
     Budget,
 }
 
-/// Walks over the message at the start of `body`. Bytes after its last field are ignored, as in Kafka: librdkafka
-/// sends some after a Metadata request for all topics. Returns what is left of the budget.
+/// Walks over the message at the start of `body`. Bytes after its last field are ignored, as in Kafka:
+/// librdkafka sends some after a Metadata request for all topics. Returns what is left of the budget.
 pub(super) fn walk(message: &Message, version: i16, body: &[u8], budget_bytes: usize) -> Result<usize, Stop> {
     let flexible = version >= message.flexible_from;
     let mut walk = Walk { body, position: 0, version, flexible, budget_bytes, field: "message" };

@@ -1,5 +1,6 @@
-//! DescribeBrokers: the brokers of a store, their load, and the latest transfers of partitions. The request has no body, and the
-//! response is a JSON document, as in LinkGroup. A value that the responding broker has not observed is `None`.
+//! DescribeBrokers: the brokers of a store, their load, and the latest transfers of partitions. The request
+//! has no body, and the response is a JSON document, as in LinkGroup. A value that the responding broker has
+//! not observed is `None`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -165,7 +166,8 @@ impl BrokersStatus {
         })
     }
 
-    /// The load of `broker` in percent of the serving brokers' mean; `None` unless each of them has reported its load.
+    /// The load of `broker` in percent of the serving brokers' mean; `None` unless each of them has reported
+    /// its load.
     pub fn load_percent(&self, broker: &BrokerStatus) -> Option<u64> {
         let total: u64 = self.serving().map(|broker| broker.load).sum::<Option<u64>>()?;
         broker.load?.saturating_mul(100 * self.serving().count() as u64).checked_div(total)

@@ -1,4 +1,5 @@
-//! The parts of LinkGroup that concern a group whose requests the broker forwards to the source's coordinator.
+//! The parts of LinkGroup that concern a group whose requests the broker forwards to the source's
+//! coordinator.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use super::LinkGroupMember;
 pub struct GroupForwarding {
     /// Selects the entry of the broker's `sources:`.
     pub source_cluster_id: String,
-    /// Linked topics whose offsets differ between the clusters. The broker has no offset map, so it holds their consumers.
+    /// Linked topics whose offsets differ between the clusters. The broker has no offset map, so it holds
+    /// their consumers.
     #[serde(default)]
     pub shifted_topics: BTreeSet<String>,
 }
@@ -21,7 +23,8 @@ pub struct GroupForwarding {
 pub struct ForwardingState {
     /// What the link has set.
     pub settings: GroupForwarding,
-    /// The members of the source's group that connect through this cluster, with their member IDs on the source.
+    /// The members of the source's group that connect through this cluster, with their member IDs on the
+    /// source.
     #[serde(default)]
     pub members: Vec<LinkGroupMember>,
     /// What currently keeps members from consuming, at most one of each kind.

@@ -1,5 +1,6 @@
-//! InspectStore: where the broker stores records, how many requests it sends there, and whether stored bytes contain a key. Request
-//! and response are JSON documents, as in LinkGroup. No operation changes anything or returns a record.
+//! InspectStore: where the broker stores records, how many requests it sends there, and whether stored bytes
+//! contain a key. Request and response are JSON documents, as in LinkGroup. No operation changes anything or
+//! returns a record.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

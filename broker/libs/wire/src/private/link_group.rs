@@ -1,5 +1,6 @@
-//! LinkGroup: a link's operations on a consumer group. Request and response are a JSON document in a BYTES field,
-//! since they are rare and small and must be extensible: unknown fields are ignored, new ones have defaults.
+//! LinkGroup: a link's operations on a consumer group. Request and response are a JSON document in a BYTES
+//! field, since they are rare and small and must be extensible: unknown fields are ignored, new ones have
+//! defaults.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -21,16 +22,18 @@ pub struct LinkGroupRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum GroupOp {
-    /// Assigns the group to this link, with route `source` if it had none. No-op if it belongs to this link already,
-    /// LINK_CONFLICT if it belongs to another.
+    /// Assigns the group to this link, with route `source` if it had none. No-op if it belongs to this link
+    /// already, LINK_CONFLICT if it belongs to another.
     Declare,
-    /// Sets committed offsets and removes none. Only of partitions that the group does not read on the target.
+    /// Sets committed offsets and removes none. Only of partitions that the group does not read on the
+    /// target.
     Sync {
         /// The positions, in the target's offsets.
         offsets: Vec<GroupOffset>,
     },
-    /// Changes offsets, route and attempt atomically, in one batch of `__consumer_offsets`. Repeating an attempt (same
-    /// number, same `to`) is a no-op that returns the state; a lower attempt, or another `from`, is ROUTE_CONFLICT.
+    /// Changes offsets, route and attempt atomically, in one batch of `__consumer_offsets`. Repeating an
+    /// attempt (same number, same `to`) is a no-op that returns the state; a lower attempt, or another
+    /// `from`, is ROUTE_CONFLICT.
     Route {
         /// Number of the attempt, counted up by the link.
         attempt: u64,
@@ -40,19 +43,22 @@ pub enum GroupOp {
         to: Route,
         /// The new positions, in the target's offsets.
         offsets: Vec<GroupOffset>,
-        /// With the route `target`: the group reads only the partitions below this one here, and its coordinator assigns
-        /// them. `None`: all of them. A share may grow in one step, from `target` to `target`.
+        /// With the route `target`: the group reads only the partitions below this one here, and its
+        /// coordinator assigns them. `None`: all of them. A share may grow in one step, from `target` to
+        /// `target`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         share: Option<i32>,
     },
-    /// Takes the partitions of all members in order: they finish what they have polled, commit, and wait for their next
-    /// assignment. Asked again until [`LinkGroupState::is_withdrawn`]; then the route may change to `draining`. Without that
-    /// they go on after some seconds. Only while the route is `target`.
+    /// Takes the partitions of all members in order: they finish what they have polled, commit, and wait for
+    /// their next assignment. Asked again until [`LinkGroupState::is_withdrawn`]; then the route may change
+    /// to `draining`. Without that they go on after some seconds. Only while the route is `target`.
     Withdraw,
     /// Starts the rebalance of the held members, whose joins then wait for the switch. Repeated until
-    /// [`LinkGroupState::unparked_members`] is 0. The route `draining` parks them too. No-op unless the group is held.
+    /// [`LinkGroupState::unparked_members`] is 0. The route `draining` parks them too. No-op unless the group
+    /// is held.
     Park,
-    /// Sets the tasks that held Kafka Streams instances run as standby tasks. The broker does not store them, so the link repeats this.
+    /// Sets the tasks that held Kafka Streams instances run as standby tasks. The broker does not store them,
+    /// so the link repeats this.
     Standby {
         /// All tasks of the application, sorted.
         tasks: Vec<crate::consumer::streams::Task>,
@@ -62,14 +68,15 @@ pub enum GroupOp {
         /// `None`: they are held.
         settings: Option<GroupForwarding>,
     },
-    /// Confirms offsets of written-back topics. The broker forwards no later offset in either direction. It does not store these
-    /// offsets, so the link repeats them.
+    /// Confirms offsets of written-back topics. The broker forwards no later offset in either direction. It
+    /// does not store these offsets, so the link repeats them.
     Confirm {
         /// Both clusters have the same records at the same offsets before these.
         identical: Vec<PartitionEnd>,
     },
-    /// Buffers the requests of a stable group whose members are all forwarded. If this attempt then switches the route to `target`,
-    /// the broker adopts the members with their assignments. See [`ForwardingState::is_frozen`].
+    /// Buffers the requests of a stable group whose members are all forwarded. If this attempt then switches
+    /// the route to `target`, the broker adopts the members with their assignments. See
+    /// [`ForwardingState::is_frozen`].
     Freeze {
         /// The attempt of the cutover.
         attempt: u64,
@@ -78,8 +85,8 @@ pub enum GroupOp {
     },
     /// Ends a freeze without adopting the members.
     Thaw,
-    /// Sets whether clients other than members get the synced offsets while the route is `source`. The broker forgets the setting when
-    /// the route or the coordinator changes, so the link repeats it.
+    /// Sets whether clients other than members get the synced offsets while the route is `source`. The broker
+    /// forgets the setting when the route or the coordinator changes, so the link repeats it.
     ServeOffsets {
         /// `false`: their OffsetFetch requests are held, because they may be consumers that use `assign()`.
         serves: bool,
@@ -157,7 +164,8 @@ pub struct LinkGroupState {
     /// Its route; `None` for an ordinary group.
     #[serde(default)]
     pub route: Option<Route>,
-    /// With the route `target`: the partitions below this one are read here, the others on the source; `None`: all.
+    /// With the route `target`: the partitions below this one are read here, the others on the source;
+    /// `None`: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share: Option<i32>,
     /// The last attempt that changed the route; 0 before the first.
@@ -175,14 +183,15 @@ pub struct LinkGroupState {
     /// Its members, held ones included.
     #[serde(default)]
     pub members: Vec<LinkGroupMember>,
-    /// Held members without a parked join. They would notice a switch only with their next heartbeat. After the rollback of a
-    /// forwarded group: the members whose join has not been sent to the source yet.
+    /// Held members without a parked join. They would notice a switch only with their next heartbeat. After
+    /// the rollback of a forwarded group: the members whose join has not been sent to the source yet.
     #[serde(default)]
     pub unparked_members: u32,
     /// Client connections whose OffsetFetch was held in the last 30 s: consumers that use `assign()`.
     #[serde(default)]
     pub held_fetchers: u32,
-    /// Whether an open transaction has committed offsets, which replace some of `offsets` if that transaction commits.
+    /// Whether an open transaction has committed offsets, which replace some of `offsets` if that transaction
+    /// commits.
     #[serde(default)]
     pub has_pending_offsets: bool,
     /// Committed positions.
@@ -197,10 +206,12 @@ pub struct LinkGroupState {
     /// `None` unless [`GroupOp::Forward`] has switched forwarding on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forwarding: Option<ForwardingState>,
-    /// A member whose fetch this broker rejected in the last ten minutes, because the client is older than Kafka 0.11.
+    /// A member whose fetch this broker rejected in the last ten minutes, because the client is older than
+    /// Kafka 0.11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated_member: Option<String>,
-    /// Whether a consumer without a membership has tried to commit its progress in the last ten minutes, although the group is held.
+    /// Whether a consumer without a membership has tried to commit its progress in the last ten minutes,
+    /// although the group is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unheld_consumer: bool,
     /// See [`GroupOp::ServeOffsets`].
@@ -258,7 +269,8 @@ impl LinkGroupResponse {
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Bytes {
-    // Cannot fail: these types have only string keys and infallible Serialize impls, and the writer is memory.
+    // Cannot fail: these types have only string keys and infallible Serialize impls, and the writer is
+    // memory.
     let json = serde_json::to_vec(message).unwrap_or_default();
     let mut out = BytesMut::with_capacity(4 + json.len());
     out.put_u32(json.len() as u32);

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::link_group::{decode, encode};
 use super::{LinkGroupError, PrivateError};
 
-/// On its source, a forwarded producer has its own transactional ID, followed by this text and a random number.
+/// On its source, a forwarded producer has its own transactional ID, followed by this text and a random
+/// number.
 pub const FORWARDED_ID_INFIX: &str = ".towpath-";
 
 /// One operation on topics of one link; it applies to all of them or to none.
@@ -18,7 +19,8 @@ pub struct LinkTopicsRequest {
     pub topics: Vec<String>,
     /// What to do.
     pub op: TopicsOp,
-    /// Also requests [`LinkTopicsResponse::forwarding`]. Not an operation, so that an older broker ignores it.
+    /// Also requests [`LinkTopicsResponse::forwarding`]. Not an operation, so that an older broker ignores
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_forwarding: Option<ForwardingCheck>,
 }
@@ -60,16 +62,17 @@ pub struct ForwardingAccess {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum TopicsOp {
-    /// What they send waits from now on. Answered once nothing that they sent before is on its way to the source. They go on by
-    /// themselves after `for_ms`.
+    /// What they send waits from now on. Answered once nothing that they sent before is on its way to the
+    /// source. They go on by themselves after `for_ms`.
     Hold {
         /// Number of the attempt, counted up by the link.
         attempt: u64,
         /// How long they wait at most, in ms.
         for_ms: u64,
     },
-    /// They write to another cluster from now on, beginning with what waits. ROUTE_CONFLICT unless they have waited since the
-    /// `Hold` of the same attempt and every partition ends where `ends` says. Does nothing if they write there already.
+    /// They write to another cluster from now on, beginning with what waits. ROUTE_CONFLICT unless they have
+    /// waited since the `Hold` of the same attempt and every partition ends where `ends` says. Does nothing
+    /// if they write there already.
     Move {
         /// The attempt that holds them.
         attempt: u64,
@@ -78,13 +81,15 @@ pub enum TopicsOp {
         /// Every partition of the topics.
         ends: Vec<PartitionEnd>,
     },
-    /// The source has everything before these offsets. Nothing after them is deleted while the topics are written back.
+    /// The source has everything before these offsets. Nothing after them is deleted while the topics are
+    /// written back.
     WrittenBack {
         /// By partition.
         ends: Vec<PartitionEnd>,
     },
-    /// Rejects the fetches that wait at these offsets, which the source lacks. With an empty list, returns the offsets to check next
-    /// in [`LinkTopicsResponse::awaited`]. Applies to all mirror topics of the link.
+    /// Rejects the fetches that wait at these offsets, which the source lacks. With an empty list, returns
+    /// the offsets to check next in [`LinkTopicsResponse::awaited`]. Applies to all mirror topics of the
+    /// link.
     CheckAwaited {
         /// Offsets of an earlier response that are beyond the source's log end offset.
         out_of_range: Vec<PartitionEnd>,
@@ -132,7 +137,8 @@ pub struct LinkTopicsResponse {
     /// For [`TopicsOp::CheckAwaited`]: offsets beyond the end of a mirror at which fetches wait.
     #[serde(default)]
     pub awaited: Vec<PartitionEnd>,
-    /// For [`TopicsOp::CheckReturn`]: why transactional producers of the topics could not be forwarded after a rollback.
+    /// For [`TopicsOp::CheckReturn`]: why transactional producers of the topics could not be forwarded after
+    /// a rollback.
     #[serde(default)]
     pub stranded: Vec<String>,
     /// For [`LinkTopicsRequest::check_forwarding`]; `None` if the broker does not forward to that source.
@@ -160,20 +166,23 @@ pub struct LinkTopicState {
     /// What came through this broker, by partition.
     #[serde(default)]
     pub forwarded: Vec<Forwarded>,
-    /// Before which offset records were deleted on request since the broker started, by partition; 0: none were. What retention
-    /// deletes does not count.
+    /// Before which offset records were deleted on request since the broker started, by partition; 0: none
+    /// were. What retention deletes does not count.
     #[serde(default)]
     pub deleted_before: Vec<i64>,
-    /// The clients that have produced to it through this cluster in the last ten minutes. A broker's restart forgets them.
+    /// The clients that have produced to it through this cluster in the last ten minutes. A broker's restart
+    /// forgets them.
     #[serde(default)]
     pub producers: Vec<TopicProducer>,
-    /// The producer IDs under which transactions were forwarded to a source that cannot list transactional IDs.
+    /// The producer IDs under which transactions were forwarded to a source that cannot list transactional
+    /// IDs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub counterparts: Vec<i64>,
     /// How long the source has recently taken to acknowledge forwarded requests, in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_ack_us: Option<u64>,
-    /// The recent write rate of each partition, whoever writes. Only a cluster measures it, and a single broker reports 0.
+    /// The recent write rate of each partition, whoever writes. Only a cluster measures it, and a single
+    /// broker reports 0.
     #[serde(default)]
     pub bytes_per_s: Vec<u64>,
 }
@@ -214,16 +223,16 @@ pub struct ProducerRate {
     pub staging_delay_ms: Option<u64>,
 }
 
-/// The last offsets of a partition that the source has given to records which came through this broker: all of them, since it
-/// started.
+/// The last offsets of a partition that the source has given to records which came through this broker: all
+/// of them, since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forwarded {
     /// The first. Somebody else wrote before it, or nobody.
     pub from: i64,
     /// One past the last; 0: nothing was forwarded.
     pub to: i64,
-    /// When the last offset was passed over that somebody else got, UTC ms; 0: none was since the broker started. Records say when
-    /// they were made, not when they were written.
+    /// When the last offset was passed over that somebody else got, UTC ms; 0: none was since the broker
+    /// started. Records say when they were made, not when they were written.
     #[serde(default)]
     pub passed_over_ms: i64,
 }

@@ -34,10 +34,10 @@ pub struct MirrorAppendTopic {
 pub struct MirrorAppendPartition {
     /// Partition index.
     pub index: i32,
-    /// The fetch offset that the batches were read with. If it is past the mirror's end, an earlier offset range is
-    /// missing (`MIRROR_GAP`, nothing is appended), unless it equals `source_log_start`: then the source deleted
-    /// everything before it was mirrored, and the mirror is emptied and starts there. Below 0, without records:
-    /// [`MirrorAppendPartition::STATE_ONLY`] and [`MirrorAppendPartition::LIFT_HALT`].
+    /// The fetch offset that the batches were read with. If it is past the mirror's end, an earlier offset
+    /// range is missing (`MIRROR_GAP`, nothing is appended), unless it equals `source_log_start`: then the
+    /// source deleted everything before it was mirrored, and the mirror is emptied and starts there. Below 0,
+    /// without records: [`MirrorAppendPartition::STATE_ONLY`] and [`MirrorAppendPartition::LIFT_HALT`].
     pub from_offset: i64,
     /// The source leader's epoch.
     pub source_leader_epoch: i32,
@@ -80,8 +80,8 @@ pub struct MirrorAppendPartitionResponse {
     pub error_message: Option<String>,
     /// The mirror's log start offset.
     pub log_start: i64,
-    /// The mirror's log end offset, where the next batch is expected; also set with `MIRROR_GAP`, −1 with other
-    /// errors.
+    /// The mirror's log end offset, where the next batch is expected; also set with `MIRROR_GAP`, −1 with
+    /// other errors.
     pub log_end: i64,
     /// The mirror's high watermark.
     pub high_watermark: i64,
@@ -90,8 +90,8 @@ pub struct MirrorAppendPartitionResponse {
 impl MirrorAppendPartition {
     /// As `from_offset`, without records: append nothing, only return the mirror's offsets.
     pub const STATE_ONLY: i64 = -1;
-    /// As `from_offset`, without records: resume a halted partition at its end, after an operator has accepted the
-    /// reason of the halt.
+    /// As `from_offset`, without records: resume a halted partition at its end, after an operator has
+    /// accepted the reason of the halt.
     pub const LIFT_HALT: i64 = -2;
 }
 

@@ -1,7 +1,8 @@
-//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup, LinkTopics, InspectStore, DescribeBrokers, Peer and TopicUse.
+//! Towpath's own APIs in Kafka's framing: MirrorAppend, LinkGroup, LinkTopics, InspectStore, DescribeBrokers,
+//! Peer and TopicUse.
 //!
-//! All have request header v1, response header v0 and non-flexible encoding. Owns only the encoding; the broker's modules
-//! `partition::mirror`, `group`, `handover` and `inspect` implement them.
+//! All have request header v1, response header v0 and non-flexible encoding. Owns only the encoding; the
+//! broker's modules `partition::mirror`, `group`, `handover` and `inspect` implement them.
 
 mod describe_brokers;
 mod forwarded_id;
@@ -48,7 +49,8 @@ pub const LINK_TOPICS: i16 = 30003;
 pub const INSPECT_STORE: i16 = 30004;
 /// API key of the request without a body that returns a [`DescribeBrokersResponse`].
 pub const DESCRIBE_BROKERS: i16 = 30005;
-/// API key of the requests between the brokers of a cluster. The bodies of request and response are opaque to this crate.
+/// API key of the requests between the brokers of a cluster. The bodies of request and response are opaque to
+/// this crate.
 pub const PEER: i16 = 30006;
 /// API key of [`TopicUseRequest`].
 pub const TOPIC_USE: i16 = 30007;
@@ -56,17 +58,19 @@ pub const TOPIC_USE: i16 = 30007;
 pub const WITHDRAWS_SINCE: i16 = 1;
 /// Version of LinkGroup from which on a group may be on both sides, each with a share of its partitions.
 pub const SHARES_SINCE: i16 = 2;
-/// Version of LinkGroup from which on brokers know [`GroupOp::Park`]. Older brokers keep all held members parked.
+/// Version of LinkGroup from which on brokers know [`GroupOp::Park`]. Older brokers keep all held members
+/// parked.
 pub const PARKS_SINCE: i16 = 3;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Standby`], and stop Kafka Streams in order.
 pub const STANDBY_SINCE: i16 = 4;
-/// Version of LinkGroup from which on brokers know [`GroupOp::Forward`], [`GroupOp::Freeze`] and [`GroupOp::Thaw`].
+/// Version of LinkGroup from which on brokers know [`GroupOp::Forward`], [`GroupOp::Freeze`] and
+/// [`GroupOp::Thaw`].
 pub const FORWARDS_SINCE: i16 = 5;
 /// Version of LinkGroup from which on brokers know [`GroupOp::ServeOffsets`].
 pub const SERVES_OFFSETS_SINCE: i16 = 6;
 
-/// Most partitions of one topic on a broker with these APIs. Apache Kafka's controller creates at most as many at a
-/// time; the limit keeps requests and metadata entries small.
+/// Most partitions of one topic on a broker with these APIs. Apache Kafka's controller creates at most as
+/// many at a time; the limit keeps requests and metadata entries small.
 pub const PARTITIONS_MAX: i32 = 10_000;
 
 /// Error codes beyond Kafka's own, in these APIs only.

@@ -1,5 +1,5 @@
-//! TopicUse: which topics clients have requested, which of their writes were rejected, and which linking service owns each family.
-//! Encoded as LinkGroup is.
+//! TopicUse: which topics clients have requested, which of their writes were rejected, and which linking
+//! service owns each family. Encoded as LinkGroup is.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use uuid::Uuid;
 use super::link_group::{decode, encode};
 use super::{LinkGroupError, PrivateError};
 
-/// The value of `towpath.mirror.state` while the brokers check that an ordinary topic is empty, to replace it with a mirror topic.
+/// The value of `towpath.mirror.state` while the brokers check that an ordinary topic is empty, to replace it
+/// with a mirror topic.
 pub const ADOPTING: &str = "adopting";
 /// How the client IDs begin with which a dedicated MirrorMaker 2 cluster produces.
 pub const MIRROR_MAKER_PRODUCER: &str = "connector-producer-MirrorSourceConnector-";
@@ -29,7 +30,8 @@ pub struct TopicUseRequest {
     pub family: Option<String>,
 }
 
-/// The time for which one journal has a family: from `link` until the link ends, or another service takes it over.
+/// The time for which one journal has a family: from `link` until the link ends, or another service takes it
+/// over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FamilyTenure {
     pub generation: u64,
@@ -83,7 +85,8 @@ impl FamilyOwner {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    /// The source's topics. While a topic of that source is linked, only a link can create topics with these names.
+    /// The source's topics. While a topic of that source is linked, only a link can create topics with these
+    /// names.
     pub topics: BTreeSet<String>,
     /// The requests of the linking service are not evidence.
     pub own_client_ids: BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! Fetches across zones (KIP-392): the owner redirects a consumer to the front of its zone, and the front reads from the store.
+//! Fetches across zones (KIP-392): the owner redirects a consumer to the front of its zone, and the front
+//! reads from the store.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -52,7 +53,8 @@ impl Remote {
 }
 
 impl Collector<'_> {
-    /// Names a preferred read replica instead of returning records. As in Kafka, the response does not wait then.
+    /// Names a preferred read replica instead of returning records. As in Kafka, the response does not wait
+    /// then.
     pub(super) fn redirect(&mut self, rack: &str) {
         let Call { broker, client, .. } = self.call;
         if broker.cluster.is_none() || broker.config.rack.as_deref().is_none_or(|own| own == rack) {
@@ -79,7 +81,8 @@ impl Collector<'_> {
         let mut continues = self.slots.iter().any(is_due);
         while continues {
             Box::pin(self.read_due()).await;
-            // If directions have led only to a gap and the response ended there, the client would never pass the gap.
+            // If directions have led only to a gap and the response ended there, the client would never pass
+            // the gap.
             continues = self.slots.iter().any(|slot| slot.bytes == 0 && is_due(slot));
         }
     }

@@ -1,5 +1,5 @@
-//! The owner's side of a fetch through a front: the usual checks, and directions instead of batches. The front has authorized the
-//! client.
+//! The owner's side of a fetch through a front: the usual checks, and directions instead of batches. The
+//! front has authorized the client.
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError;

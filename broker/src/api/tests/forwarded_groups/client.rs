@@ -188,7 +188,8 @@ impl Consumer {
         api::list_offsets::handle(&self.broker(), &self.ctx, 7, request).await.topics[0].partitions[0].offset
     }
 
-    /// A full ConsumerGroupHeartbeat request, which returns the assignment. The member joins if it has no epoch.
+    /// A full ConsumerGroupHeartbeat request, which returns the assignment. The member joins if it has no
+    /// epoch.
     pub async fn consumer_heartbeat(&mut self, owned: &[(Uuid, i32)]) -> Result<Vec<(Uuid, i32)>, E> {
         self.id = StrBytes::from_string(self.ctx.client_id.to_string());
         let owned = owned.iter().map(|(id, index)| {

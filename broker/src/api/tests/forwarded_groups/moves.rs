@@ -56,7 +56,8 @@ async fn a_stopped_member_joins_the_other_coordinator_at_once_and_leaves_the_pre
 
 #[tokio::test]
 async fn a_join_that_waits_on_the_source_completes_on_the_target() {
-    // Before version 4, the broker does not know the member's ID on the source until the join completes there.
+    // Before version 4, the broker does not know the member's ID on the source until the join completes
+    // there.
     for join_version in [9, 2] {
         let sides = Sides::start().await;
         let mut holder = Consumer::new(&sides.source, "holder");
@@ -71,7 +72,8 @@ async fn a_join_that_waits_on_the_source_completes_on_the_target() {
         holder.join().await.unwrap();
         until(async || sides.on_source() == ["holder"]).await;
         if join_version == 2 {
-            // Unlike Kafka, this source drops a new member whose connection closes. Only a LeaveGroup causes another rebalance.
+            // Unlike Kafka, this source drops a new member whose connection closes. Only a LeaveGroup causes
+            // another rebalance.
             assert_eq!(holder.heartbeat().await, Err(E::RebalanceInProgress));
         }
     }

@@ -150,7 +150,8 @@ impl Producer {
         Ok(responses[0].base_offset)
     }
 
-    /// Adds the partitions as the producer's protocol does, and writes a record to each. The key ends before a `=` in `value`.
+    /// Adds the partitions as the producer's protocol does, and writes a record to each. The key ends before
+    /// a `=` in `value`.
     pub async fn send(&mut self, indexes: &[i32], value: &str) -> Result<i64, ResponseError> {
         if !self.is_v2 {
             self.add(3, indexes).await.remove(0)?;

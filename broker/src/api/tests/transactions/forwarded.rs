@@ -73,13 +73,15 @@ impl Sides {
         Sides { source, target, bucket, _folder: folder }
     }
 
-    /// Another broker replaces the target, from its WAL. No link runs, so that broker learns nothing from mirrored batches.
+    /// Another broker replaces the target, from its WAL. No link runs, so that broker learns nothing from
+    /// mirrored batches.
     async fn crash(&mut self) {
         self.target.store.set_faults(Faults { refusals: 1_000, ..Faults::NONE });
         self.target = start_target(&self.source, &self.bucket).await;
     }
 
-    /// Drops a request once the source has ended the transaction, before the target has the source's response.
+    /// Drops a request once the source has ended the transaction, before the target has the source's
+    /// response.
     async fn interrupt(&self, request: impl Future) {
         let mut request = std::pin::pin!(request);
         std::future::poll_fn(|context| {
@@ -243,7 +245,8 @@ async fn a_previous_coordinator_neither_hides_a_commit_nor_ends_the_next_transac
     sides.interrupt(producer.clone().commit()).await;
     sides.crash().await;
     producer.reconnect(&sides.target.shared);
-    // A delayed request must not begin another transaction on the source, which the abort would end successfully.
+    // A delayed request must not begin another transaction on the source, which the abort would end
+    // successfully.
     assert_eq!(producer.add(3, &[0]).await, [Err(E::ConcurrentTransactions)]);
     assert_eq!(producer.abort().await, Err(E::InvalidTxnState));
     producer.commit().await.unwrap();

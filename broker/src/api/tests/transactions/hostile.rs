@@ -9,7 +9,8 @@ use towpath_wire::versions::range;
 use super::client::text;
 use super::*;
 
-/// Sends a request with random fields in a random version. Half of the time, `personalize` lets it pass the first checks.
+/// Sends a request with random fields in a random version. Half of the time, `personalize` lets it pass the
+/// first checks.
 async fn send_random<R: Request>(producer: &Producer, personalize: impl Fn(&mut R)) {
     let mut random = || producer.broker.env.random_u64() >> 32;
     let (min, max) = range(R::KEY).unwrap();

@@ -1,4 +1,5 @@
-//! A client that finds leaders and coordinators, and retries as Kafka's clients do. Any error that is not retriable fails the test.
+//! A client that finds leaders and coordinators, and retries as Kafka's clients do. Any error that is not
+//! retriable fails the test.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

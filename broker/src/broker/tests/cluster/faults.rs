@@ -1,5 +1,6 @@
-//! The schedules of faults. Random faults rarely hit a window of one round trip, so most schedules wait for a step of the protocol and
-//! strike there. The seed chooses the victims, the delays and the configuration. No schedule knows whether a safeguard is switched off.
+//! The schedules of faults. Random faults rarely hit a window of one round trip, so most schedules wait for a
+//! step of the protocol and strike there. The seed chooses the victims, the delays and the configuration. No
+//! schedule knows whether a safeguard is switched off.
 
 use std::sync::atomic::Ordering;
 
@@ -304,7 +305,8 @@ fn lost_batches(nemesis: &mut Nemesis) {
     [1, victim].into_iter().for_each(|node_id| nemesis.world.kill(node_id));
 }
 
-/// A separate WAL store fails, is not mounted on the broker that takes over, and is removed from a crashed broker's configuration.
+/// A separate WAL store fails, is not mounted on the broker that takes over, and is removed from a crashed
+/// broker's configuration.
 fn wal_store_changes(nemesis: &mut Nemesis) {
     let victim = nemesis.owner("events", nemesis.any_partition());
     nemesis.suspect = Some(victim);

@@ -1,4 +1,5 @@
-//! The actions from which `faults` builds its schedules. Whenever time passes, the nemesis probes the brokers and checks the metadata.
+//! The actions from which `faults` builds its schedules. Whenever time passes, the nemesis probes the brokers
+//! and checks the metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -231,7 +232,8 @@ impl Nemesis<'_> {
     }
 }
 
-/// A takeover works from the image in which the broker was declared down, so that broker's partitions and WAL boundary must not change.
+/// A takeover works from the image in which the broker was declared down, so that broker's partitions and WAL
+/// boundary must not change.
 fn check_down_brokers(before: &Image, after: &Image) {
     let is_down =
         |image: &Image, node_id| matches!(image.member(node_id).unwrap().state, MemberState::Down { .. });

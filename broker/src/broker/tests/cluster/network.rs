@@ -37,7 +37,8 @@ pub struct Network {
     pub held: Mutex<BTreeSet<(i32, Hold)>>,
     /// Under these prefixes, brokers find an empty folder instead of the store.
     pub unmounted: Mutex<Vec<String>>,
-    /// A checksum of all requests, responses and stored objects, in their order and between the ticks of the clock.
+    /// A checksum of all requests, responses and stored objects, in their order and between the ticks of the
+    /// clock.
     pub trace: Arc<AtomicU32>,
     copies: Mutex<Option<Vec<(i32, Bytes)>>>,
 }
@@ -79,8 +80,9 @@ impl Network {
         hosts.keys().nth(self.below(hosts.len().max(1) as u64) as usize).copied().unwrap_or(1)
     }
 
-    /// `None` if the connection is refused. The task returns the response after its correlation ID, or `None` if the broker closes
-    /// the connection. The broker processes the request even if nobody waits for the task.
+    /// `None` if the connection is refused. The task returns the response after its correlation ID, or `None`
+    /// if the broker closes the connection. The broker processes the request even if nobody waits for the
+    /// task.
     pub fn deliver(
         &self,
         to: i32,

@@ -1,8 +1,9 @@
 //! Runs a seed in a process of its own, in which nothing but the seed is random.
 //!
-//! Hash maps take their order from `getrandom`, and Tokio derives the order of `select!` and of the receivers of a `watch` from the same
-//! source and a counter of the process. The standard library lets a preloaded library replace that function. So a seed explores those
-//! orders and replays them, in dependencies too, and the broker needs no special collections or macros.
+//! Hash maps take their order from `getrandom`, and Tokio derives the order of `select!` and of the receivers
+//! of a `watch` from the same source and a counter of the process. The standard library lets a preloaded
+//! library replace that function. So a seed explores those orders and replays them, in dependencies too, and
+//! the broker needs no special collections or macros.
 
 use std::process::Command;
 

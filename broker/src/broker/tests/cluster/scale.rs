@@ -1,7 +1,7 @@
 //! The metadata log under the uploads and merges of many busy brokers.
 //!
-//! Records and all limits on their bytes are 1,000 times smaller than they are counted, so the brokers send the same requests at the same
-//! times as with the real volume. Processors and bandwidth are unlimited.
+//! Records and all limits on their bytes are 1,000 times smaller than they are counted, so the brokers send
+//! the same requests at the same times as with the real volume. Processors and bandwidth are unlimited.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,7 +39,8 @@ fn cluster(brokers: i32) -> World {
     world
 }
 
-/// Offers each running broker one round of its load, and counts the bytes that are acknowledged without a throttle.
+/// Offers each running broker one round of its load, and counts the bytes that are acknowledged without a
+/// throttle.
 fn offer(world: &mut World, accepted: &Arc<AtomicUsize>) {
     const BATCH_BYTES: usize = BYTES_PER_SECOND / ROUNDS_PER_SECOND / PARTITIONS;
     let mut batch = BatchBuilder::new(0);

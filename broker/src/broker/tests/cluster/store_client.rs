@@ -1,4 +1,5 @@
-//! One broker's connection to a store: the request timeout, on which reads of segments rely, and faults of single kinds of requests.
+//! One broker's connection to a store: the request timeout, on which reads of segments rely, and faults of
+//! single kinds of requests.
 
 use std::fmt;
 use std::sync::Arc;

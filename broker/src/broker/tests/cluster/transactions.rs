@@ -9,7 +9,8 @@ use super::world::{World, ms};
 
 const ROUNDS: i64 = 12;
 
-/// Each round writes to two partitions in turn, commits an offset, and ends. That is 7 puts in sequence before KIP-890, and 6 after.
+/// Each round writes to two partitions in turn, commits an offset, and ends. That is 7 puts in sequence
+/// before KIP-890, and 6 after.
 #[test]
 #[allow(clippy::print_stderr)]
 fn no_step_of_a_transaction_waits_for_the_put_budget() {

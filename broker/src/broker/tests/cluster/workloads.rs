@@ -1,5 +1,5 @@
-//! Clients that check the guarantees of a cluster while they use it. Each repeats a write until it is acknowledged, so it knows
-//! exactly what the cluster must contain.
+//! Clients that check the guarantees of a cluster while they use it. Each repeats a write until it is
+//! acknowledged, so it knows exactly what the cluster must contain.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ struct Breakpoint {
 #[derive(Clone, Default)]
 pub struct History {
     pub stop: CancellationToken,
-    /// The acknowledged end offset of a partition, committed offset of a group, or (`To::Any`) partition count of `growing`.
+    /// The acknowledged end offset of a partition, committed offset of a group, or (`To::Any`) partition
+    /// count of `growing`.
     acknowledged: Arc<Mutex<HashMap<To, i64>>>,
     breakpoint: Arc<Mutex<Breakpoint>>,
 }
@@ -107,7 +108,8 @@ pub async fn produce(mut client: Client, history: History, index: i32) {
     assert_eq!(client.read_all("events", index).await, Vec::from_iter(0..next), "events-{index}");
 }
 
-/// A new producer with two batches in flight, of which the previous owner of the partition has rejected the first.
+/// A new producer with two batches in flight, of which the previous owner of the partition has rejected the
+/// first.
 pub async fn produce_after_rejection(mut client: Client, new_owner: i32) {
     let producer = client.init_producer(None).await;
     client.send(new_owner, 10, &produce_request("growing", 0, idempotent(producer, 1), 1)).await;
@@ -127,7 +129,8 @@ pub async fn commit(mut client: Client, history: History) {
     assert_eq!(client.committed_offset("plain").await, offset);
 }
 
-/// Each transaction writes its number to two partitions of the topic `id`, and commits it as the offset of the group `id`.
+/// Each transaction writes its number to two partitions of the topic `id`, and commits it as the offset of
+/// the group `id`.
 pub async fn transact(mut client: Client, history: History, id: &'static str, is_v2: bool) {
     let mut producer = client.init_producer(Some(id)).await;
     let (mut number, mut sequence, mut committed) = (0, 0, Vec::new());
@@ -155,7 +158,8 @@ pub async fn transact(mut client: Client, history: History, id: &'static str, is
         if is_v2 {
             (producer.epoch, sequence) = (end.await.producer_epoch, 0);
         } else if timeout(ms(1_500), end).await.is_err() {
-            // A retry would repair a decision that was lost. This producer gives up, and learns the outcome from its group.
+            // A retry would repair a decision that was lost. This producer gives up, and learns the outcome
+            // from its group.
             client = Client::new(client.network.clone());
             (producer.epoch, sequence) = (bump_epoch(&mut client, id, producer).await, 0);
             commits &= client.committed_offset(id).await == number;
@@ -339,7 +343,8 @@ pub async fn reassign(mut client: Client, history: History) {
     }
 }
 
-/// Reads from one broker, even a paused or fenced one. A response must include all that was acknowledged before the request.
+/// Reads from one broker, even a paused or fenced one. A response must include all that was acknowledged
+/// before the request.
 pub async fn probe(mut client: Client, history: History, node_id: i32, subject: To) {
     let network = client.network.clone();
     client.request_timeout = ms(8_000);

@@ -1,4 +1,5 @@
-//! Runs each broker on a runtime of its own, and advances their paused clocks in turns. A kill drops a runtime, and a pause skips it.
+//! Runs each broker on a runtime of its own, and advances their paused clocks in turns. A kill drops a
+//! runtime, and a pause skips it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

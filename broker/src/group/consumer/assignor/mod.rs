@@ -18,7 +18,8 @@ use crate::group::topics::Topic;
 pub enum Assignor {
     /// Balances the number of partitions, and moves as few as possible.
     Uniform,
-    /// Gives each member one range of each topic, so that topics with equal partition counts are co-partitioned.
+    /// Gives each member one range of each topic, so that topics with equal partition counts are
+    /// co-partitioned.
     Range,
 }
 
@@ -50,7 +51,8 @@ impl Assignor {
         [Assignor::Uniform, Assignor::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// Gives each partition of the subscriptions to one subscriber, and returns the partitions in the order of `members`.
+    /// Gives each partition of the subscriptions to one subscriber, and returns the partitions in the order
+    /// of `members`.
     pub(super) fn assign(self, subscriptions: &[Vec<Topic>], members: &[Assignee]) -> Vec<PartitionSet> {
         let mut topics: BTreeMap<Uuid, Subscribed> = BTreeMap::new();
         for (index, subscription) in subscriptions.iter().enumerate() {

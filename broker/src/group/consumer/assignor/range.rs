@@ -7,8 +7,8 @@ use uuid::Uuid;
 use super::{Assignee, Subscribed};
 use crate::group::records::PartitionSet;
 
-/// Divides each topic into consecutive ranges. Static members come first, in the order of their instance ids, so that a restart does
-/// not change their ranges. The first members get the remainder.
+/// Divides each topic into consecutive ranges. Static members come first, in the order of their instance ids,
+/// so that a restart does not change their ranges. The first members get the remainder.
 pub(super) fn assign(topics: &BTreeMap<Uuid, Subscribed>, members: &[Assignee]) -> Vec<PartitionSet> {
     let mut order: Vec<(usize, &Assignee)> = members.iter().enumerate().collect();
     order.sort_by_key(|(_, member)| (member.instance_id.is_none(), member.instance_id, member.member_id));

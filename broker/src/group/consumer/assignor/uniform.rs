@@ -1,8 +1,9 @@
 //! The assignor `uniform`.
 //!
-//! Members keep their previous partitions. The other partitions go to the subscribers with the fewest. Partitions then move one at a
-//! time, from the member with the most, for as long as a subscriber has at least two fewer than the owner. With equal subscriptions,
-//! the counts differ by at most one, and no balanced assignment moves fewer partitions.
+//! Members keep their previous partitions. The other partitions go to the subscribers with the fewest.
+//! Partitions then move one at a time, from the member with the most, for as long as a subscriber has at
+//! least two fewer than the owner. With equal subscriptions, the counts differ by at most one, and no
+//! balanced assignment moves fewer partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -84,7 +85,8 @@ impl Balance<'_> {
         has_moved
     }
 
-    /// The partition of `donor` whose topic has the least loaded subscriber, if moving it improves the balance.
+    /// The partition of `donor` whose topic has the least loaded subscriber, if moving it improves the
+    /// balance.
     fn best_move(&self, donor: usize) -> Option<((Uuid, i32), Load)> {
         let partitions = &self.assigned[donor];
         let (least, _) = *self.loads.iter().filter_map(BTreeSet::first).min()?;

@@ -1,4 +1,5 @@
-//! What the tests of compaction share: a broker that compacts a few bytes at a time, and a client that reads it.
+//! What the tests of compaction share: a broker that compacts a few bytes at a time, and a client that reads
+//! it.
 
 use bytes::BytesMut;
 use towpath_wire::batch::{Batch, BatchBuilder, RecordView, split};

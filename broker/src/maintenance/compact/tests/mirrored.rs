@@ -150,8 +150,8 @@ fn values(records: &[RecordView]) -> BTreeMap<Bytes, (i64, Option<Bytes>)> {
     latest(records).into_iter().filter(|(_, (_, value))| value.is_some()).collect()
 }
 
-/// Several passes, each after a restart from a snapshot that still lists the forgotten transactions: the markers of
-/// removed transactions are removed, too, and nothing else.
+/// Several passes, each after a restart from a snapshot that still lists the forgotten transactions: the
+/// markers of removed transactions are removed, too, and nothing else.
 async fn markers_go_too(world: &mut World, shown: &[RecordView]) {
     const NEW: u8 = 9;
     let expected = values(shown);

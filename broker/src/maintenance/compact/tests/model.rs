@@ -135,8 +135,8 @@ pub(super) fn committed(batches: &[Batch], log: &LogState) -> Vec<RecordView> {
     shown(&visible, crate::partition::read::aborted_among(&log.transactions, 0, &bytes))
 }
 
-/// What a client returns of one response: it skips a producer's records from an aborted transaction's first offset up
-/// to the abort marker.
+/// What a client returns of one response: it skips a producer's records from an aborted transaction's first
+/// offset up to the abort marker.
 pub(super) fn shown(batches: &[Batch], mut listed: Vec<AbortedTransaction>) -> Vec<RecordView> {
     listed.sort_by_key(|one| one.first_offset);
     let mut listed = listed.into_iter().peekable();

@@ -1,4 +1,5 @@
-//! Random operations with crashes at any request of a pass, compared with a model that only appends to a list.
+//! Random operations with crashes at any request of a pass, compared with a model that only appends to a
+//! list.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -164,7 +164,8 @@ proptest! {
     }
 }
 
-/// Prints what a decision costs: of 10,000 ACLs for one user, of which 200 are prefixes of the name, and for as many users.
+/// Prints what a decision costs: of 10,000 ACLs for one user, of which 200 are prefixes of the name, and for
+/// as many users.
 #[test]
 #[ignore = "a measurement; run it with --release --nocapture"]
 #[allow(clippy::print_stdout)]

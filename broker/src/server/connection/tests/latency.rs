@@ -1,4 +1,5 @@
-//! Acknowledgement latency of an open-loop load on the object WAL, through real connections to a simulated store.
+//! Acknowledgement latency of an open-loop load on the object WAL, through real connections to a simulated
+//! store.
 
 use futures::future::join_all;
 

@@ -1,5 +1,5 @@
-//! The interface between the disk WAL and the operating system, so that tests can inject torn writes, a failing
-//! `fdatasync` and a full disk.
+//! The interface between the disk WAL and the operating system, so that tests can inject torn writes, a
+//! failing `fdatasync` and a full disk.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
@@ -17,8 +17,8 @@ pub trait FileSystem: Send + Sync {
     fn list(&self) -> io::Result<Vec<String>>;
     /// The first `bytes_max` bytes of a file.
     fn read(&self, name: &str, bytes_max: u64) -> io::Result<Vec<u8>>;
-    /// Creates a file of `size_bytes` zeros, durable together with its name. Its blocks are allocated, so that later
-    /// writes neither run out of space nor change file system metadata.
+    /// Creates a file of `size_bytes` zeros, durable together with its name. Its blocks are allocated, so
+    /// that later writes neither run out of space nor change file system metadata.
     fn create(&self, name: &str, size_bytes: u64) -> io::Result<()>;
     /// As [`FileSystem::create`], while another file is being written whose syncs must not wait.
     fn create_in_background(&self, name: &str, size_bytes: u64) -> io::Result<()> {
@@ -45,8 +45,8 @@ pub trait WalFile: Send {
 /// A directory of this machine, locked by one broker at a time.
 pub struct DiskFileSystem {
     directory: PathBuf,
-    /// Two brokers on one WAL would each void what the other acknowledged. The operating system releases the lock
-    /// when this is dropped or the process dies.
+    /// Two brokers on one WAL would each void what the other acknowledged. The operating system releases the
+    /// lock when this is dropped or the process dies.
     _lock: File,
     /// Counts the writes to the WAL's files.
     pace: DiskPace,

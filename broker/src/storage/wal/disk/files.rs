@@ -4,8 +4,9 @@
 //! spare (zeros or a retired file) ─activate─▶ active ─full or failed─▶ retired ─trim─▶ spare, or removed
 //! ```
 //!
-//! Filling a file with zeros costs as much as filling it with records, so trimmed files are reused. Enough are kept
-//! for a steady load between two trims. The one used last goes first: its pages are still in the page cache.
+//! Filling a file with zeros costs as much as filling it with records, so trimmed files are reused. Enough
+//! are kept for a steady load between two trims. The one used last goes first: its pages are still in the
+//! page cache.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -120,8 +121,8 @@ impl WalFiles {
         self.spares.ready.len()
     }
 
-    /// Returns the next file to write. Its header is already durable: it says that everything below `first_sequence`
-    /// is on disk and that earlier files are void from there on.
+    /// Returns the next file to write. Its header is already durable: it says that everything below
+    /// `first_sequence` is on disk and that earlier files are void from there on.
     pub fn activate(&mut self, first_sequence: u64, bytes_needed: u64) -> io::Result<ActiveFile> {
         let size_bytes = self.file_bytes.max(bytes_needed + HEADER_BYTES as u64);
         let name = file_name(self.next_number);
@@ -189,8 +190,8 @@ impl WalFiles {
         self.spares.next_number
     }
 
-    /// A spare, if need be after waiting for the one being filled; `None`: there is none. An error is ignored here:
-    /// the writer then creates the file itself and meets the same error, such as a full disk.
+    /// A spare, if need be after waiting for the one being filled; `None`: there is none. An error is ignored
+    /// here: the writer then creates the file itself and meets the same error, such as a full disk.
     fn take_spare(&mut self) -> Option<u64> {
         if let Some(spare) = self.spares.ready.pop() {
             return Some(spare);

@@ -75,8 +75,8 @@ impl DiskWalSettings {
 }
 
 impl Wal {
-    /// Opens a WAL in a directory of this machine: passes its records from `trimmed_to` on to `each`, in order, and
-    /// starts the writer.
+    /// Opens a WAL in a directory of this machine: passes its records from `trimmed_to` on to `each`, in
+    /// order, and starts the writer.
     pub fn open_disk(
         files: Arc<dyn FileSystem>,
         settings: DiskWalSettings,
@@ -106,7 +106,8 @@ impl Wal {
         let new_file = format!("create a file of the WAL in {}", files.path(""));
         let mut files =
             WalFiles::new(files, wal_id, settings.file_bytes as u64, settings.spare_files_max, ends);
-        // A new file right away: it voids the remains of a torn tail before their sequence numbers are used again.
+        // A new file right away: it voids the remains of a torn tail before their sequence numbers are used
+        // again.
         let active = files.activate(next_sequence, 0).map_err(WalOpenError::io(new_file))?;
         let writer = Writer {
             shared: shared.clone(),
@@ -144,7 +145,8 @@ fn recover(
         found = find(files)?;
     }
     settings.refuse_other(&found)?;
-    // The files may have been read from the page cache only: sync them before anything relies on their records.
+    // The files may have been read from the page cache only: sync them before anything relies on their
+    // records.
     for (number, _) in found.files.iter().filter(|(_, first)| first.is_some()) {
         let name = file_name(*number);
         let syncing = format!("sync the WAL's file {}", files.path(&name));
@@ -164,12 +166,14 @@ fn recover(
     Ok(found)
 }
 
-/// Renames the files of an abandoned WAL instead of removing them: they may hold the only copy of some records.
+/// Renames the files of an abandoned WAL instead of removing them: they may hold the only copy of some
+/// records.
 fn abandon(files: &dyn FileSystem) -> Result<(), WalOpenError> {
     each_file(files, "rename", |name| files.rename(name, &format!("{name}{ABANDONED}")))
 }
 
-/// Renames the files of a disk WAL that is abandoned for an object WAL, and updates the metric of abandoned files.
+/// Renames the files of a disk WAL that is abandoned for an object WAL, and updates the metric of abandoned
+/// files.
 pub fn abandon_disk_wal(files: &dyn FileSystem, metrics: &WalMetrics) -> Result<(), WalOpenError> {
     abandon(files)?;
     metrics.abandoned_files.set(abandoned(files) as i64);

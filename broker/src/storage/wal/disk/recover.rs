@@ -1,8 +1,8 @@
 //! Reads a WAL back after a crash, and distinguishes a torn tail from damage.
 //!
-//! Writes that were not followed by an `fdatasync` may have reached the disk in any order, or in part. So the first
-//! record with a wrong checksum ends the log, even if later records are valid. But if a later record states that the
-//! damaged one was already synced, acknowledged data is damaged, and the WAL does not open.
+//! Writes that were not followed by an `fdatasync` may have reached the disk in any order, or in part. So the
+//! first record with a wrong checksum ends the log, even if later records are valid. But if a later record
+//! states that the damaged one was already synced, acknowledged data is damaged, and the WAL does not open.
 
 use uuid::Uuid;
 

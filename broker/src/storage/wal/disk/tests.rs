@@ -119,7 +119,8 @@ fn body(number: u8) -> [u8; 16] {
 
 const FRAME: usize = 64;
 
-/// A WAL with one durable record (100), and `count` records (0, 1, …) of one group that are written, not synced.
+/// A WAL with one durable record (100), and `count` records (0, 1, …) of one group that are written, not
+/// synced.
 fn with_unsynced_group(count: usize) -> (FaultyFileSystem, Uuid, Opened) {
     let files = FaultyFileSystem::default();
     let mut wal = open(&files, None);

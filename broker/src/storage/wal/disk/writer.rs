@@ -40,7 +40,8 @@ impl Writer {
                 return;
             }
         }
-        // Drop the files first: a spare still being filled must not interfere with the next WAL in this directory.
+        // Drop the files first: a spare still being filled must not interfere with the next WAL in this
+        // directory.
         let Writer { shared, files, active, .. } = self;
         drop((active, files));
         shared.ended();
@@ -75,8 +76,8 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs one group. Waits while the disk is full. If a file fails, the group is written to a new file,
-    /// once.
+    /// Writes and syncs one group. Waits while the disk is full. If a file fails, the group is written to a
+    /// new file, once.
     fn make_durable(&mut self, group: &VecDeque<WalRecord>) -> Result<(), WalError> {
         let mut failed_files = 0;
         loop {

@@ -1,8 +1,9 @@
-//! Decides when the object WAL's next put may begin. Object stores charge for each request, whatever its size.
+//! Decides when the object WAL's next put may begin. Object stores charge for each request, whatever its
+//! size.
 //!
-//! Regular puts are one batching delay apart. A put for a blocked producer begins earlier, and the budget pays for that from a
-//! reserve: with a budget of N puts per second, at most N × (T + [`RESERVE`]) slots are written in any T seconds. Only
-//! transactions and transfers exceed that.
+//! Regular puts are one batching delay apart. A put for a blocked producer begins earlier, and the budget
+//! pays for that from a reserve: with a budget of N puts per second, at most N × (T + [`RESERVE`]) slots are
+//! written in any T seconds. Only transactions and transfers exceed that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::storage::{Batching, StorePrices, WalMetrics};
 const BURST: Duration = Duration::from_secs(2);
 /// A full reserve has the puts that the budget allows in this time.
 const RESERVE: Duration = Duration::from_secs(6 * 3_600);
-/// The budget limits a producer once this many more puts have delayed a backlog than have not. A single burst does not count.
+/// The budget limits a producer once this many more puts have delayed a backlog than have not. A single burst
+/// does not count.
 const LIMITING_PUTS: u32 = 8;
 const LIMITING_SHOWN_FOR: Duration = Duration::from_secs(60);
 const TIMED_PUTS: usize = 64;
@@ -25,9 +27,11 @@ const TIMED_PUTS: usize = 64;
 /// Why queued records should not wait for the next regular put, from the weakest reason to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Urgency {
-    /// A producer has reached its limit of requests in flight, but can keep up with larger batches. It may use half of the reserve.
+    /// A producer has reached its limit of requests in flight, but can keep up with larger batches. It may
+    /// use half of the reserve.
     Blocked,
-    /// The batches of such a producer cannot grow, so each delay lowers its throughput. It may use the whole reserve.
+    /// The batches of such a producer cannot grow, so each delay lowers its throughput. It may use the whole
+    /// reserve.
     Backlog,
     /// The next step of a transaction waits.
     Transaction,
@@ -91,7 +95,8 @@ impl PutBudget {
         }
     }
 
-    /// Counts a put that begins now. Returns whether the budget is limiting the producer that has waited for it.
+    /// Counts a put that begins now. Returns whether the budget is limiting the producer that has waited for
+    /// it.
     pub fn spend(&mut self, now: Duration, urgency: Option<Urgency>) -> bool {
         self.regular.spend(now);
         self.reserve.spend(now);

@@ -119,8 +119,8 @@ impl Collector {
         slots.collect()
     }
 
-    /// What earlier runs of this broker left: slots before the WAL's first position, and those after a fence. One
-    /// listing; only slots that may be fences are read.
+    /// What earlier runs of this broker left: slots before the WAL's first position, and those after a fence.
+    /// One listing; only slots that may be fences are read.
     async fn obsolete_at_start(&self) -> Option<Obsolete> {
         let listed = match self.slots.list(None).await {
             Ok(listed) => listed,
@@ -149,7 +149,8 @@ impl Collector {
             let outside = slots.iter().filter(|(slot, _)| slot < first || slot > fence);
             return outside.map(|(slot, _)| *slot).collect();
         }
-        // The whole epoch lies before the WAL's first position: only its fence stays. A single slot is the fence.
+        // The whole epoch lies before the WAL's first position: only its fence stays. A single slot is the
+        // fence.
         let mut void = Vec::new();
         for (slot, bytes) in slots {
             let size = *bytes > HEADER_BYTES as u64 && *bytes <= FENCE_BYTES_MAX;

@@ -58,8 +58,9 @@ impl Guard {
         WalPosition { epoch: self.own.epoch, slot: self.unconfirmed.load(Ordering::Acquire), lease_ms }
     }
 
-    /// Between `began` and `ended` the next slot did not exist yet, which proves that no other broker had fenced it.
-    /// If the last proof is too old, a successor may have deleted the slot again: then the metadata must confirm.
+    /// Between `began` and `ended` the next slot did not exist yet, which proves that no other broker had
+    /// fenced it. If the last proof is too old, a successor may have deleted the slot again: then the
+    /// metadata must confirm.
     pub async fn not_fenced(&self, began: Duration, ended: Duration) -> Result<(), FencedBy> {
         let counts = ended <= *self.proved_at.lock() + self.trust;
         if !counts {

@@ -8,17 +8,18 @@
 //! - **Losses.** A slot records which sequence numbers were durable when it was put, so a deleted slot is not
 //!   mistaken for the end of the log. The start fails or, if the loss is accepted, logs what is lost and
 //!   continues after it (`slots_after`).
-//! - **Unknown outcomes.** After a put without a clear response the slot is read back; its nonce identifies the writer.
-//!   If nothing is there, the same bytes are put again.
+//! - **Unknown outcomes.** After a put without a clear response the slot is read back; its nonce identifies
+//!   the writer. If nothing is there, the same bytes are put again.
 //! - **Fencing.** A broker that starts under the same id first registers itself, which voids everything its
-//!   predecessor writes to the metadata from then on. Then it reads the slots and puts a fence with its own epoch
-//!   into the first gap. Slots after a fence are void, so the predecessor's next put fails. A crash during recovery
-//!   changes nothing.
-//! - **Lease.** Responses from state need a proof that no other broker has taken over: a put in order, or a slot that
-//!   does not exist yet. A successor waits until the last possible lease has expired.
-//! - **Collecting.** Put-if-absent protects only slots that still exist. So fences are never deleted, other slots
-//!   only a grace period after the metadata released them, and a proof counts only within half a grace period after
-//!   the previous one; later than that, this broker checks in the metadata that its registration is still the newest.
+//!   predecessor writes to the metadata from then on. Then it reads the slots and puts a fence with its own
+//!   epoch into the first gap. Slots after a fence are void, so the predecessor's next put fails. A crash
+//!   during recovery changes nothing.
+//! - **Lease.** Responses from state need a proof that no other broker has taken over: a put in order, or a
+//!   slot that does not exist yet. A successor waits until the last possible lease has expired.
+//! - **Collecting.** Put-if-absent protects only slots that still exist. So fences are never deleted, other
+//!   slots only a grace period after the metadata released them, and a proof counts only within half a grace
+//!   period after the previous one; later than that, this broker checks in the metadata that its registration
+//!   is still the newest.
 //!
 //! Slots are not merged into larger objects: segments are uploaded from memory, which needs no GET.
 
@@ -134,8 +135,8 @@ pub(super) struct Object {
 }
 
 impl Wal {
-    /// Opens the WAL of a broker in the store: fences its previous writer and returns the records from `trimmed_to`
-    /// on, in order.
+    /// Opens the WAL of a broker in the store: fences its previous writer and returns the records from
+    /// `trimmed_to` on, in order.
     pub async fn open_object(
         store: Arc<dyn ObjectStore>,
         settings: ObjectWalSettings,
@@ -150,7 +151,8 @@ impl Wal {
         let shared = Arc::new(Shared::new(recovered.next_sequence, env, metrics));
         let first_slot = recovered.first_slot;
         let guard = Guard::new(slots.clone(), shared.clone(), &settings, lease.clone(), first_slot);
-        // Recovery takes time: a broker that started meanwhile may have deleted slots before they were read here.
+        // Recovery takes time: a broker that started meanwhile may have deleted slots before they were read
+        // here.
         let began = slots.env.elapsed();
         let newest = tokio::time::timeout(recover::RECOVERY_TIMEOUT, guard.still_newest()).await;
         let silent = |_| slots.gave_up(began, "get", "the newest registration");
@@ -221,8 +223,8 @@ impl Wal {
         }
     }
 
-    /// The slot where recovery of an object WAL begins once records below this sequence number are in segments. All
-    /// of them must be durable here.
+    /// The slot where recovery of an object WAL begins once records below this sequence number are in
+    /// segments. All of them must be durable here.
     pub fn position(&self, below: u64) -> Option<WalPosition> {
         self.object.as_ref().map(|object| object.unuploaded.lock().position(below))
     }
@@ -273,8 +275,8 @@ pub async fn fence_object_wal(
     })
 }
 
-/// Deletes the slots before `position`, except fences, for a broker that does not run. The metadata must have had this position for
-/// the grace period.
+/// Deletes the slots before `position`, except fences, for a broker that does not run. The metadata must have
+/// had this position for the grace period.
 pub async fn collect_unused_wal(
     store: Arc<dyn ObjectStore>,
     env: Env,
@@ -290,8 +292,8 @@ pub async fn collect_unused_wal(
     collector.run().await;
 }
 
-/// Deletes, after the grace period, the slots of this broker's object WALs from earlier epochs, except fences. For a
-/// store that the broker has stopped using. Returns whether all are gone.
+/// Deletes, after the grace period, the slots of this broker's object WALs from earlier epochs, except
+/// fences. For a store that the broker has stopped using. Returns whether all are gone.
 pub async fn collect_object_wal(
     store: Arc<dyn ObjectStore>,
     env: Env,

@@ -9,8 +9,8 @@
 //!                         └ a lost slot        ▶ fail, or accept the loss ▶ the slots after it
 //! ```
 //!
-//! A damaged or missing slot is a loss that the operator must accept. Recovery then continues after it: in the same
-//! epoch or, if the slot was a fence, in the epoch that the fence led to.
+//! A damaged or missing slot is a loss that the operator must accept. Recovery then continues after it: in
+//! the same epoch or, if the slot was a fence, in the epoch that the fence led to.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -277,13 +277,13 @@ impl Recovery<'_> {
 
     /// The sequence number after all records that ever existed, lost or not.
     fn next_sequence(&self) -> u64 {
-        // A snapshot in the store may include lost records. If new ones reused their numbers, they would count as
-        // applied.
+        // A snapshot in the store may include lost records. If new ones reused their numbers, they would
+        // count as applied.
         self.found_below() + if self.loss_uncounted { LOST_RECORDS_MAX } else { 0 }
     }
 
-    /// Continues after a damaged slot. If it was the fence, later slots of its epoch are void, and the WAL continues
-    /// in a later epoch.
+    /// Continues after a damaged slot. If it was the fence, later slots of its epoch are void, and the WAL
+    /// continues in a later epoch.
     async fn pass_damaged(&mut self, id: SlotId) -> Result<(), WalOpenError> {
         let after = SlotsAfter::list(self.slots, self.at, self.settings.own.epoch).await?;
         let led_to = match (after.was_fence(id), after.later) {
@@ -298,9 +298,10 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// If the damaged slot was a fence, its broker may still be about to write its first slot, and any registration
-    /// since may be that broker. Fences them all; returns the epoch of one that wrote first. If there is none,
-    /// recovery continues in the slot's own epoch, which is not fenced yet: its broker may be alive.
+    /// If the damaged slot was a fence, its broker may still be about to write its first slot, and any
+    /// registration since may be that broker. Fences them all; returns the epoch of one that wrote first. If
+    /// there is none, recovery continues in the slot's own epoch, which is not fenced yet: its broker may be
+    /// alive.
     async fn fence_later_registrations(&self, suspect: SlotId) -> Result<Option<i64>, WalOpenError> {
         for epoch in (suspect.epoch + 1..self.settings.own.epoch).rev() {
             let id = SlotId { epoch, slot: suspect.slot + 1, ..suspect };
@@ -313,8 +314,8 @@ impl Recovery<'_> {
         Ok(None)
     }
 
-    /// Whether this gap is the end of the log. If a slot was lost here, the loss must be accepted, and recovery
-    /// continues after it.
+    /// Whether this gap is the end of the log. If a slot was lost here, the loss must be accepted, and
+    /// recovery continues after it.
     async fn is_the_end(&mut self) -> Result<bool, WalOpenError> {
         let (slots, own) = (self.slots, self.settings.own.epoch);
         let gap = slots.id(self.at.epoch, self.at.slot);
@@ -385,8 +386,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Another broker filled the gap before it was fenced, and has written up to `last`. If this happens repeatedly,
-    /// that broker is alive and writes fast: a fence ahead of it stops it there.
+    /// Another broker filled the gap before it was fenced, and has written up to `last`. If this happens
+    /// repeatedly, that broker is alive and writes fast: a fence ahead of it stops it there.
     async fn lost_race(&mut self, last: SlotId) -> Result<(), WalOpenError> {
         self.races += 1;
         if self.races < RACES {

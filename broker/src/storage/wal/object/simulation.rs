@@ -1,5 +1,5 @@
-//! Simulates brokers with the same id on a faulty store, for many seeds: everything acknowledged is replayed, and a
-//! fenced broker acknowledges nothing once its successor serves.
+//! Simulates brokers with the same id on a faulty store, for many seeds: everything acknowledged is replayed,
+//! and a fenced broker acknowledges nothing once its successor serves.
 
 mod budget;
 mod losses;
@@ -86,7 +86,8 @@ fn registration(epoch: i64) -> Registration {
 
 struct World {
     env: Env,
-    /// The shared objects, and the faulty store through which brokers reach them unless they have one of their own.
+    /// The shared objects, and the faulty store through which brokers reach them unless they have one of
+    /// their own.
     objects: Arc<InMemory>,
     store: Arc<FaultyStore>,
     registrar: Registrar,
@@ -410,8 +411,8 @@ async fn a_proof_older_than_half_a_grace_period_does_not_count_since_slots_may_h
     one.append(&world.env);
     one.all_durable().await;
     let slot = world.slots().await as u64;
-    // A successor took over, and its collector deleted the slots where the first broker looks. It never deletes the
-    // fence; the test does, to show that the age of the proof alone is enough.
+    // A successor took over, and its collector deleted the slots where the first broker looks. It never
+    // deletes the fence; the test does, to show that the age of the proof alone is enough.
     let registered = world.registrar.register();
     let two = world.open_as(registered).await.unwrap();
     let fence = world_path(0, slot);

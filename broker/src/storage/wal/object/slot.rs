@@ -6,10 +6,10 @@
 //! body         records: frames as in a disk WAL's file; fence: JSON; closed: nothing
 //! ```
 //!
-//! `crc` covers the header before it, `body crc` the body of a fence; frames have their own CRCs, seeded with WAL id,
-//! epoch and slot. `body bytes` reveals a truncated object. `synced below`: when the slot was put, every record with
-//! a lower sequence number was durable and may have been acknowledged. If recovery finds such a slot without those
-//! records before it, they are lost.
+//! `crc` covers the header before it, `body crc` the body of a fence; frames have their own CRCs, seeded with
+//! WAL id, epoch and slot. `body bytes` reveals a truncated object. `synced below`: when the slot was put,
+//! every record with a lower sequence number was durable and may have been acknowledged. If recovery finds
+//! such a slot without those records before it, they are lost.
 
 use bytes::{Bytes, BytesMut};
 use object_store::PutPayload;
@@ -69,8 +69,8 @@ pub(super) struct Fence {
     pub address: String,
     /// The successor's lease.
     pub lease_ms: u64,
-    /// It was put ahead of the first gap, to stop a predecessor that keeps writing, or one that may have started and
-    /// not written yet. Slots before it may be missing without a loss.
+    /// It was put ahead of the first gap, to stop a predecessor that keeps writing, or one that may have
+    /// started and not written yet. Slots before it may be missing without a loss.
     #[serde(default)]
     pub ahead: bool,
 }

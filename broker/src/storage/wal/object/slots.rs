@@ -1,5 +1,5 @@
-//! Requests of an object WAL to the store: single reads, lists and deletes, and creating a slot until its outcome is
-//! known.
+//! Requests of an object WAL to the store: single reads, lists and deletes, and creating a slot until its
+//! outcome is known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,8 @@ impl Slots {
         self.get(id).await.ok()?.and_then(|object| slot::is_fence(&object))
     }
 
-    /// The timeout applies to each part of the body: a slot may be large, and concurrent reads share the bandwidth.
+    /// The timeout applies to each part of the body: a slot may be large, and concurrent reads share the
+    /// bandwidth.
     async fn get(&self, id: SlotId) -> Result<Option<Bytes>, StoreFailure> {
         let path = id.path();
         let get = async {
@@ -144,8 +145,8 @@ impl Slots {
                     tracing::debug!(error = %failure, "outcome of a put unknown; reading the slot back")
                 }
             }
-            // Also after "already exists": S3 returns it when two puts collide and neither wins, and when the HTTP
-            // client below retries a put that had succeeded.
+            // Also after "already exists": S3 returns it when two puts collide and neither wins, and when the
+            // HTTP client below retries a put that had succeeded.
             match self.read(id).await {
                 Ok(Some(slot)) if slot.nonce == nonce => return Created::Mine { began: first },
                 Ok(Some(slot)) => return Created::Theirs(slot),

@@ -1,12 +1,13 @@
 //! The slots after a missing or damaged one: they decide whether the WAL ends here or a slot was lost.
 //!
-//! Puts may complete in any order, and slots after the first gap were never acknowledged. But a deleted slot leaves
-//! the same kind of gap. So recovery takes a gap for the end of the log only if no later slot contradicts it:
+//! Puts may complete in any order, and slots after the first gap were never acknowledged. But a deleted slot
+//! leaves the same kind of gap. So recovery takes a gap for the end of the log only if no later slot
+//! contradicts it:
 //!
-//! - a slot of the same epoch that states as durable what recovery has not found, or a fence that was put after the
-//!   last slot,
-//! - slots of a later epoch, whose broker has recovered past this gap and left a fence. A fence ahead of the gap does
-//!   not count: it was put without knowing whether the log would ever reach it.
+//! - a slot of the same epoch that states as durable what recovery has not found, or a fence that was put
+//!   after the last slot,
+//! - slots of a later epoch, whose broker has recovered past this gap and left a fence. A fence ahead of the
+//!   gap does not count: it was put without knowing whether the log would ever reach it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Excluded;
@@ -39,8 +40,8 @@ pub(super) enum Resume {
 }
 
 impl SlotsAfter {
-    /// Lists the slots after `at`, of epochs before `own`. One listing; if later epochs have slots, their first ones
-    /// are read.
+    /// Lists the slots after `at`, of epochs before `own`. One listing; if later epochs have slots, their
+    /// first ones are read.
     pub async fn list(slots: &Slots, at: WalPosition, own: i64) -> Result<SlotsAfter, WalOpenError> {
         let after = slots.id(at.epoch, at.slot);
         let listed = slots.list_with_retries(after, RetryPolicy::within(RECOVERY_TIMEOUT)).await;

@@ -117,7 +117,8 @@ impl Writer {
             let env = self.slots.env.clone();
             tokio::select! {
                 biased;
-                // A fence found by the lease's check stops the writer too: `put_what_is_due` returns the error.
+                // A fence found by the lease's check stops the writer too: `put_what_is_due` returns the
+                // error.
                 _ = failure.changed() => {}
                 landed = self.puts.next(), if !self.puts.is_empty() => {
                     let landed = landed.and_then(Result::ok);
@@ -155,7 +156,8 @@ impl Writer {
             let mut due = budget.next_put_at(urgency);
             let overlapping_max = match urgency {
                 Some(Urgency::Immediate) => usize::MAX,
-                // A step must not wait for the put of the step before it. More overlap would only raise the cost.
+                // A step must not wait for the put of the step before it. More overlap would only raise the
+                // cost.
                 Some(Urgency::Transaction) => 1,
                 _ => 0,
             };

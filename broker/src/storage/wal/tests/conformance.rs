@@ -1,4 +1,5 @@
-//! Tests that every kind of WAL must pass: on a real disk, a faulty disk, an in-memory store and a faulty store.
+//! Tests that every kind of WAL must pass: on a real disk, a faulty disk, an in-memory store and a faulty
+//! store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,9 +83,9 @@ impl Harness for RealDisk {
         self.state.open(Arc::new(DiskFileSystem::open(self.folder.path()).unwrap()))
     }
 
-    /// Copies the files that another process would find; the lock of the dead one is released. A file states what the
-    /// earlier ones hold, so the newest is copied first. Meanwhile spares may come and go, and trimmed files may
-    /// disappear.
+    /// Copies the files that another process would find; the lock of the dead one is released. A file states
+    /// what the earlier ones hold, so the newest is copied first. Meanwhile spares may come and go, and
+    /// trimmed files may disappear.
     async fn crash(&mut self, wal: Wal) {
         let after = tempfile::tempdir().unwrap();
         let names = std::fs::read_dir(self.folder.path()).unwrap().map(|file| file.unwrap().file_name());

@@ -1,4 +1,5 @@
-//! The tab with the latest evaluation of a family's gates. Gates query the clusters, so only a dry run or a move evaluates them.
+//! The tab with the latest evaluation of a family's gates. Gates query the clusters, so only a dry run or a
+//! move evaluates them.
 
 use towpath_plans::Side;
 

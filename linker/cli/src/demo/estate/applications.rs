@@ -1,5 +1,5 @@
-//! The producers and consumers of the console's demo. They follow the migration as their owners would: they connect to the target
-//! when their family is linked, and stop on the source when everything has moved.
+//! The producers and consumers of the console's demo. They follow the migration as their owners would: they
+//! connect to the target when their family is linked, and stop on the source when everything has moved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `towpath demo --console`: an estate of several families at different stages, which a visitor migrates in the console.
+//! `towpath demo --console`: an estate of several families at different stages, which a visitor migrates in
+//! the console.
 
 mod applications;
 mod families;

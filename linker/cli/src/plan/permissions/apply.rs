@@ -1,4 +1,5 @@
-//! `plan permissions --apply` and `--deny`: works out which ACLs the clusters lack, shows them, and creates them.
+//! `plan permissions --apply` and `--deny`: works out which ACLs the clusters lack, shows them, and creates
+//! them.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -87,7 +88,8 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
     }
     for change in &changes {
         change.administrator.create(&change.acls).await?;
-        // The grants include Describe on the cluster, so the service can list ACLs if they name its real principal.
+        // The grants include Describe on the cluster, so the service can list ACLs if they name its real
+        // principal.
         if Administrator::open(change.service.clone(), change.side).await.is_err() {
             let super::Cluster { name, service, .. } = &change.cluster;
             note(&format!(
@@ -114,7 +116,8 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
     Ok(Rendered::new(&verdict, &next, document, exit::DONE))
 }
 
-/// What the script grants, and what only the clusters reveal: their kind and version, and the producers' transactional IDs.
+/// What the script grants, and what only the clusters reveal: their kind and version, and the producers'
+/// transactional IDs.
 async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) -> Result<Vec<Change>> {
     let first = &plans[0];
     let source = connect(&first.source, config.client(&first.source)?, Side::Source).await?;
@@ -155,7 +158,8 @@ async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Argument
             wanted.extend(rights.flat_map(|right| administrator.acls_for(&right, &own[1])));
         }
         if !administrator.denies_by_default(&service.client).await? {
-            // The applications that the user has named do not run on the target yet, and get their ACLs there in any case.
+            // The applications that the user has named do not run on the target yet, and get their ACLs there
+            // in any case.
             let named = wanted.iter().filter(|acl| side == Side::Target && !own.contains(&acl.principal));
             let existing: Vec<Acl> = administrator.acls.iter().chain(named).cloned().collect();
             wanted = wanted.iter().flat_map(|acl| acl.within(&existing)).collect();
@@ -237,7 +241,8 @@ async fn denials(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) 
     Ok(Change { cluster, administrator, service: source, side: Side::Source, acls })
 }
 
-/// The plans' topics and groups. Fails unless the service reports that their clients have moved, because the ACLs would stop them.
+/// The plans' topics and groups. Fails unless the service reports that their clients have moved, because the
+/// ACLs would stop them.
 async fn moved_resources(
     plans: &[Plan],
     arguments: &Arguments,
@@ -274,7 +279,8 @@ async fn moved_resources(
     check_all_moved(&remaining).map(|()| resources)
 }
 
-/// A denied producer drops its records, while the link can copy those of a producer that still writes to the source.
+/// A denied producer drops its records, while the link can copy those of a producer that still writes to the
+/// source.
 async fn check_quiet(api: &Api, family: &str, arguments: &Arguments) -> Result<(), Failure> {
     let seen: StraysSeen = api.get(&of_family(family, "strays"), &[]).await?;
     let period = match seen.quiet_remaining_ms {

@@ -1,4 +1,5 @@
-//! A model of a KIP-848 group in Apache Kafka 4: epochs, reconciliation, the vote for an assignor, timers, and the downgrade.
+//! A model of a KIP-848 group in Apache Kafka 4: epochs, reconciliation, the vote for an assignor, timers,
+//! and the downgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl ConsumerGroup {
         format!("{:016x}", self.env.random_u64())
     }
 
-    /// A JoinGroup or ConsumerGroupHeartbeat that has passed its checks. A new static member replaces its predecessor.
+    /// A JoinGroup or ConsumerGroupHeartbeat that has passed its checks. A new static member replaces its
+    /// predecessor.
     pub fn update(&mut self, id: &str, request: Member, owned: &Partitions) -> &Member {
         let is_same =
             |member: &Member| request.instance_id.is_some() && member.instance_id == request.instance_id;

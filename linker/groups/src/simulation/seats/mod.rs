@@ -1,5 +1,5 @@
-//! Seats against a model of a KIP-848 group. A group is stopped, shared, held and released, while consumers join, vote, close and
-//! crash, topics grow, responses get lost, and the service or the coordinator restarts.
+//! Seats against a model of a KIP-848 group. A group is stopped, shared, held and released, while consumers
+//! join, vote, close and crash, topics grow, responses get lost, and the service or the coordinator restarts.
 
 mod consumer;
 mod coordinator;
@@ -58,7 +58,7 @@ fn a_downgrade_keeps_a_whole_group_held_and_ends_a_share_visibly() {
             assert!(it.model.lock().is_classic());
             it.arrive();
             it.base.env.sleep(2 * HEARTBEAT).await;
-            let stands = it.base.group.heartbeat(&hold).await.unwrap() == Membership::Stands;
+            let stands = it.base.group.heartbeat(&hold).await.unwrap() == Membership::Present;
             assert_eq!(stands, withheld == Withheld::All);
             assert_eq!(stands, it.ledger.lock().violations.is_empty());
             Ok(())
@@ -176,7 +176,7 @@ impl Seated {
             *self.base.world.network.restarts_in.lock() = Some(self.base.below(40));
         }
         let lifetime_ms = if self.has_fault(3) { self.base.below(12).pow(3) } else { 600_000 };
-        let how = Stop { in_order: !self.has_fault(6), patience: PATIENCE, pause_max: PATIENCE };
+        let how = Stop { in_order: !self.has_fault(6), stop_timeout: PATIENCE, pause_max: PATIENCE };
         let (expected, mut removed) = (self.model.lock().partitions(), Removed::default());
         let stopping = self.base.group.seats.stop(expected, how, &mut removed);
         let stopped = timeout(Duration::from_millis(lifetime_ms), stopping).await.ok();
@@ -205,7 +205,8 @@ impl Seated {
 
     async fn there_and_back(&mut self) -> Result<(), String> {
         use Withheld::{All, Below, From};
-        // A cutover, a partial cutover on the source, one that is undone, and one on the target with its rollback.
+        // A cutover, a partial cutover on the source, one that is undone, and one on the target with its
+        // rollback.
         let moves: [&[Withheld]; 4] =
             [&[All], &[Below(1), Below(2), All], &[Below(1), All, Below(1)], &[All, From(1), From(2), All]];
         let mut hold = None;
@@ -282,12 +283,13 @@ impl Seated {
             offsets.insert(id, CommittedOffset { offset: from + 1, leader_epoch: -1, metadata: None });
         }
         match (beat, self.base.group.commit(hold, &offsets).await.map_err(|error| error.one_line())?) {
-            (Membership::Stands, Membership::Stands) => Ok(()),
+            (Membership::Present, Membership::Present) => Ok(()),
             lost => Err(format!("the hold has ended: {lost:?}")),
         }
     }
 
-    /// Every partition is consumed again, and records were redelivered only after a crash or a reported removal.
+    /// Every partition is consumed again, and records were redelivered only after a crash or a reported
+    /// removal.
     async fn end(mut self) -> Result<(), String> {
         self.arrive();
         self.base.env.sleep(HEARTBEAT).await;

@@ -1,5 +1,5 @@
-//! Adapts the size of the diff's fetches to the more distant side. The sides are fetched in step, so the smaller
-//! fetch would limit the rate of both. Pure.
+//! Adapts the size of the diff's fetches to the more distant side. The sides are fetched in step, so the
+//! smaller fetch would limit the rate of both. Pure.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ impl FetchSize {
         1 << self.doublings
     }
 
-    /// After a fetch that returned `bytes` of wanted batches. On a slow network, a fetch stays well within its timeout.
+    /// After a fetch that returned `bytes` of wanted batches. On a slow network, a fetch stays well within
+    /// its timeout.
     pub(super) fn adapt(&mut self, bytes: u64, took: Duration, round_trip: Duration) {
         let may_have_more = bytes >= (self.scale() * FETCH_PARTITION_BYTES_MAX as usize / 2) as u64;
         if took > TIMEOUT / 3 {

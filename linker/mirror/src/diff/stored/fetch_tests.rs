@@ -1,4 +1,5 @@
-//! The whole comparison against librdkafka's mock cluster, which returns one batch of a partition for each fetch.
+//! The whole comparison against librdkafka's mock cluster, which returns one batch of a partition for each
+//! fetch.
 
 use std::time::Duration;
 

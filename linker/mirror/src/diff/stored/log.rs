@@ -39,7 +39,8 @@ pub(super) struct Log {
     fetched_to: Option<i64>,
     fetched_bytes: u64,
     batches: VecDeque<StoredBatch>,
-    /// The base offset of a batch that began before the end of its predecessor. Neither it nor a later one is kept.
+    /// The base offset of a batch that began before the end of its predecessor. Neither it nor a later one is
+    /// kept.
     pub(super) overlap: Option<i64>,
     /// The records of the first batch, while it is decoded.
     decompressed: Option<Bytes>,
@@ -110,7 +111,8 @@ impl Log {
         Ok(())
     }
 
-    /// The first batch's next record within the range, and the position after it. Requires [`Log::decompress`].
+    /// The first batch's next record within the range, and the position after it. Requires
+    /// [`Log::decompress`].
     pub(super) fn peek(&self) -> Result<Option<(EncodedRecord<'_>, Position)>, Undecodable> {
         let Some(StoredBatch { header, .. }) = self.batches.front() else { return Ok(None) };
         let decompressed = self.decompressed.as_ref().ok_or(Undecodable)?;

@@ -1,10 +1,12 @@
 //! Walks through the batches of both sides of one range, and digests them while they are equal. Pure.
 //!
-//! Two batches with the same stored records, the same [meaning](super::super::decode::Header::meaning) and corresponding offsets are
-//! equal without decoding. All others are decoded and compared record by record. The matcher never classifies a difference: it stops.
+//! Two batches with the same stored records, the same [meaning](super::super::decode::Header::meaning) and
+//! corresponding offsets are equal without decoding. All others are decoded and compared record by record.
+//! The matcher never classifies a difference: it stops.
 //!
-//! A range is reported only when the next equal record or the end of both sides was reached. So no record can hide between a
-//! reported range and the offsets that the caller compares next, even where the offset map skips offsets.
+//! A range is reported only when the next equal record or the end of both sides was reached. So no record can
+//! hide between a reported range and the offsets that the caller compares next, even where the offset map
+//! skips offsets.
 
 use towpath_linker_base::error::Side;
 use towpath_plans::diff::{RangeDigest, RangeDigester, RecordRef, TimestampType, Unsorted};
@@ -42,8 +44,8 @@ pub(super) enum Stop {
     Finished,
     /// The records differ, or only librdkafka can read them.
     Unlike,
-    /// The header of the batch at this offset of `side` is wrong. Some consumers fail on such a batch or receive other records, but
-    /// librdkafka may not, so its reading must not overrule this.
+    /// The header of the batch at this offset of `side` is wrong. Some consumers fail on such a batch or
+    /// receive other records, but librdkafka may not, so its reading must not overrule this.
     Corrupt {
         side: Side,
         offset: i64,
@@ -87,7 +89,8 @@ impl Matcher {
         Matcher { rules, numbers, logs: Both { source, target }, digests }
     }
 
-    /// Compares the fetched batches, and returns the ranges that this completes. Only [`Stop::Waiting`] allows another call.
+    /// Compares the fetched batches, and returns the ranges that this completes. Only [`Stop::Waiting`]
+    /// allows another call.
     pub(super) fn advance(&mut self) -> (Vec<EqualRange>, Stop) {
         let stop = loop {
             if let Err(stop) = self.step() {
@@ -162,7 +165,8 @@ impl Matcher {
                 (true, true) | (false, false) => Ok(false),
             };
         }
-        // The offset map keeps the order, so equally long runs of paired offsets that begin together correspond one to one.
+        // The offset map keeps the order, so equally long runs of paired offsets that begin together
+        // correspond one to one.
         let is_paired = |side: Side, batch: &Batch<'_>| {
             let (offsets, range) = (batch.header.offsets(), &self.logs[side].offsets);
             range.start <= offsets.start

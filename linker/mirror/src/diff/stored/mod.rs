@@ -1,7 +1,9 @@
-//! Compares what both sides store: fetches their batches in step, and feeds them to a [`Matcher`] for each range.
+//! Compares what both sides store: fetches their batches in step, and feeds them to a [`Matcher`] for each
+//! range.
 //!
-//! Both sides are fetched concurrently, while the previous responses are compared. This only ever reports equal ranges. From the first
-//! range that is not shown to be equal, a partition is left to the comparison of decoded records.
+//! Both sides are fetched concurrently, while the previous responses are compared. This only ever reports
+//! equal ranges. From the first range that is not shown to be equal, a partition is left to the comparison of
+//! decoded records.
 
 mod fetch_size;
 #[cfg(test)]
@@ -38,8 +40,8 @@ const OPEN_RANGES_MIN: usize = 256;
 const WAITING_BYTES_MAX: u64 = 32 << 20;
 const DRAINED_RANGES: usize = 8;
 const COMPARING_THREADS: usize = 2;
-/// How long a partition is only compared by its decoded records after not even its first range was equal. Otherwise every round would
-/// fetch a compacted or transactional partition once more.
+/// How long a partition is only compared by its decoded records after not even its first range was equal.
+/// Otherwise every round would fetch a compacted or transactional partition once more.
 const SKIPPED_FOR: Duration = Duration::from_secs(60);
 
 /// What earlier comparisons have found out about partitions.
@@ -100,7 +102,8 @@ struct Responses {
 }
 
 impl Comparison {
-    /// Reports the equal prefix of each range. The end of the first range is always left, as librdkafka's sample.
+    /// Reports the equal prefix of each range. The end of the first range is always left, as librdkafka's
+    /// sample.
     pub(super) async fn compare_stored(
         &self,
         ranges: &[PartitionRange],

@@ -157,7 +157,8 @@ impl Logs {
         Numbers(self.mapping.clone().map(|mapping| Arc::new(Mutex::new(mapping))))
     }
 
-    /// The records of a side at source offsets, and whether a batch is undecodable or belongs to a transaction.
+    /// The records of a side at source offsets, and whether a batch is undecodable or belongs to a
+    /// transaction.
     fn decoded(&self, side: Side, offsets: &Range<i64>) -> (Vec<Record>, bool) {
         let (mut records, mut has_wrong_batch) = (Vec::new(), false);
         for bytes in &self.batches[side] {
@@ -176,7 +177,8 @@ impl Logs {
         (records, has_wrong_batch)
     }
 
-    /// Runs a matcher on fetches of so many batches of each side. It is left waiting if a side has nothing more.
+    /// Runs a matcher on fetches of so many batches of each side. It is left waiting if a side has nothing
+    /// more.
     fn matched(
         &self,
         offsets: &Range<i64>,

@@ -128,7 +128,8 @@ impl Logs<'_> {
         .await
     }
 
-    /// The offsets of the forwarded batches around these records of the source. librdkafka does not show producer IDs.
+    /// The offsets of the forwarded batches around these records of the source. librdkafka does not show
+    /// producer IDs.
     pub(super) async fn forwarded(
         &self,
         id: &TopicPartition,
@@ -194,7 +195,8 @@ impl Logs<'_> {
 }
 
 fn fingerprint(mut record: RecordRef<'_>, settings: TopicSettings) -> Fingerprint {
-    // The link writes copies as a producer, so it can neither choose the type nor keep a timestamp that the broker replaces.
+    // The link writes copies as a producer, so it can neither choose the type nor keep a timestamp that the
+    // broker replaces.
     record.timestamp_type = TimestampType::CreateTime;
     if settings.has_log_append_time {
         record.timestamp_ms = 0;

@@ -1,7 +1,8 @@
-//! Compares the offsets that the offset map does not pair: direct writes, their copies, and gaps. It follows the comparison of ranges,
-//! one [`Span`] at a time.
+//! Compares the offsets that the offset map does not pair: direct writes, their copies, and gaps. It follows
+//! the comparison of ranges, one [`Span`] at a time.
 //!
-//! A step changes a span only after its reads have succeeded, so the future can be dropped at any time. A restart repeats the span.
+//! A step changes a span only after its reads have succeeded, so the future can be dropped at any time. A
+//! restart repeats the span.
 
 mod logs;
 mod span;
@@ -63,8 +64,8 @@ impl Unmapped {
 }
 
 impl Diff {
-    /// Classifies the unmapped offsets before the frontiers of these partitions, and returns whether more work is waiting. The caller
-    /// holds `comparing`.
+    /// Classifies the unmapped offsets before the frontiers of these partitions, and returns whether more
+    /// work is waiting. The caller holds `comparing`.
     pub(super) async fn compare_unmapped(
         &self,
         mut ids: Vec<TopicPartition>,
@@ -97,7 +98,8 @@ impl Diff {
         let Some(partition) = partitions.get_mut(id) else { return false };
         let mapping = mapping.lock();
         let (tally, unmapped) = (&mut partition.note.tally, &mut partition.unmapped);
-        // After a crash, the cache is ahead of the offset map until the mirror has read the ends of the logs again.
+        // After a crash, the cache is ahead of the offset map until the mirror has read the ends of the logs
+        // again.
         if is_produced && SIDES.iter().any(|&side| mapping.end()[side] < tally.frontier[side]) {
             return false;
         }
@@ -115,7 +117,8 @@ impl Diff {
         self.partitions.lock().get_mut(id)?.unmapped.span.as_mut().map(with)
     }
 
-    /// Reads the next windows, and finishes the spans that are read. Returns the partitions that can continue.
+    /// Reads the next windows, and finishes the spans that are read. Returns the partitions that can
+    /// continue.
     async fn step(&self, logs: &Logs<'_>, ids: Vec<TopicPartition>) -> Result<Vec<TopicPartition>, Failed> {
         let is_unread = |id: &TopicPartition| self.with_span(id, |span| !span.is_read()).unwrap_or(false);
         let mut reading = ids.clone();
@@ -193,7 +196,8 @@ impl Diff {
             explain_compacted(logs, id, &mut unpaired).await?;
         }
         let mut mismatches = unpaired.mismatches();
-        // The comparison of ranges has reported the unmapped records of the source that are not direct writes.
+        // The comparison of ranges has reported the unmapped records of the source that are not direct
+        // writes.
         if self.partitions.lock().get(id).is_some_and(|partition| partition.note.progress.counts.missing > 0)
         {
             mismatches.retain(|mismatch| match mismatch {
@@ -227,7 +231,8 @@ async fn explain_compacted(
     let settings = topics::settings(logs.spec, &[&id.topic]).await;
     let settings =
         settings.map_err(|error| (Side::Source, error.into()))?.remove(&id.topic).unwrap_or_default();
-    // A cleaner may remove a record ahead of the reader because of one after the reader's end. The second search finds that one.
+    // A cleaner may remove a record ahead of the reader because of one after the reader's end. The second
+    // search finds that one.
     for _ in 0..2 {
         if !settings.is_compacted || unpaired.is_empty() {
             break;

@@ -1,7 +1,8 @@
 //! Pairs the direct writes in a span of both logs with their copies. Pure.
 //!
-//! The offset map joins old crossings, so it does not say which copy belongs to which direct write. The records are paired by their
-//! contents instead. That also keeps the result independent of the code that copied them.
+//! The offset map joins old crossings, so it does not say which copy belongs to which direct write. The
+//! records are paired by their contents instead. That also keeps the result independent of the code that
+//! copied them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -37,8 +38,8 @@ impl Fingerprint {
     }
 }
 
-/// The unmapped offsets from the settled offsets of a [`Tally`] up to `to`. The span contains the copy of each of its direct writes,
-/// and the original of each of its copies.
+/// The unmapped offsets from the settled offsets of a [`Tally`] up to `to`. The span contains the copy of
+/// each of its direct writes, and the original of each of its copies.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) bounds: Bounds,
@@ -73,8 +74,8 @@ struct SpanSide {
 }
 
 impl Span {
-    /// The longest span before the frontier; `None` if it is empty. In the sorted ranges `vacant`, the comparison of ranges has found no
-    /// unmapped record, so they are not read again.
+    /// The longest span before the frontier; `None` if it is empty. In the sorted ranges `vacant`, the
+    /// comparison of ranges has found no unmapped record, so they are not read again.
     pub(super) fn open(
         tally: &Tally,
         mapping: &OffsetMapping,
@@ -91,7 +92,8 @@ impl Span {
             if to[side] == from[side] {
                 continue;
             }
-            // The map forgets the offsets that both sides have deleted. Nothing else explains an offset that it does not list.
+            // The map forgets the offsets that both sides have deleted. Nothing else explains an offset that
+            // it does not list.
             let unlisted =
                 tally.unclassified(side).saturating_sub(length(&mapping.unmapped(side, start..frontier)));
             classes[side].expired = unlisted.min(start.abs_diff(from[side]));
@@ -139,7 +141,8 @@ impl Span {
         }
     }
 
-    /// The offsets to read next. `None` while `side` is ahead of the other side, so that few records wait for their counterparts.
+    /// The offsets to read next. `None` while `side` is ahead of the other side, so that few records wait for
+    /// their counterparts.
     pub(super) fn window(&self, side: Side, offsets_max: i64) -> Option<Range<i64>> {
         let (here, there) = (&self.sides[side], &self.sides[side.other()]);
         let is_ahead = !here.unpaired.is_empty()
@@ -195,7 +198,8 @@ impl Span {
         self.sides.source.unpaired.len() + self.sides.target.unpaired.len()
     }
 
-    /// The records without a counterpart, in order. Before the span is read, only the older half of the side that has more of them.
+    /// The records without a counterpart, in order. Before the span is read, only the older half of the side
+    /// that has more of them.
     pub(super) fn unpaired(&self) -> Both<Vec<Fingerprint>> {
         let mut records = Both::<Vec<Fingerprint>>::default();
         for side in SIDES {
@@ -220,8 +224,9 @@ impl Span {
         }
     }
 
-    /// Returns the copies that are out of order, and counts them as different. The order is unknown if records with the same contents may
-    /// have been removed, and undefined between the direct writes of the two sides.
+    /// Returns the copies that are out of order, and counts them as different. The order is unknown if
+    /// records with the same contents may have been removed, and undefined between the direct writes of the
+    /// two sides.
     pub(super) fn take_reordered(&mut self, is_compacted: bool) -> Vec<Difference> {
         let has_one_direction = self.bounds.crossings.windows(2).all(|pair| pair[0].side == pair[1].side);
         if is_compacted || self.has_unpaired || !has_one_direction {

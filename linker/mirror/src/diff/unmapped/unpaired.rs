@@ -1,4 +1,5 @@
-//! Classifies the unmapped records that have no counterpart. Each is a difference unless something explains it. Pure.
+//! Classifies the unmapped records that have no counterpart. Each is a difference unless something explains
+//! it. Pure.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Range;

@@ -97,7 +97,8 @@ impl OffsetMapping {
         self.keeps_offsets() && self.end()[side.other()] - self.end()[side] <= PADDING_MAX
     }
 
-    /// Whether copies of direct writes will take offsets after the map's end on `side`. Until then, the size of a gap is unknown.
+    /// Whether copies of direct writes will take offsets after the map's end on `side`. Until then, the size
+    /// of a gap is unknown.
     pub fn awaits_copies(&self, side: Side) -> bool {
         self.strays(side.other()).is_some()
             || self.copied().any(|crossing| crossing.offsets[side].end > self.end()[side])

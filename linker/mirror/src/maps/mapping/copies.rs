@@ -1,5 +1,6 @@
-//! What an offset map records about copies of direct writes, beside their offsets: whether a restart must count them, and whether
-//! their order has been checked. `side` is always the side that has the direct writes.
+//! What an offset map records about copies of direct writes, beside their offsets: whether a restart must
+//! count them, and whether their order has been checked. `side` is always the side that has the direct
+//! writes.
 
 use std::ops::Range;
 
@@ -8,7 +9,8 @@ use towpath_linker_base::error::Side;
 
 use super::{Author, Copying, OffsetMapping};
 
-/// Bounds an entry of the log. After a restart, the last saved step applies to all later copies, which can only report more keys.
+/// Bounds an entry of the log. After a restart, the last saved step applies to all later copies, which can
+/// only report more keys.
 const SAVED_STEPS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +41,8 @@ pub(super) struct CopyState {
     counted_since: u64,
 }
 
-/// The keys whose records have different orders on the two sides. A key counts once in each check that finds it.
+/// The keys whose records have different orders on the two sides. A key counts once in each check that finds
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyOrder {
     /// Keys of a topic without compaction.
@@ -61,7 +64,8 @@ impl KeyOrder {
     }
 }
 
-/// Copies that may follow records which their direct writes precede. All offsets are those of the side with the copies.
+/// Copies that may follow records which their direct writes precede. All offsets are those of the side with
+/// the copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncheckedCopies {
     pub offsets: Range<i64>,
@@ -82,7 +86,8 @@ fn first_steps<S: Serializer>(steps: &[Step], serializer: S) -> Result<S::Ok, S:
 }
 
 impl UncheckedCopies {
-    /// The applications' records from this offset up to `copy` precede the copy here, and follow the direct write on its side.
+    /// The applications' records from this offset up to `copy` precede the copy here, and follow the direct
+    /// write on its side.
     pub fn overtaken_from(&self, copy: i64) -> i64 {
         self.steps.get(self.step_of(copy)).map_or(copy, |step| step.overtaken_from.min(copy))
     }
@@ -143,7 +148,8 @@ impl OffsetMapping {
         self.copy_state[side].has_counted = true;
     }
 
-    /// Retention has deleted the whole tail of `side`. Copies of its direct writes must not be counted for later ones.
+    /// Retention has deleted the whole tail of `side`. Copies of its direct writes must not be counted for
+    /// later ones.
     pub(super) fn abandon_count(&mut self, side: Side) {
         if self.are_copies_counted(side)
             && let Some(copier) = self.copier(side.other())
@@ -161,8 +167,8 @@ impl OffsetMapping {
             .fold(self.last_counterpart(side, direct), i64::max)
     }
 
-    /// Records a batch of copies for the check of their order. `parts` has the first offset and the number of records of each
-    /// group of consecutive direct writes in the batch.
+    /// Records a batch of copies for the check of their order. `parts` has the first offset and the number of
+    /// records of each group of consecutive direct writes in the batch.
     pub fn note_copies(&mut self, side: Side, parts: &[(i64, i64)], copies: Range<i64>, now_ms: i64) {
         let mut unchecked = self.notes.sides[side].copies.unchecked.take();
         let mut copy = copies.start;
@@ -184,7 +190,8 @@ impl OffsetMapping {
         self.revision += 1;
     }
 
-    /// The first offset of the other side whose record `side` has, or will have, after its direct write at `direct`.
+    /// The first offset of the other side whose record `side` has, or will have, after its direct write at
+    /// `direct`.
     fn first_following(&self, side: Side, direct: i64) -> i64 {
         let other = side.other();
         // After a change of direction, both sides have direct writes.

@@ -27,7 +27,8 @@ pub(super) fn decode(
     }
     let mut decoder = Decoder { input, types, out };
     decoder.value(types.root, shape, row, 0)?;
-    // Remaining bytes mean that the record was written with another schema, for example under the same ID in another registry.
+    // Remaining bytes mean that the record was written with another schema, for example under the same ID in
+    // another registry.
     if decoder.input.is_empty() { Ok(()) } else { Err(Fault::TrailingBytes) }
 }
 

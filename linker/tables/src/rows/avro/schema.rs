@@ -1,7 +1,7 @@
 //! Parses an Avro schema, and derives its shape.
 //!
-//! Only what determines the encoding is checked. Registries contain schemas with invalid defaults and names, which Java accepts
-//! and `apache-avro` rejects.
+//! Only what determines the encoding is checked. Registries contain schemas with invalid defaults and names,
+//! which Java accepts and `apache-avro` rejects.
 
 use std::collections::{HashMap, HashSet};
 
@@ -278,7 +278,8 @@ impl Types {
     }
 }
 
-/// By default, Debezium names its time types only in an attribute of Kafka Connect. Its timestamps have no zone.
+/// By default, Debezium names its time types only in an attribute of Kafka Connect. Its timestamps have no
+/// zone.
 fn logical_type(json: &Value) -> &str {
     json["logicalType"].as_str().unwrap_or(match json["connect.name"].as_str() {
         Some("io.debezium.time.Date") => "date",
@@ -292,7 +293,8 @@ fn strings(json: &Value) -> Vec<String> {
     json.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Iceberg's decimals have at most 38 digits, whereas Kafka Connect declares 64 if it does not know the precision.
+/// Iceberg's decimals have at most 38 digits, whereas Kafka Connect declares 64 if it does not know the
+/// precision.
 fn decimal(json: &Value) -> Option<Leaf> {
     let precision = json["precision"].as_u64()?.min(38) as u8;
     let scale = u8::try_from(json["scale"].as_i64().unwrap_or(0)).ok()?;

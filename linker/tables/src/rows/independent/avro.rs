@@ -14,8 +14,9 @@ use crate::rows::cell::{Cell, float_json};
 use crate::rows::logical::{Encoded, Typing, infinity};
 use crate::rows::shape::{Form, Leaf, Shape};
 
-/// The library resolves references between separate schemas only for their outermost names. So the schema is wrapped in a record
-/// that first defines each reference as the items of an array, and each value is preceded by that many empty arrays.
+/// The library resolves references between separate schemas only for their outermost names. So the schema is
+/// wrapped in a record that first defines each reference as the items of an array, and each value is preceded
+/// by that many empty arrays.
 pub(super) struct Reader {
     schema: Box<apache_avro::Schema>,
     empty_arrays: Vec<u8>,
@@ -66,7 +67,8 @@ impl Read for End {
     }
 }
 
-/// Removes defaults, logical types and other attributes, which the library validates more strictly than registries do.
+/// Removes defaults, logical types and other attributes, which the library validates more strictly than
+/// registries do.
 fn encoding_only(schema: Json) -> Json {
     let field = |field: &Json| json!({ "name": field["name"], "type": encoding_only(field["type"].clone()) });
     match schema {
@@ -86,7 +88,8 @@ fn encoding_only(schema: Json) -> Json {
     }
 }
 
-/// The library panics on a type name such as `db-1.Value`. Type names do not affect the encoding, so they can be replaced.
+/// The library panics on a type name such as `db-1.Value`. Type names do not affect the encoding, so they can
+/// be replaced.
 fn valid_name(name: &str) -> String {
     let parts = name.split('.').enumerate().map(|(index, part)| {
         let is_valid = part.starts_with(|first: char| !first.is_ascii_digit())
@@ -98,7 +101,8 @@ fn valid_name(name: &str) -> String {
     parts.collect::<Vec<_>>().join(".")
 }
 
-/// A value's type in the schema. The library's values have no logical types, because [`encoding_only`] removes them.
+/// A value's type in the schema. The library's values have no logical types, because [`encoding_only`]
+/// removes them.
 #[derive(Clone, Copy)]
 struct Declared<'a> {
     types: &'a Types,

@@ -1,4 +1,5 @@
-//! Decodes JSON with `serde_json`. Values stay raw until their column's type is known, so that no number is rounded.
+//! Decodes JSON with `serde_json`. Values stay raw until their column's type is known, so that no number is
+//! rounded.
 
 use std::collections::BTreeMap;
 
@@ -140,7 +141,8 @@ fn object(fields: Vec<(String, String)>) -> String {
 
 /// Sorts the fields and removes whitespace. Strings and numbers keep their spelling.
 pub(super) fn canonical(json: &str, depth: usize) -> String {
-    // Another program may have stored anything. Protobuf's 100 levels of lists of messages are the most that Towpath stores.
+    // Another program may have stored anything. Protobuf's 100 levels of lists of messages are the most that
+    // Towpath stores.
     if !json.starts_with(['{', '[']) || depth > 4 * VALUE_DEPTH_MAX {
         json.to_owned()
     } else if let Ok(fields) = serde_json::from_str::<Object<'_>>(json) {

@@ -1,7 +1,8 @@
 //! The diff's view of a row, computed once from the record and once from the table.
 //!
-//! Here `apache-avro`, `prost-reflect` and `serde_json` decode the values, and the mask is evaluated again for each value. Only
-//! the translation of schemas into columns, the limits and the texts of logical types are shared with the writer.
+//! Here `apache-avro`, `prost-reflect` and `serde_json` decode the values, and the mask is evaluated again
+//! for each value. Only the translation of schemas into columns, the limits and the texts of logical types
+//! are shared with the writer.
 
 mod avro;
 mod connect;
@@ -37,8 +38,8 @@ pub struct Row {
     pub kind: Kind,
     /// Hashed or absent if the mask says so.
     pub key: Option<Vec<u8>>,
-    /// The sorted non-null values, each with a name such as `lines[0].sku` and its canonical text. They change neither when the
-    /// schema evolves nor when the table moves to another cluster.
+    /// The sorted non-null values, each with a name such as `lines[0].sku` and its canonical text. They
+    /// change neither when the schema evolves nor when the table moves to another cluster.
     pub fields: Vec<(String, Vec<u8>)>,
     names: Arc<Names>,
 }
@@ -267,7 +268,8 @@ impl<'a> Values<'a> {
         self.within(["[", &index.to_string(), "]"], visit)
     }
 
-    /// Visits the value of a record's map entry. It is validated even if the mask drops the key, and with it the entry.
+    /// Visits the value of a record's map entry. It is validated even if the mask drops the key, and with it
+    /// the entry.
     fn in_entry<T>(&mut self, keys: &Shape, key: Cell<'_>, visit: impl FnOnce(&mut Self) -> T) -> T {
         let (stored, count) = (self.rules.stored(&keys.path, &key.text()), self.fields.len());
         let result = self.in_stored_entry(stored.as_deref().unwrap_or_default(), visit);

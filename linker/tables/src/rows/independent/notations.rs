@@ -1,5 +1,5 @@
-//! The further spellings of JSON's times and numbers. `bigdecimal` does the arithmetic, and `time` parses a time after it has
-//! been rewritten as RFC 3339.
+//! The further spellings of JSON's times and numbers. `bigdecimal` does the arithmetic, and `time` parses a
+//! time after it has been rewritten as RFC 3339.
 
 use apache_avro::BigDecimal;
 use serde_json::value::RawValue;

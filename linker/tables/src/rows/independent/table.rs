@@ -1,4 +1,5 @@
-//! Reads stored rows for the diff. Nothing is masked here, so a value that the mask forbids shows as a difference.
+//! Reads stored rows for the diff. Nothing is masked here, so a value that the mask forbids shows as a
+//! difference.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, RecordBatch};

@@ -1,4 +1,5 @@
-//! The JSON of Kafka Connect's converters: the envelope with `schema` and `payload`, its schemas, and the values of logical types.
+//! The JSON of Kafka Connect's converters: the envelope with `schema` and `payload`, its schemas, and the
+//! values of logical types.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,8 @@ pub(in crate::rows) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// The schema is most of a record, so it is not scanned if it equals `previous`, the schema of an earlier envelope.
+    /// The schema is most of a record, so it is not scanned if it equals `previous`, the schema of an earlier
+    /// envelope.
     pub fn open(bytes: &'a [u8], previous: Option<&str>) -> Result<Envelope<'a>, Fault> {
         if bytes.len() > VALUE_BYTES_MAX {
             return Err(Fault::ValueSize);

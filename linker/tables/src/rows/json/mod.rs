@@ -51,7 +51,8 @@ pub(super) fn decode(
 struct Decoder<'a, 'b> {
     scanner: Scanner<'a>,
     out: &'b mut Buffers,
-    /// Each value appends the part of it that fits no column, as one JSON value. Its parent then inserts the name before that.
+    /// Each value appends the part of it that fits no column, as one JSON value. Its parent then inserts the
+    /// name before that.
     rest: String,
     has_rest: bool,
     /// Set once a repeated name has been found. As in most parsers, the last occurrence counts.
@@ -142,7 +143,8 @@ impl<'a> Decoder<'a, '_> {
         Ok(())
     }
 
-    /// `strict` is the value of `text`, if that has the type's standard spelling. Returns whether the value fits.
+    /// `strict` is the value of `text`, if that has the type's standard spelling. Returns whether the value
+    /// fits.
     #[inline(always)]
     fn scalar(&mut self, shape: &Shape, leaf: Leaf, at: usize, text: &str, strict: Option<Cell<'_>>) -> bool {
         let Some(cell) = strict.or_else(|| shape.notation.read(leaf, text)) else { return false };

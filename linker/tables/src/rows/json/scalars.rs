@@ -23,8 +23,8 @@ pub(in crate::rows) enum Notation {
 }
 
 impl Notation {
-    /// For the column types that tables of either typing have. A table must keep rejecting what it has rejected, or its diff
-    /// would fail.
+    /// For the column types that tables of either typing have. A table must keep rejecting what it has
+    /// rejected, or its diff would fail.
     pub fn if_declared(self, typing: Typing) -> Notation {
         if typing == Typing::Declared { self } else { Notation::Strict }
     }

@@ -1,4 +1,5 @@
-//! The tokens of RFC 8259. Unlike a serde deserializer, the scanner can return to the start of a value and take its exact text.
+//! The tokens of RFC 8259. Unlike a serde deserializer, the scanner can return to the start of a value and
+//! take its exact text.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Derives columns from a JSON Schema. Records are not validated: what does not fit the columns goes to `_rest`.
+//! Derives columns from a JSON Schema. Records are not validated: what does not fit the columns goes to
+//! `_rest`.
 
 use std::collections::{BTreeSet, HashSet};
 

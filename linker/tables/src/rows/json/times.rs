@@ -57,7 +57,8 @@ impl Unit {
     }
 }
 
-/// Whether the number that was read as `micros` seems to have a coarser unit than its column, or to be no count.
+/// Whether the number that was read as `micros` seems to have a coarser unit than its column, or to be no
+/// count.
 #[inline(always)]
 pub(super) fn has_implausible_unit(micros: i64, number: &str) -> bool {
     // A date of birth in early 1970 is a midnight, and the offsets of time zones are multiples of this.
@@ -70,7 +71,8 @@ pub(super) fn has_implausible_unit(micros: i64, number: &str) -> bool {
         && Unit::plausible_for(number).is_some()
 }
 
-/// Whether the digits begin like `yyyyMMddHHmm`. The usual numbers for "never", such as the year 9999, do not.
+/// Whether the digits begin like `yyyyMMddHHmm`. The usual numbers for "never", such as the year 9999, do
+/// not.
 #[cold]
 fn is_compact_time(number: &str) -> bool {
     let mut rest = number;

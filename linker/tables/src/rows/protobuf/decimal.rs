@@ -1,4 +1,5 @@
-//! The messages that stand for a decimal: Confluent's, and Debezium's as Kafka Connect's Protobuf converter writes it.
+//! The messages that stand for a decimal: Confluent's, and Debezium's as Kafka Connect's Protobuf converter
+//! writes it.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor};
 

@@ -137,7 +137,8 @@ pub(in crate::rows) fn message_at(file: &ProtoFile, indexes: &[usize]) -> Option
     let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
     let mut message = file.descriptor.messages().nth(*first)?;
     for index in nested {
-        // Indexes count the messages in the schema's text, and not those that the compiler generates for maps.
+        // Indexes count the messages in the schema's text, and not those that the compiler generates for
+        // maps.
         let child = message
             .child_messages()
             .filter(|child| file.declares_entries || !child.is_map_entry())

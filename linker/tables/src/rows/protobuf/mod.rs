@@ -27,8 +27,8 @@ pub(super) fn decode(
     row: usize,
 ) -> Result<(), Fault> {
     match message(bytes, &messages.fields, shape, out, row) {
-        // Serializers write each field once, but concatenated messages are valid too. The library merges them, and has the last
-        // word on any other unusual encoding.
+        // Serializers write each field once, but concatenated messages are valid too. The library merges
+        // them, and has the last word on any other unusual encoding.
         Err(fault) if fault == Fault::Repeated || !fault.is_limit() => {
             out.undo(row);
             let merged = tree(&messages.root, bytes)

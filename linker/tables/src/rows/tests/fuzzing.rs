@@ -22,8 +22,8 @@ pub const MASK: &str = "mask: { secret: 'env:S', hash: [user, price, ratio, at, 
     keep: [flag, lines.sku, tags.value, next, either.bytes, by_number.value.sku] }";
 pub const SEPARATOR: u8 = 0xf5;
 
-/// The first byte chooses the format and the mask. Then come a schema, which is empty for the default, and the values, all
-/// separated by [`SEPARATOR`].
+/// The first byte chooses the format and the mask. Then come a schema, which is empty for the default, and
+/// the values, all separated by [`SEPARATOR`].
 pub fn compare(input: &[u8]) {
     let Some((choice, rest)) = input.split_first() else { return };
     let mut parts = rest.split(|byte| *byte == SEPARATOR);

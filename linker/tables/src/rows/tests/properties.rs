@@ -1,4 +1,5 @@
-//! Random and damaged values, in batches, so that an invalid record that leaves a trace damages its neighbors visibly.
+//! Random and damaged values, in batches, so that an invalid record that leaves a trace damages its neighbors
+//! visibly.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

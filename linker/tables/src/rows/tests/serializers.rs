@@ -1,4 +1,5 @@
-//! Both decoders against the output of Confluent's serializers, which `tests/tables/serialize.py` has recorded.
+//! Both decoders against the output of Confluent's serializers, which `tests/tables/serialize.py` has
+//! recorded.
 
 use super::*;
 use crate::rows::limits::Fault;

@@ -54,8 +54,8 @@ pub async fn topic_operations(
     Ok(each.collect())
 }
 
-/// Whether the client has IdempotentWrite on the cluster; `None` where producers do not need it. The release that dropped the need
-/// (KIP-679) added DescribeCluster. The test takes a producer ID, which stays unused.
+/// Whether the client has IdempotentWrite on the cluster; `None` where producers do not need it. The release
+/// that dropped the need (KIP-679) added DescribeCluster. The test takes a producer ID, which stays unused.
 ///
 /// # Errors
 /// The cluster does not respond.
@@ -71,9 +71,9 @@ pub async fn has_idempotent_write(client: &Client) -> Result<Option<bool>, Clien
     }
 }
 
-/// Whether the client has Write on each transactional id. No response reports that, so this sends EndTxn for a producer id that no
-/// cluster assigns: the broker checks the permission first, and the coordinator rejects the id. Empty for a cluster without
-/// transactions.
+/// Whether the client has Write on each transactional id. No response reports that, so this sends EndTxn for
+/// a producer id that no cluster assigns: the broker checks the permission first, and the coordinator rejects
+/// the id. Empty for a cluster without transactions.
 ///
 /// # Errors
 /// The cluster does not respond.

@@ -1,4 +1,5 @@
-//! Reads batches outside a fetch session, for samples and tails. Only the mirror and the diff build their own Fetch requests.
+//! Reads batches outside a fetch session, for samples and tails. Only the mirror and the diff build their own
+//! Fetch requests.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -28,8 +29,8 @@ const TRY_AGAIN: Duration = Duration::from_millis(100);
 /// A throttled answer is waited out for no longer: somebody waits.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 
-/// The first batch that holds `offset` or comes after it, and begins before `end`; `None`: there is none. `offset` is where the
-/// partition begins, if records were deleted meanwhile.
+/// The first batch that holds `offset` or comes after it, and begins before `end`; `None`: there is none.
+/// `offset` is where the partition begins, if records were deleted meanwhile.
 ///
 /// # Errors
 /// The leader does not answer, or has no batch although the partition ends later.
@@ -66,7 +67,8 @@ impl ReadBatches {
     }
 }
 
-/// The batches of a fetch with `read_committed` that a consumer would get, as Kafka's `CompletedFetch` finds them.
+/// The batches of a fetch with `read_committed` that a consumer would get, as Kafka's `CompletedFetch` finds
+/// them.
 pub fn committed(records: Bytes, mut aborted: Vec<AbortedTransaction>) -> impl Iterator<Item = Batch> {
     aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
     let mut aborting = HashSet::new();
@@ -169,8 +171,8 @@ fn read<'a>(
     })
 }
 
-/// A consumer's long poll without a fetch session, for the partitions in the order of `offsets`. `bytes_max` limits each partition
-/// and the whole response.
+/// A consumer's long poll without a fetch session, for the partitions in the order of `offsets`. `bytes_max`
+/// limits each partition and the whole response.
 pub fn fetch_request(offsets: &[(TopicPartition, i64)], bytes_max: i32) -> FetchRequest {
     let topics = offsets.chunk_by(|(one, _), (next, _)| one.topic == next.topic).map(|of_topic| {
         let partitions = of_topic.iter().map(|(id, offset)| {

@@ -17,8 +17,8 @@ pub(super) type Answered<K, V> = Result<Vec<(K, Result<V, ClientError>)>, Client
 /// By broker id: its route and its items.
 type Requests<K, I> = BTreeMap<Option<i32>, (To, Vec<(K, I)>)>;
 
-/// Sends each item to the broker that `route` names. `ask` sends one request for all items of a broker and returns an
-/// outcome for each; `api_key` decides what may be retried.
+/// Sends each item to the broker that `route` names. `ask` sends one request for all items of a broker and
+/// returns an outcome for each; `api_key` decides what may be retried.
 ///
 /// # Errors
 /// No item got a response from a broker.

@@ -49,8 +49,8 @@ pub enum CommitAs {
     },
 }
 
-/// All committed offsets of a group. With `require_stable` it waits for pending transactional commits, until the
-/// request timeout (KIP-447).
+/// All committed offsets of a group. With `require_stable` it waits for pending transactional commits, until
+/// the request timeout (KIP-447).
 ///
 /// # Errors
 /// `UnstableOffsetCommit` when commits are still pending then; the group's error.
@@ -84,8 +84,8 @@ fn requested_topics(partitions: &[TopicPartition]) -> Vec<OffsetFetchRequestTopi
     topics.collect()
 }
 
-/// The partitions with a pending commit at this moment. `None` selects those that have a committed offset. Needs
-/// [`Capability::StableOffsets`].
+/// The partitions with a pending commit at this moment. `None` selects those that have a committed offset.
+/// Needs [`Capability::StableOffsets`].
 ///
 /// Before Kafka 4.0, a plain commit is also pending until it is replicated.
 ///
@@ -159,8 +159,9 @@ fn fetch<'a>(
     })
 }
 
-/// Reads the backlog of `__consumer_offsets` where the log replaces `require_stable`. Behind another group's open transaction, that
-/// can take seconds. Afterwards, a stable fetch is slow only while a commit of this group is pending.
+/// Reads the backlog of `__consumer_offsets` where the log replaces `require_stable`. Behind another group's
+/// open transaction, that can take seconds. Afterwards, a stable fetch is slow only while a commit of this
+/// group is pending.
 ///
 /// # Errors
 /// The log cannot be read.
@@ -174,7 +175,8 @@ pub async fn prepare_stable_fetch(client: &Client, group: &str) -> Result<(), Cl
 }
 
 fn reads_commit_log(client: &Client) -> bool {
-    // Nothing shows a pending commit on a service that hides the log. The linking service reports that limit before it links.
+    // Nothing shows a pending commit on a service that hides the log. The linking service reports that limit
+    // before it links.
     !client.offers(Capability::StableOffsets)
         && client.offers(Capability::Transactions)
         && !client.managed_service().is_some_and(|service| service.hides_offsets_topic())
@@ -235,8 +237,8 @@ fn read(
     Ok(offsets)
 }
 
-/// All committed offsets of many groups, whatever is pending: one request per coordinator, or one per group without waiting in
-/// between before Kafka 3.0.
+/// All committed offsets of many groups, whatever is pending: one request per coordinator, or one per group
+/// without waiting in between before Kafka 3.0.
 ///
 /// # Errors
 /// No coordinator answered.
@@ -288,8 +290,8 @@ fn as_of_one_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic
     OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions.collect())
 }
 
-/// Deletes the committed offsets of these partitions and returns the outcome of each. Offsets of topics that members
-/// subscribe to are kept (`GroupSubscribedToTopic`).
+/// Deletes the committed offsets of these partitions and returns the outcome of each. Offsets of topics that
+/// members subscribe to are kept (`GroupSubscribedToTopic`).
 ///
 /// # Errors
 /// `NonEmptyGroup` for a group with members that are not consumers; the group's error.

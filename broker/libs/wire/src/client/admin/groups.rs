@@ -135,7 +135,8 @@ pub async fn describe_groups<T: AsRef<str>>(
         .collect();
     if !unknown.is_empty() && client.supports(ConsumerGroupDescribeRequest::KEY, 0) {
         for (group, outcome) in describe_consumer(client, unknown).await? {
-            // The group exists in neither protocol, or the broker has KIP-848 disabled: keeps the first error.
+            // The group exists in neither protocol, or the broker has KIP-848 disabled: keeps the first
+            // error.
             let disabled =
                 matches!(&outcome, Err(error) if error.code() == Some(ResponseError::UnsupportedVersion));
             if !missing(&outcome) && !disabled {
@@ -163,7 +164,8 @@ async fn describe_classic(
     .await
 }
 
-/// The operations that the cluster allows us on each group, one bit for each `AclOperation`; one request per coordinator.
+/// The operations that the cluster allows us on each group, one bit for each `AclOperation`; one request per
+/// coordinator.
 ///
 /// # Errors
 /// No coordinator answered; `GroupAuthorizationFailed` per group without the right to describe it.
@@ -262,8 +264,8 @@ async fn describe_consumer(
     .await
 }
 
-/// The coordinator does not report which topics a regular expression matches. So a member counts as subscribed to the topics that
-/// are assigned to any member with the same expression.
+/// The coordinator does not report which topics a regular expression matches. So a member counts as
+/// subscribed to the topics that are assigned to any member with the same expression.
 fn read_consumer_members(members: &[Member]) -> Vec<GroupMember> {
     let regex = |member: &Member| member.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty());
     let mut matched: BTreeMap<StrBytes, BTreeSet<&str>> = BTreeMap::new();
@@ -371,7 +373,8 @@ pub async fn find_coordinator(client: &Client, group: &str) -> Result<Broker, Cl
     client.retrying(ask).await
 }
 
-/// The shared connection to a group's coordinator. During a rolling upgrade, its versions differ from those of other brokers.
+/// The shared connection to a group's coordinator. During a rolling upgrade, its versions differ from those
+/// of other brokers.
 async fn coordinator(client: &Client, group: &str) -> Result<Arc<Connection>, ClientError> {
     let to = To::Coordinator(group.to_owned());
     let connect = || async {

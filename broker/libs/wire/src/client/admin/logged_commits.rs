@@ -1,4 +1,5 @@
-//! Finds a group's transactional offset commits in `__consumer_offsets`, for coordinators that lack `require_stable` (KIP-447).
+//! Finds a group's transactional offset commits in `__consumer_offsets`, for coordinators that lack
+//! `require_stable` (KIP-447).
 
 use std::collections::BTreeMap;
 
@@ -46,8 +47,8 @@ impl LoggedCommits {
         Ok(())
     }
 
-    /// Whether no commit is pending, and `fetched` includes every committed transaction. The coordinator applies a marker on another
-    /// thread, after the last stable offset has advanced.
+    /// Whether no commit is pending, and `fetched` includes every committed transaction. The coordinator
+    /// applies a marker on another thread, after the last stable offset has advanced.
     pub(super) fn confirm(&self, fetched: &BTreeMap<TopicPartition, CommittedOffset>) -> bool {
         self.pending.is_empty()
             && self.committed.iter().all(|(id, logged)| fetched.get(id).map_or(-1, |at| at.offset) >= *logged)

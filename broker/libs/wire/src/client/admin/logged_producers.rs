@@ -1,5 +1,5 @@
-//! The producers of partitions on any cluster. Where DescribeProducers is missing, the last stable offset shows whether a transaction is
-//! open, and the headers of the newest batches show who writes.
+//! The producers of partitions on any cluster. Where DescribeProducers is missing, the last stable offset
+//! shows whether a transaction is open, and the headers of the newest batches show who writes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

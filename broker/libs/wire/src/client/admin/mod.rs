@@ -1,5 +1,6 @@
-//! Admin operations on a [`super::Client`], one file per subject. An operation on many partitions or groups sends one request per
-//! broker, retries only the items with a retriable error, and returns a result for each item.
+//! Admin operations on a [`super::Client`], one file per subject. An operation on many partitions or groups
+//! sends one request per broker, retries only the items with a retriable error, and returns a result for each
+//! item.
 
 mod authorized;
 mod batches;
@@ -65,7 +66,8 @@ pub type Each<K, V> = BTreeMap<K, Result<V, ClientError>>;
 
 /// A consumer's replica id.
 const CONSUMER: BrokerId = BrokerId(-1);
-/// `ListOffsetsRequest.DEBUGGING_REPLICA_ID`: the leader answers with its log end instead of the high watermark.
+/// `ListOffsetsRequest.DEBUGGING_REPLICA_ID`: the leader answers with its log end instead of the high
+/// watermark.
 const DEBUGGER: BrokerId = BrokerId(-2);
 
 /// The same request to every broker of the cluster as it is now.

@@ -1,4 +1,5 @@
-//! The layout of `__consumer_offsets`. No API reports when a group committed, or that a transaction did, but its records do.
+//! The layout of `__consumer_offsets`. No API reports when a group committed, or that a transaction did, but
+//! its records do.
 
 use bytes::Buf;
 

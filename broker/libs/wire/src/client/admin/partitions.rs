@@ -26,7 +26,8 @@ pub enum OffsetSpec {
     ReadCommittedLatest,
     /// The record with the highest timestamp (KIP-734, Kafka 3.0).
     MaxTimestamp,
-    /// The first offset on the leader's own disk; earlier ones are in tiered storage (KIP-405, ListOffsets v8).
+    /// The first offset on the leader's own disk; earlier ones are in tiered storage (KIP-405, ListOffsets
+    /// v8).
     EarliestLocal,
     /// The first record at or after this time, in UTC milliseconds.
     At(i64),
@@ -191,7 +192,8 @@ pub async fn delete_records(
 }
 
 impl OffsetSpec {
-    /// The first version of ListOffsets with this lookup. An older broker would take the negative timestamp for a time.
+    /// The first version of ListOffsets with this lookup. An older broker would take the negative timestamp
+    /// for a time.
     fn since(self) -> i16 {
         match self {
             OffsetSpec::ReadCommittedLatest => 2,

@@ -10,7 +10,8 @@ use super::fan_out::outcome_with_message;
 use super::{Each, text};
 use crate::client::{Client, ClientError, To};
 
-/// The clients that a quota applies to: a name for each entity type (`user`, `client-id` or `ip`). `None` is the type's default.
+/// The clients that a quota applies to: a name for each entity type (`user`, `client-id` or `ip`). `None` is
+/// the type's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(pub BTreeMap<String, Option<String>>);
 
@@ -37,7 +38,8 @@ impl std::fmt::Display for QuotaEntity {
     }
 }
 
-/// Every entity that has a quota, with its limits by key, such as `producer_byte_rate`. Needs DescribeConfigs on the cluster.
+/// Every entity that has a quota, with its limits by key, such as `producer_byte_rate`. Needs DescribeConfigs
+/// on the cluster.
 ///
 /// # Errors
 /// The cluster is older than 2.6, denies the request, or does not respond.
@@ -54,7 +56,8 @@ pub async fn describe_client_quotas(
     Ok(entries.collect())
 }
 
-/// Sets limits, or removes those that are `None`, and returns the outcome for each entity. Needs AlterConfigs on the cluster.
+/// Sets limits, or removes those that are `None`, and returns the outcome for each entity. Needs AlterConfigs
+/// on the cluster.
 ///
 /// # Errors
 /// The request as a whole failed; [`ClientError::OutcomeUnknown`] when the limits may have been set.

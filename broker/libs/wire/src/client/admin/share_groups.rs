@@ -10,8 +10,8 @@ use super::fan_out::{each, outcome, to_coordinator};
 use super::{CommittedOffset, Each, text};
 use crate::client::{Client, ClientError, TopicPartition};
 
-/// The start offset of every partition for which each group has state. The offset is -1 if the group has not consumed the partition
-/// yet, or if the coordinator cannot read its state.
+/// The start offset of every partition for which each group has state. The offset is -1 if the group has not
+/// consumed the partition yet, or if the coordinator cannot read its state.
 pub async fn share_group_offsets(
     client: &Client,
     groups: &[String],

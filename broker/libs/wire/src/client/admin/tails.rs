@@ -13,16 +13,18 @@ use crate::client::{Client, ClientError, TopicPartition};
 
 /// The last Fetch version that names topics by name.
 const BY_NAME_MAX: i16 = 12;
-/// The first ListOffsets version that tells where a local log begins: Apache Kafka has it since 3.5, and tiered storage
-/// since 3.6.
+/// The first ListOffsets version that tells where a local log begins: Apache Kafka has it since 3.5, and
+/// tiered storage since 3.6.
 const LOCAL_START_MIN: i16 = 8;
 
-/// Checks whether partitions have batches from an offset on, with one request per broker. Returns the high watermark
-/// of a partition that has none, and `None` for one that may have some: a broker returns only the first batch that it
-/// finds among all partitions, so only an empty response is conclusive, and then for all of them.
+/// Checks whether partitions have batches from an offset on, with one request per broker. Returns the high
+/// watermark of a partition that has none, and `None` for one that may have some: a broker returns only the
+/// first batch that it finds among all partitions, so only an empty response is conclusive, and then for all
+/// of them.
 ///
-/// Before a partition's local log it proves nothing: a read from tiered storage that takes too long or is throttled
-/// comes back empty, without an error (`DelayedRemoteFetch`, `ReplicaManager.handleOffsetOutOfRangeError`).
+/// Before a partition's local log it proves nothing: a read from tiered storage that takes too long or is
+/// throttled comes back empty, without an error (`DelayedRemoteFetch`,
+/// `ReplicaManager.handleOffsetOutOfRangeError`).
 ///
 /// # Errors
 /// As [`super::list_offsets`].
@@ -45,7 +47,8 @@ pub fn empty_tails<'a>(
             }
             let mut local_starts = None;
             if connection.version::<ListOffsetsRequest>()? >= LOCAL_START_MIN {
-                // After the fetch, since local logs only get shorter; from the same broker, since another one's may be longer.
+                // After the fetch, since local logs only get shorter; from the same broker, since another
+                // one's may be longer.
                 let listed = list_offsets_at(&connection, items, OffsetSpec::EarliestLocal).await?;
                 local_starts = Some(listed.into_iter().collect::<BTreeMap<_, _>>());
             }

@@ -105,7 +105,8 @@ pub async fn topic_defaults(client: &Client, topic: &str) -> Result<TopicDefault
     outcome_with_message("CreateTopics", &topic, result.error_code, result.error_message.as_deref(), defaults)
 }
 
-/// Replaces -1 by the controller's defaults. If the cluster hides them, a topic gets one partition and up to three replicas.
+/// Replaces -1 by the controller's defaults. If the cluster hides them, a topic gets one partition and up to
+/// three replicas.
 async fn fill_defaults(client: &Client, topics: &mut [CreatableTopic]) {
     let controller = Vec::from_iter(client.controller().map(ConfigResource::Broker));
     let described = describe_configs(client, &controller).await.unwrap_or_default();

@@ -215,7 +215,8 @@ pub async fn fence_producer(
 /// A new producer id, for an idempotent producer without transactions.
 ///
 /// # Errors
-/// The cluster does not answer, or refuses: no right to IdempotentWrite (before Kafka 2.8), or to write any topic.
+/// The cluster does not answer, or refuses: no right to IdempotentWrite (before Kafka 2.8), or to write any
+/// topic.
 pub async fn new_producer(client: &Client) -> Result<ProducerIdentity, ClientError> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
@@ -228,6 +229,7 @@ pub async fn new_producer(client: &Client) -> Result<ProducerIdentity, ClientErr
     outcome("InitProducerId", &"a producer", answer.error_code, identity)
 }
 
-/// Never takes effect, since no transaction is started. The coordinator reports it until the next InitProducerId, so
-/// [`is_fenced`] recognizes this unusual value. It must be below the broker's `transaction.max.timeout.ms`.
+/// Never takes effect, since no transaction is started. The coordinator reports it until the next
+/// InitProducerId, so [`is_fenced`] recognizes this unusual value. It must be below the broker's
+/// `transaction.max.timeout.ms`.
 const TRANSACTION_TIMEOUT_MS: i32 = 997;

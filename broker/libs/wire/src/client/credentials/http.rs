@@ -1,4 +1,5 @@
-//! HTTP requests to the services that issue credentials. They use the proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` select.
+//! HTTP requests to the services that issue credentials. They use the proxy that `HTTPS_PROXY`, `HTTP_PROXY`
+//! and `NO_PROXY` select.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Kerberos tickets and the client's side of the SASL mechanism GSSAPI (RFC 4752).
 //!
-//! The ticket is in the process's default credential cache, because librdkafka reads no other. `kinit` obtains it from the keytab.
+//! The ticket is in the process's default credential cache, because librdkafka reads no other. `kinit`
+//! obtains it from the keytab.
 
 use std::path::PathBuf;
 
@@ -19,7 +20,8 @@ pub struct Kerberos {
     /// The principal's keytab, from which Towpath obtains and renews its ticket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keytab: Option<PathBuf>,
-    /// The first component of the brokers' principals (Kafka's `sasl.kerberos.service.name`). If unset, it is `kafka`.
+    /// The first component of the brokers' principals (Kafka's `sasl.kerberos.service.name`). If unset, it is
+    /// `kafka`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_name: Option<String>,
 }
@@ -87,7 +89,8 @@ mod system {
 
     /// A ticket is renewed when it has less time left.
     const LIFETIME_MIN: Duration = Duration::from_secs(60);
-    /// The choice of no security layer, with no maximum message size: TLS protects the connection, if anything does.
+    /// The choice of no security layer, with no maximum message size: TLS protects the connection, if
+    /// anything does.
     const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
 
     /// Two runs of `kinit` at once may corrupt the cache.
@@ -167,7 +170,8 @@ mod system {
             })
         }
 
-        /// The response to the broker's last message, which is `None` at first. Returns `None` after the last exchange.
+        /// The response to the broker's last message, which is `None` at first. Returns `None` after the last
+        /// exchange.
         pub fn respond(&mut self, challenge: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
             let describe = |error: Error| error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
             if self.is_done {

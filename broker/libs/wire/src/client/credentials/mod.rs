@@ -30,14 +30,16 @@ const IDENTITY_POOL: &str = "identityPoolId";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "SaslEntry", into = "SaslEntry")]
 pub struct Sasl {
-    /// The user's name, which is not a secret. It may be empty unless there is a password: [`Sasl::principal_name`].
+    /// The user's name, which is not a secret. It may be empty unless there is a password:
+    /// [`Sasl::principal_name`].
     pub username: String,
     pub credentials: Credentials,
     /// The SASL extensions of OAUTHBEARER (KIP-342).
     pub extensions: BTreeMap<String, String>,
     /// The name in the cluster's ACLs, if the configuration states it.
     pub(super) acl_name: Option<String>,
-    /// Replaces the principal's name in messages if the cluster does not derive that name as Kafka does by default.
+    /// Replaces the principal's name in messages if the cluster does not derive that name as Kafka does by
+    /// default.
     pub(super) placeholder: Learned<Option<&'static str>>,
     /// The SASL settings of the properties file that Towpath does not support.
     pub(super) ignored: Vec<String>,
@@ -151,8 +153,8 @@ impl Sasl {
         })
     }
 
-    /// The configured name, or else what Kafka derives by default: the subject of an access token, or the first component of a
-    /// Kerberos principal.
+    /// The configured name, or else what Kafka derives by default: the subject of an access token, or the
+    /// first component of a Kerberos principal.
     fn known_name(&self) -> Option<String> {
         match &self.credentials {
             _ if self.acl_name.is_some() => self.acl_name.clone(),
@@ -192,8 +194,8 @@ impl Sasl {
 struct SaslEntry {
     /// The SASL mechanism (Kafka's `sasl.mechanism`).
     mechanism: SaslMechanism,
-    /// The user name; required for `PLAIN` and SCRAM. With other mechanisms, set it only if the name in the cluster's ACLs
-    /// is not the token's claim `sub` or the first component of the Kerberos principal.
+    /// The user name; required for `PLAIN` and SCRAM. With other mechanisms, set it only if the name in the
+    /// cluster's ACLs is not the token's claim `sub` or the first component of the Kerberos principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     username: Option<String>,
     /// The password; required for `PLAIN` and SCRAM. It is read for each new connection.

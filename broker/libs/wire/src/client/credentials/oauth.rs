@@ -32,8 +32,8 @@ pub struct OauthClient {
     /// The `audience` parameter of the token request, which some providers require.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
-    /// A file with the CA certificates of the token endpoint: PEM, PKCS#12 or JKS. If unset, the system's trust store is
-    /// used.
+    /// A file with the CA certificates of the token endpoint: PEM, PKCS#12 or JKS. If unset, the system's
+    /// trust store is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// The password of `ca`, if that is a PKCS#12 or JKS file.
@@ -50,8 +50,8 @@ impl OauthClient {
         })
     }
 
-    /// The value for librdkafka's `sasl.oauthbearer.scope`. librdkafka has no setting for the audience, but it appends this value to
-    /// the request's form without encoding it.
+    /// The value for librdkafka's `sasl.oauthbearer.scope`. librdkafka has no setting for the audience, but
+    /// it appends this value to the request's form without encoding it.
     pub fn librdkafka_scope(&self) -> Option<String> {
         let Some(audience) = &self.audience else { return self.scope.clone() };
         let audience: String = url::form_urlencoded::byte_serialize(audience.as_bytes()).collect();
@@ -108,7 +108,8 @@ impl OauthClient {
                     .to_owned(),
             });
         };
-        // Relative, so it does not depend on the provider's clock. Microsoft's first endpoint version sends a string.
+        // Relative, so it does not depend on the provider's clock. Microsoft's first endpoint version sends a
+        // string.
         let expires_in = &response["expires_in"];
         let stated_s = expires_in.as_i64().or_else(|| expires_in.as_str()?.parse().ok());
         let after = |seconds: i64| env.now_ms().saturating_add(seconds.saturating_mul(1_000));

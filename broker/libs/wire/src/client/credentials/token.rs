@@ -1,4 +1,5 @@
-//! The access token of SASL OAUTHBEARER, as far as a client must parse it, and when it is renewed. The broker validates it.
+//! The access token of SASL OAUTHBEARER, as far as a client must parse it, and when it is renewed. The broker
+//! validates it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -73,7 +74,8 @@ struct Issued {
 }
 
 impl TokenCache {
-    /// The cached token, or the result of `request` if the token is due. A token that is still valid outlasts a failed request.
+    /// The cached token, or the result of `request` if the token is due. A token that is still valid outlasts
+    /// a failed request.
     pub async fn get(
         &self,
         env: &Env,

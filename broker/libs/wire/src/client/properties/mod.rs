@@ -1,6 +1,8 @@
-//! `client.properties`, with the keys of Kafka's Java clients or of librdkafka, as this client's [`Security`].
+//! `client.properties`, with the keys of Kafka's Java clients or of librdkafka, as this client's
+//! [`Security`].
 //!
-//! Keys that do not concern the connection, such as `group.id`, are ignored. No error quotes a value that may be secret.
+//! Keys that do not concern the connection, such as `group.id`, are ignored. No error quotes a value that may
+//! be secret.
 
 mod jaas;
 mod sasl;
@@ -51,16 +53,19 @@ impl ClientProperties {
         })
     }
 
-    /// `HOST:PORT` with commas. Both kinds of client accept a listener's name before an address, as in `SASL_SSL://host:9093`.
+    /// `HOST:PORT` with commas. Both kinds of client accept a listener's name before an address, as in
+    /// `SASL_SSL://host:9093`.
     pub fn addresses(servers: &str) -> String {
         let servers = servers.split([',', ' ']).filter(|server| !server.is_empty());
         servers.filter_map(|server| server.rsplit("://").next()).collect::<Vec<_>>().join(",")
     }
 
-    /// The bootstrap servers and security of a cluster whose entry in a configuration file may name a properties file.
+    /// The bootstrap servers and security of a cluster whose entry in a configuration file may name a
+    /// properties file.
     ///
     /// # Errors
-    /// As [`ClientProperties::read`]; also if the entry has both `properties` and `security`, or no servers at all.
+    /// As [`ClientProperties::read`]; also if the entry has both `properties` and `security`, or no servers
+    /// at all.
     pub fn resolve(
         path: Option<&Path>,
         bootstrap: &str,

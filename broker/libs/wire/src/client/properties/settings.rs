@@ -60,7 +60,8 @@ impl<'a> Settings<'a> {
         Ok(self.text(key)?.map(|path| self.locate(&path)))
     }
 
-    /// Kafka's tools resolve a relative path in the working directory. If nothing is there, the path is relative to this file.
+    /// Kafka's tools resolve a relative path in the working directory. If nothing is there, the path is
+    /// relative to this file.
     pub fn locate(&self, path: &str) -> PathBuf {
         let path = Path::new(path);
         let found = if path.exists() { path.to_owned() } else { self.file.with_file_name("").join(path) };

@@ -1,7 +1,7 @@
 //! The syntax of a properties file, as `java.util.Properties` reads it.
 //!
-//! librdkafka's tools read the same `key=value` lines without escapes and continuation lines, so each entry also keeps its
-//! text as it was written.
+//! librdkafka's tools read the same `key=value` lines without escapes and continuation lines, so each entry
+//! also keeps its text as it was written.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,8 @@ fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// Whether the line ends in an odd number of backslashes. Blanks after them, which editors do not show, are ignored.
+/// Whether the line ends in an odd number of backslashes. Blanks after them, which editors do not show, are
+/// ignored.
 fn continues(line: &str) -> bool {
     line.trim_end_matches(BLANKS).bytes().rev().take_while(|&byte| byte == b'\\').count() % 2 == 1
 }

@@ -36,7 +36,8 @@ pub(super) fn read(settings: &Settings<'_>) -> Result<Tls, ClientError> {
     const NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
     let is_unchecked = settings.keys().any(|key| key == NAME_CHECK)
         && settings.text(NAME_CHECK)?.is_none_or(|algorithm| algorithm.eq_ignore_ascii_case("none"));
-    // The clients that the file was written for accept legacy certificates. Neither exception extends to public authorities.
+    // The clients that the file was written for accept legacy certificates. Neither exception extends to
+    // public authorities.
     let has_ca = tls.has_ca();
     if is_unchecked && !has_ca {
         tls.ignored.push(format!("an empty `{NAME_CHECK}` with the system's trust store"));

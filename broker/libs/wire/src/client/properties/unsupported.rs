@@ -1,7 +1,7 @@
 //! The settings that change how a Java client logs in, and that Towpath does not implement.
 //!
-//! A login often succeeds without them, for example if a plugin only reloads certificates. So Towpath warns and tries, and names
-//! the setting if the login fails.
+//! A login often succeeds without them, for example if a plugin only reloads certificates. So Towpath warns
+//! and tries, and names the setting if the login fails.
 
 use super::jaas::LoginModule;
 use super::settings::Settings;

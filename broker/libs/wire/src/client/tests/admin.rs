@@ -184,7 +184,8 @@ async fn a_pending_transactional_commit_is_waited_out() {
     assert!(calls[0].version == 7 && calls[0].read::<OffsetFetchRequest>().require_stable);
 }
 
-/// A coordinator of groups that have committed the length of their name in `t-0`; group `bad` may not be seen.
+/// A coordinator of groups that have committed the length of their name in `t-0`; group `bad` may not be
+/// seen.
 fn positions_of_groups(call: &Call) -> Reply {
     let request = call.read::<OffsetFetchRequest>();
     let code = |group: &GroupId| if group.as_str() == "bad" { 30 } else { 0 };

@@ -122,7 +122,8 @@ async fn an_address_without_a_listener_is_an_error_with_a_fix() {
     let address = mock.address.clone();
     let config = mock.config();
     drop(mock);
-    // The accepting task is aborted when it is polled next; a connection made before that is dropped unserved.
+    // The accepting task is aborted when it is polled next; a connection made before that is dropped
+    // unserved.
     let error = Client::connect(config, Env::real()).await.unwrap_err();
     assert!(error.fix().is_some() && error.to_string().contains(&address), "{error}");
 }

@@ -1,4 +1,5 @@
-//! Every request that the service or the broker's forwarding sends can be encoded in every version that the client may choose.
+//! Every request that the service or the broker's forwarding sends can be encoded in every version that the
+//! client may choose.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;
@@ -23,7 +24,8 @@ fn body<R: Request + 'static>(request: &R, version: i16) -> Bytes {
 struct Requests(u64);
 
 impl Requests {
-    /// Fills every field of the newest version at random. `restrict` resets those that no caller sets without testing the version.
+    /// Fills every field of the newest version at random. `restrict` resets those that no caller sets without
+    /// testing the version.
     fn check<R: Request + 'static>(&mut self, restrict: impl Fn(&mut R)) {
         let versions = client_versions::<R>();
         let mut random = || {

@@ -61,8 +61,8 @@ pub(super) fn answer<R: Request>(version: i16, response: &R::Response) -> Reply 
 
 pub(super) type Script = dyn Fn(&Call) -> Option<Reply> + Send + Sync;
 
-/// A broker with id 1: coordinator, controller, and leader of the four partitions of topic `t`, unless `script`
-/// answers otherwise.
+/// A broker with id 1: coordinator, controller, and leader of the four partitions of topic `t`, unless
+/// `script` answers otherwise.
 pub(super) struct Mock {
     pub(super) address: String,
     calls: Arc<Mutex<Vec<Call>>>,

@@ -34,7 +34,8 @@ fn listed(call: &Call, codes: &[i16]) -> Reply {
     answer::<ListOffsetsRequest>(call.version, &ListOffsetsResponse::default().with_topics(vec![topic]))
 }
 
-/// Answers the first, second, … ListOffsets with the first, second, … of `codes`, and all later ones with the last.
+/// Answers the first, second, … ListOffsets with the first, second, … of `codes`, and all later ones with the
+/// last.
 async fn answering(codes: &'static [&'static [i16]]) -> Mock {
     let calls = AtomicUsize::new(0);
     Mock::start(move |call: &Call| {

@@ -288,7 +288,8 @@ async fn a_listener_without_sasl_and_one_that_demands_it_name_the_right_protocol
     assert!(error.fix().unwrap().contains("SASL_PLAINTEXT"), "{error}");
 }
 
-/// A listener whose sessions last `lifetime_ms`, and that refuses every authentication after the first `refusing`.
+/// A listener whose sessions last `lifetime_ms`, and that refuses every authentication after the first
+/// `refusing`.
 fn expiring(lifetime_ms: i64, refusing: usize) -> impl Fn(&Call) -> Option<Reply> {
     let authentications = AtomicUsize::new(0);
     move |call| match call.api {

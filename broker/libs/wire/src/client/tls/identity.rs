@@ -27,7 +27,8 @@ impl Tls {
         Ok(usable.into_iter().find(|identity| self.is_requested(identity)))
     }
 
-    /// A broker with `ssl.client.auth=requested` accepts a client without a certificate, but not one with an unknown certificate.
+    /// A broker with `ssl.client.auth=requested` accepts a client without a certificate, but not one with an
+    /// unknown certificate.
     fn is_requested(&self, identity: &Identity) -> bool {
         let handshakes = self.handshakes.lock();
         let mut issuers = handshakes.issuers.iter().filter_map(|name| X509Name::from_der(name).ok());

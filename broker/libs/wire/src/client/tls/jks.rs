@@ -1,4 +1,5 @@
-//! Java's key store format JKS: entries in big-endian binary, followed by a SHA-1 digest of the password and the entries.
+//! Java's key store format JKS: entries in big-endian binary, followed by a SHA-1 digest of the password and
+//! the entries.
 
 use bytes::Buf;
 use openssl::sha::Sha1;
@@ -73,7 +74,8 @@ fn entries(mut rest: &[u8]) -> Option<KeyStore<'_>> {
 impl KeyEntry<'_> {
     /// The key in PKCS#8; `None` if the password is wrong.
     ///
-    /// The entry is an `EncryptedPrivateKeyInfo` whose data is a salt, the key XORed with a chain of digests, and a digest of the key.
+    /// The entry is an `EncryptedPrivateKeyInfo` whose data is a salt, the key XORed with a chain of digests,
+    /// and a digest of the key.
     pub fn decrypt(&self, password: &str) -> Option<Vec<u8>> {
         let mut info = der_value(&mut { self.protected })?;
         let (_algorithm, data) = (der_value(&mut info)?, der_value(&mut info)?);

@@ -1,4 +1,5 @@
-//! Reads certificates and keys from PEM, DER, PKCS#12 and JKS files. The contents decide the format, as they do in Java.
+//! Reads certificates and keys from PEM, DER, PKCS#12 and JKS files. The contents decide the format, as they
+//! do in Java.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -45,8 +46,8 @@ impl Tls {
         })
     }
 
-    /// The subject of the client's certificate, which is its principal unless `ssl.principal.mapping.rules` changes it. `None` if
-    /// there is no usable certificate. Reads and decrypts the key store.
+    /// The subject of the client's certificate, which is its principal unless `ssl.principal.mapping.rules`
+    /// changes it. `None` if there is no usable certificate. Reads and decrypts the key store.
     pub fn subject(&self) -> Option<String> {
         crate::distinguished_name::subject(&self.identity().ok()??.chain.first()?.to_der().ok()?)
     }
@@ -68,7 +69,8 @@ impl Tls {
         source.map(|source| source.certificates(reveal(&self.ca_password)?.as_deref())).transpose()
     }
 
-    /// The certificate that expires last comes first, because a key store may still have the one that it replaced.
+    /// The certificate that expires last comes first, because a key store may still have the one that it
+    /// replaced.
     pub(super) fn identities(&self) -> Result<Vec<Identity>, ClientError> {
         let key_password = reveal(&self.key_password)?;
         if let Some(path) = &self.keystore {
@@ -232,7 +234,8 @@ impl<'a> Source<'a> {
         each.collect::<Result<_, _>>().map_err(|_| self.unusable("a certificate is malformed"))
     }
 
-    /// The PEM blocks with a wanted label, with their line breaks restored: continuation lines of a properties file lose them.
+    /// The PEM blocks with a wanted label, with their line breaks restored: continuation lines of a
+    /// properties file lose them.
     fn pem_blocks(&self, is_wanted: fn(&str) -> bool) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.bytes);
         let blocks = text.split("-----BEGIN ").skip(1).filter_map(|block| {
@@ -291,7 +294,8 @@ fn with_chain(key: PKey<Private>, mut others: Vec<X509>) -> Option<Identity> {
     Some(Identity { chain, key })
 }
 
-/// Repeats a failed decryption with OpenSSL's legacy provider: Java 8 and OpenSSL 1 encrypt PKCS#12 files with RC2.
+/// Repeats a failed decryption with OpenSSL's legacy provider: Java 8 and OpenSSL 1 encrypt PKCS#12 files
+/// with RC2.
 fn with_old_ciphers<T>(decrypt: impl Fn() -> Result<T, ErrorStack>) -> Result<T, ErrorStack> {
     static LEGACY: OnceLock<Option<Provider>> = OnceLock::new();
     let result = decrypt().or_else(|_| {

@@ -1,7 +1,8 @@
 //! Trust stores without a root CA, for librdkafka.
 //!
-//! Java trusts every certificate of a trust store. OpenSSL, as librdkafka configures it, trusts a CA that is not self-signed only if
-//! the certificate is marked as trusted, and cannot trust a broker's certificate without its issuer.
+//! Java trusts every certificate of a trust store. OpenSSL, as librdkafka configures it, trusts a CA that is
+//! not self-signed only if the certificate is marked as trusted, and cannot trust a broker's certificate
+//! without its issuer.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -66,7 +67,8 @@ impl Tls {
 
 fn has_signed(issuer: &X509, certificate: &X509) -> bool {
     let verified = issuer.public_key().and_then(|key| certificate.verify(&key));
-    // A failed verification leaves entries in the thread's error queue, which librdkafka would report as its own.
+    // A failed verification leaves entries in the thread's error queue, which librdkafka would report as its
+    // own.
     drop(ErrorStack::get());
     verified.unwrap_or(false)
 }

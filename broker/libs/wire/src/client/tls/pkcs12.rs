@@ -6,7 +6,8 @@ use super::jks::der_value;
 const DATA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
 const SHROUDED_KEY: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
 
-/// Each key as an `EncryptedPrivateKeyInfo`. `None` if the file is not in DER, which keytool and OpenSSL write.
+/// Each key as an `EncryptedPrivateKeyInfo`. `None` if the file is not in DER, which keytool and OpenSSL
+/// write.
 pub(super) fn encrypted_keys(mut file: &[u8]) -> Option<Vec<&[u8]>> {
     let safes = data(elements(der_value(&mut file)?).nth(1)?)?;
     let bags = elements(safes).filter_map(data).flat_map(elements);

@@ -1,7 +1,8 @@
 //! Distributes an application's tasks over its held instances, as standby tasks.
 //!
-//! A task stays with the instance that has its state, as far as the balance allows. Other tasks are assigned round-robin in the order
-//! of process IDs. The default assignor of Kafka Streams does the same, so it usually activates each task where its state is.
+//! A task stays with the instance that has its state, as far as the balance allows. Other tasks are assigned
+//! round-robin in the order of process IDs. The default assignor of Kafka Streams does the same, so it
+//! usually activates each task where its state is.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,9 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// A thread closes its active tasks before it gets standby tasks: converting one leaves a stale cache in older versions
-    /// (KAFKA-14172). A thread with another topology would fail on a task that it does not know.
+    /// A thread closes its active tasks before it gets standby tasks: converting one leaves a stale cache in
+    /// older versions (KAFKA-14172). A thread with another topology would fail on a task that it does not
+    /// know.
     fn accepts(&self, task: &Task) -> bool {
         let Subscription { topics, owned } = &self.subscription;
         owned.is_empty() && task.topics.iter().all(|topic| topics.contains(topic))
@@ -34,7 +36,8 @@ struct Instance {
     of_subtopology: usize,
 }
 
-/// The assignment of each member whose subscription is that of a stream thread, by member ID. `tasks` are sorted.
+/// The assignment of each member whose subscription is that of a stream thread, by member ID. `tasks` are
+/// sorted.
 pub fn standby_assignments<'a>(
     subscriptions: impl IntoIterator<Item = (&'a str, Bytes)>,
     tasks: &'a [Task],

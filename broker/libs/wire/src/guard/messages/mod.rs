@@ -1,7 +1,7 @@
 //! The schemas of all messages that may be decoded, from Kafka's message definitions, one row per field.
 //!
-//! Field names are `kafka_protocol`'s. A test encodes every message in every version with that crate and compares it
-//! with the schema.
+//! Field names are `kafka_protocol`'s. A test encodes every message in every version with that crate and
+//! compares it with the schema.
 
 mod cluster;
 mod consumer_groups;

@@ -44,7 +44,8 @@ fn sequences(running: &Running) -> Vec<u64> {
     running.replayed.iter().map(|(sequence, _)| *sequence).collect()
 }
 
-/// Checks that the broker works: the next start finds what it acknowledges now and everything that it recovered.
+/// Checks that the broker works: the next start finds what it acknowledges now and everything that it
+/// recovered.
 async fn assert_works(world: &World, mut running: Running) {
     let found = running.replayed.clone();
     running.append(&world.env);
@@ -83,7 +84,8 @@ async fn everything_after_a_damaged_fence_is_found() {
         let two = life(&world, 4).await;
         let path = damage(&world, 0, 3).await;
         if void {
-            // A put of the first broker that was in flight when it was fenced; the second used the same number.
+            // A put of the first broker that was in flight when it was fenced; the second used the same
+            // number.
             let (owner, body) = (Arc::<Acks>::default(), Bytes::from_static(b"never acknowledged"));
             let record = WalRecord { head: Bytes::new(), body, body_crc: None, owner, mark: 1 };
             let id = slot::SlotId { node_id: NODE, wal_id: WAL_ID, epoch: 0, slot: 4 };

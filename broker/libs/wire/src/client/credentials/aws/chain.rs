@@ -1,6 +1,7 @@
 //! Finds AWS credentials in the order of AWS's SDKs: environment, web identity, profile, container, instance.
 //!
-//! `object_store` requests the credentials of web identities, containers and instances. It reads no profiles and assumes no roles.
+//! `object_store` requests the credentials of web identities, containers and instances. It reads no profiles
+//! and assumes no roles.
 
 use std::path::Path;
 
@@ -268,7 +269,8 @@ fn no_credentials_in(profile: &str) -> ClientError {
     )
 }
 
-/// Gives `object_store` a client that honours `AWS_CA_BUNDLE` and needs no system certificates for plain HTTP.
+/// Gives `object_store` a client that honours `AWS_CA_BUNDLE` and needs no system certificates for plain
+/// HTTP.
 #[derive(Debug)]
 struct Connector(reqwest::Client);
 

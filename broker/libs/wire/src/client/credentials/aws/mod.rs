@@ -1,4 +1,5 @@
-//! IAM authentication of Amazon MSK. The access token is a presigned URL for the action `kafka-cluster:Connect`.
+//! IAM authentication of Amazon MSK. The access token is a presigned URL for the action
+//! `kafka-cluster:Connect`.
 
 mod chain;
 mod profile;
@@ -21,11 +22,13 @@ const SIGNATURE_LIFETIME_S: u32 = 900;
 /// A token is invalid once its temporary credentials expire. AWS replaces those at least five minutes before.
 const TOKEN_LIFETIME_MS: i64 = 300_000;
 
-/// Which AWS identity signs. The credentials come from the environment, a profile, or the role of the pod, task or instance.
+/// Which AWS identity signs. The credentials come from the environment, a profile, or the role of the pod,
+/// task or instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AwsIam {
-    /// The cluster's region. If unset, it is taken from the broker's host name, from `AWS_REGION`, or from the profile.
+    /// The cluster's region. If unset, it is taken from the broker's host name, from `AWS_REGION`, or from
+    /// the profile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The profile in `~/.aws/credentials` or `~/.aws/config` to use instead of the default credential chain.

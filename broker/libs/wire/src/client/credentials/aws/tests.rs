@@ -15,7 +15,8 @@ async fn signed(iam: &AwsIam, variables: &[(&str, &str)]) -> Result<String, Clie
     Ok(String::from_utf8(BASE64.decode(token.text).unwrap()).unwrap())
 }
 
-/// `get-vanilla-query-order-key-case` and `get-vanilla-with-session-token` of AWS's Signature Version 4 test suite.
+/// `get-vanilla-query-order-key-case` and `get-vanilla-with-session-token` of AWS's Signature Version 4 test
+/// suite.
 #[test]
 fn signatures_equal_those_that_aws_publishes() {
     let session = "6e86291e8372ff2a2260956d9b8aae1d763fbf315fa00fa31553b73ebf194267";
