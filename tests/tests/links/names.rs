@@ -5,7 +5,7 @@ use std::process::Command;
 
 use proptest::prelude::*;
 use serde_json::json;
-use towpath_linker::moves::ways_back;
+use towpath_linker::moves::recovery_sheets;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::state::{Entry, Linked, Recorded};
 use towpath_plans::Plan;
@@ -48,7 +48,7 @@ fn recovery_sheet(group: &str) -> String {
     moved.state = GroupState::OnTarget;
     let record = recorded.families.get_mut("views").unwrap();
     record.groups.insert(group.to_owned(), moved);
-    ways_back(&config, record).unwrap().remove(group).unwrap()
+    recovery_sheets(&config, record).unwrap().remove(group).unwrap()
 }
 
 fn handbook_page(group: &str) -> String {
