@@ -49,8 +49,8 @@ pub struct Setting {
     pub reason: String,
 }
 
-/// Whether a value is the plan's own or the default. Compared by value: a plan that writes the default says the
-/// same thing.
+/// Whether a value is the plan's own or the default. Compared by value: a plan that writes the default says
+/// the same thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SettingSource {
@@ -301,6 +301,7 @@ impl Plan {
             "link.bandwidth_max",
             link.bandwidth_bytes_per_s_max,
             BANDWIDTH_BYTES_PER_S_MAX,
+            link.pins_bandwidth_max,
             "per source broker and second; under half of a 1 Gbit/s port, to protect clients",
         );
         list.duration(
@@ -313,6 +314,7 @@ impl Plan {
             "link.fetch_max",
             link.fetch_bytes_max,
             FETCH_BYTES_MAX,
+            link.pins_fetch_max,
             "limits memory per source broker",
         );
         list.duration(
@@ -325,6 +327,7 @@ impl Plan {
             "diff.bandwidth_max",
             diff.bandwidth_bytes_per_s_max,
             DIFF_BANDWIDTH_BYTES_PER_S_MAX,
+            diff.pins_bandwidth_max,
             "per cluster and second; rises to the link's limit",
         );
         list.number(
@@ -366,8 +369,9 @@ impl Listing {
         self.add(path, format_duration(ms), &format_duration(default_ms), reason);
     }
 
-    fn bytes(&mut self, path: &str, bytes: u64, default: u64, reason: &str) {
-        self.add(path, format_bytes(bytes), &format_bytes(default), reason);
+    fn bytes(&mut self, path: &str, bytes: u64, default: u64, is_pinned: bool, reason: &str) {
+        let default = if is_pinned { String::new() } else { format_bytes(default) };
+        self.add(path, format_bytes(bytes), &default, reason);
     }
 
     fn number(&mut self, path: &str, value: u64, default: u64, reason: &str) {

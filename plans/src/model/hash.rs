@@ -17,9 +17,13 @@ pub struct PlanHash(pub [u8; 32]);
 impl Plan {
     /// The canonical form: one line of JSON, fields in declared order, every default written out.
     pub fn canonical(&self) -> String {
-        // A file that spells out a default has the hash of one that omits it, as in the evidence of earlier versions.
+        // A file that spells out a default has the hash of one that omits it, as in the evidence of earlier
+        // versions.
         let mut plan = self.clone();
         plan.groups.iter_mut().for_each(|group| group.pins_pause_max = false);
+        plan.link.pins_bandwidth_max = false;
+        plan.link.pins_fetch_max = false;
+        plan.diff.pins_bandwidth_max = false;
         // Plans are made of strings, integers, booleans and lists: nothing that serde_json can refuse.
         serde_json::to_string(&plan).expect("a plan is always JSON")
     }

@@ -165,6 +165,24 @@ fn only_an_omitted_pause_max_adapts_to_the_group() {
 }
 
 #[test]
+fn a_limit_that_equals_its_default_is_kept_and_does_not_change_the_hash() {
+    let omitted = read(&with("")).plan;
+    for (keys, expected) in [
+        ("", (false, false, usize::MAX)),
+        ("link: { bandwidth_max: 50MB }", (true, false, usize::MAX)),
+        ("diff: { bandwidth_max: 25MB }", (false, true, usize::MAX)),
+        ("link: { fetch_max: 8MB }", (false, false, 8_000_000)),
+    ] {
+        let plan = read(&with(keys)).plan;
+        assert_eq!(plan.hash(), omitted.hash(), "{keys}");
+        let Plan { link, diff, .. } =
+            serde_json::from_value::<Plan>(serde_json::to_value(&plan).unwrap()).unwrap();
+        let limits = (link.limits_live_writes(), diff.limits_live_writes(), link.fetch_bytes(usize::MAX));
+        assert_eq!(limits, expected, "{keys}");
+    }
+}
+
+#[test]
 fn a_hash_stands_for_what_a_plan_says_not_for_how() {
     let one = read(&with("groups: [ranker]")).plan;
     let same = read(
