@@ -1,8 +1,8 @@
 //! A real Apache Kafka on this machine, started from its jars.
 //!
 //! KRaft from 3.x on (the first node is broker and controller in one process, further nodes are brokers);
-//! ZooKeeper before that. Data lives in a temporary folder: a node that was stopped or killed starts again on it.
-//! Replication factors are 1 unless `properties` say otherwise.
+//! ZooKeeper before that. Data lives in a temporary folder: a node that was stopped or killed starts again on
+//! it. Replication factors are 1 unless `properties` say otherwise.
 
 pub(crate) mod classes;
 mod config;
@@ -35,12 +35,14 @@ pub use tools::{Tool, Tools};
 /// A JVM on two busy cores takes its time.
 const START_MAX: Duration = Duration::from_secs(120);
 const STOP_MAX: Duration = Duration::from_secs(60);
-/// Options for a quick start. The class archives are made with them too: a JVM ignores an archive that does not fit.
+/// Options for a quick start. The class archives are made with them too: a JVM ignores an archive that does
+/// not fit.
 const QUICK_START: [&str; 2] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
 /// `option` and [`QUICK_START`].
 pub(crate) fn quick_jvm(option: &str) -> [&str; 4] {
-    // JVMs in different PID namespaces compete for one file of counters, and the loser prints a warning among its records.
+    // JVMs in different PID namespaces compete for one file of counters, and the loser prints a warning among
+    // its records.
     [option, QUICK_START[0], QUICK_START[1], "-XX:-UsePerfData"]
 }
 
@@ -53,8 +55,8 @@ pub struct KafkaOptions {
     pub brokers: usize,
     /// Server properties, over the harness's own. `KafkaServer` is that section of the brokers' JAAS file.
     pub properties: Vec<(String, String)>,
-    /// Listeners beside PLAINTEXT: name, and `host:port` on the first broker. Their protocol is set by the property
-    /// `listener.security.protocol.map`.
+    /// Listeners beside PLAINTEXT: name, and `host:port` on the first broker. Their protocol is set by the
+    /// property `listener.security.protocol.map`.
     pub listeners: Vec<(String, String)>,
     /// Addresses of `listeners`, each with the address that a KRaft broker advertises instead.
     pub advertised: Vec<(String, String)>,
@@ -81,7 +83,7 @@ impl KafkaOptions {
         }
     }
 
-    /// Sets a server property.
+    /// Sets a server property. `{node.id}` in the value stands for each broker's ID.
     pub fn property(mut self, key: &str, value: &str) -> KafkaOptions {
         self.properties.push((key.to_owned(), value.to_owned()));
         self
@@ -139,7 +141,8 @@ impl Kafka {
         Kafka::start_from(&Kafka::prepare(&options.version).await?, options).await
     }
 
-    /// Downloads the jars of `version` and archives their classes, unless both are cached. Returns the folder of the jars.
+    /// Downloads the jars of `version` and archives their classes, unless both are cached. Returns the folder
+    /// of the jars.
     pub async fn prepare(version: &str) -> Result<PathBuf> {
         let jars = cache::kafka_jars(version).await?;
         Release::of(version).java().await?;
@@ -313,7 +316,8 @@ impl Kafka {
         let node = &self.nodes[index];
         let mut command = self.java(&self.options.jvm);
         if !self.options.class_path.is_empty() {
-            // The JVM takes the last class path. Kafka's jars come first, so that their class archive still applies.
+            // The JVM takes the last class path. Kafka's jars come first, so that their class archive still
+            // applies.
             let jars = self.jars.join("*");
             command
                 .arg("-cp")

@@ -15,6 +15,8 @@ pub struct LinkMetrics {
     pub groups: GroupGauges,
     /// Bytes of record batches that the source sent.
     pub fetched_bytes: IntCounter,
+    /// The part of `fetched_bytes` that followers sent.
+    pub follower_bytes: IntCounter,
     /// Bytes of record batches that the target acknowledged.
     pub mirrored_bytes: IntCounter,
     /// Time from fetch request to answer, long polls included.
@@ -67,6 +69,10 @@ impl LinkMetrics {
             registry: registry.clone(),
             groups: GroupGauges::register(registry, family)?,
             fetched_bytes: counter("fetched_bytes_total", "Bytes of record batches that the link fetched")?,
+            follower_bytes: counter(
+                "follower_bytes_total",
+                "Bytes of record batches that the link fetched from followers in its client_rack",
+            )?,
             mirrored_bytes: counter(
                 "mirrored_bytes_total",
                 "Bytes of record batches that the link wrote and that were acknowledged",
@@ -111,6 +117,7 @@ impl LinkMetrics {
             )?,
         };
         registry.register(Box::new(metrics.fetched_bytes.clone()))?;
+        registry.register(Box::new(metrics.follower_bytes.clone()))?;
         registry.register(Box::new(metrics.mirrored_bytes.clone()))?;
         registry.register(Box::new(metrics.fetch_seconds.clone()))?;
         registry.register(Box::new(metrics.throttled_seconds.clone()))?;

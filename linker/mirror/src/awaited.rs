@@ -1,4 +1,5 @@
-//! The offsets that moves are waiting for. The fetchers read up to them regardless of the budget.
+//! The offsets that moves are waiting for. The fetchers read up to them regardless of the budget, and from
+//! the leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,16 @@ impl Awaited {
 
     pub fn includes(&self, id: &TopicPartition, offset: i64) -> bool {
         self.0.borrow().iter().any(|ends| ends.get(id).is_some_and(|end| offset < *end))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
+    /// Resolves as soon as a move is waiting.
+    pub async fn any(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.subscribe().wait_for(|all| !all.is_empty()).await;
     }
 
     pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<Ends>>> {

@@ -1,9 +1,10 @@
-//! Fetches raw batches from one broker by long poll and passes them on undecoded: from the source, or from the target while its
-//! producers write there.
+//! Fetches raw batches from one broker by long poll and passes them on undecoded: from the source, or from
+//! the target while its producers write there.
 //!
-//! Each broker has one session and one fetch in flight. The next fetch follows as soon as a response arrives, and overlaps the
-//! target's append of this one; the bytes in flight are limited. The backlog of a distant broker is read with larger fetches, each
-//! of which is spread over several connections, outside the session.
+//! Each broker has one session and one fetch in flight. The next fetch follows as soon as a response arrives,
+//! and overlaps the target's append of this one; the bytes in flight are limited. The backlog of a distant
+//! broker is read with larger fetches, each of which is spread over several connections, outside the session.
+//! A fetch that the leader may redirect to [`crate::followers`] has no session either.
 //!
 //! A topic may be deleted and re-created at any time. Fetches name topics by ID where the source supports it;
 //! elsewhere the ID is looked up before a topic is first read by name, and again after an error.
@@ -20,7 +21,7 @@ use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Bottleneck, Halt};
-use towpath_env::retry::RetryPolicy;
+use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_wire::client::{Capability, ClientError, Connection, FetchConnections, To, TopicPartition};
 
@@ -28,12 +29,15 @@ use crate::backlog::Backlog;
 use crate::batches::CompleteBatches;
 use crate::chunk::Chunk;
 use crate::fetch_window::{FetchWindow, TAIL_BYTES};
+use crate::follower_turns::{FollowerTurns, POLL_INTERVAL};
+use crate::followers::{Followers, Spliced};
 use crate::pace::{Pace, rest};
 use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition, FetchedRange, Replicator};
 use crate::session::{Session, Terms, Wanted};
 use crate::{Mirror, Placed, truncation};
 
-/// From this Fetch version on partitions are named by topic ID, so that a re-created topic cannot be mistaken.
+/// From this Fetch version on partitions are named by topic ID, so that a re-created topic cannot be
+/// mistaken.
 const FETCH_BY_TOPIC_ID: i16 = 13;
 /// Highest Fetch version whose partitions carry everything read here and nothing more.
 const FETCH_VERSION_MAX: i16 = 16;
@@ -41,12 +45,14 @@ const FETCH_VERSION_MAX: i16 = 16;
 const NOTHING_TO_READ: Duration = Duration::from_millis(50);
 /// The connection counts as dead if a response takes this much longer than the long poll.
 const FETCH_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
-/// With a bandwidth limit, one fetch requests at most a second's bytes divided by this, to keep the rate smooth.
+/// With a bandwidth limit, one fetch requests at most a second's bytes divided by this, to keep the rate
+/// smooth.
 const FETCHES_PER_S: u64 = 4;
 /// With smaller fetches, the additional requests cost the source more than the smoother rate saves.
 const FETCH_BYTES_MIN: u64 = 64 << 10;
-/// The number of common fetches that follow when a partition's own fetch had records. Among many backlogs, most partitions come back
-/// empty only because the response is full. To fetch each of them alone would starve the live partitions.
+/// The number of common fetches that follow when a partition's own fetch had records. Among many backlogs,
+/// most partitions come back empty only because the response is full. To fetch each of them alone would
+/// starve the live partitions.
 const COMMON_FETCHES: u32 = 8;
 /// The number of partitions whose last records are compared concurrently.
 const COMPARISONS_MAX: usize = 16;
@@ -56,21 +62,22 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
     let limit = mirror.bandwidth_bytes_per_s();
     let (total_limit, backlog_limit) = if mirror.limits_live_writes { (limit, 0) } else { (0, limit) };
-    let mut pace = Pace::new(total_limit, Duration::from_millis(mirror.backoff_fetch_ms));
     let mut fetcher = Fetcher {
         mirror: &mirror,
         broker,
         session: Session::default(),
+        followers: Followers::new(mirror.source.config()),
+        pace: Pace::new(total_limit, Duration::from_millis(mirror.backoff_fetch_ms)),
         backlog: Backlog::new(mirror.share.account(broker), backlog_limit),
         starved: HashMap::new(),
-        common_fetches_due: 0,
+        common_fetches: CommonFetches::default(),
         identified: HashSet::new(),
         compared: HashSet::new(),
     };
     while !stop.is_cancelled() {
         let result = tokio::select! {
             () = stop.cancelled() => return,
-            result = fetcher.read_until_error(&mut pace, &mut delays) => result,
+            result = fetcher.read_until_error(&mut delays) => result,
         };
         let Err(error) = result else { return };
         tracing::info!(side = %mirror.origin(), broker, %error, "cannot fetch from the broker; retrying");
@@ -87,11 +94,13 @@ struct Fetcher<'a> {
     mirror: &'a Arc<Mirror>,
     broker: i32,
     session: Session,
+    followers: Followers,
+    pace: Pace,
     backlog: Backlog,
-    /// The partitions whose records did not fit into the last responses, and since when. The next request lists them first.
+    /// The partitions whose records did not fit into the last responses, and since when. The next request
+    /// lists them first.
     starved: HashMap<TopicPartition, Duration>,
-    /// See [`COMMON_FETCHES`].
-    common_fetches_due: u32,
+    common_fetches: CommonFetches,
     /// The topics that are fetched by name, and whose ID has been verified since the last error.
     identified: HashSet<String>,
     /// The partitions whose last mirrored record has been compared with the source's since the last error.
@@ -104,43 +113,63 @@ struct Requested {
     at: FetchAt,
 }
 
+/// The connections to the broker, and what was learned on them. An error discards all of it.
+struct Connected {
+    connections: FetchConnections,
+    window: FetchWindow,
+    follower_turns: FollowerTurns,
+}
+
+/// The measurements of one fetch.
+struct Fetch {
+    started: Duration,
+    latency: Duration,
+    bytes: u64,
+    throttled: Duration,
+    partitions: usize,
+    /// Otherwise the fetch may be a long poll, whose duration says nothing about the broker's load.
+    has_backlog: bool,
+    was_redirected: bool,
+}
+
+/// The common fetches that must precede the next fetch of a single partition. See [`COMMON_FETCHES`].
+#[derive(Default)]
+struct CommonFetches(u32);
+
+impl CommonFetches {
+    fn are_due(&self) -> bool {
+        self.0 > 0
+    }
+
+    fn fetched(&mut self, was_alone: bool, bytes: u64) {
+        if bytes == 0 {
+            self.0 = 0;
+        } else if was_alone {
+            self.0 = COMMON_FETCHES;
+        } else {
+            self.0 = self.0.saturating_sub(1);
+        }
+    }
+}
+
 impl Fetcher<'_> {
     /// Returns `Ok` when the broker leads no mirrored partition any more.
-    async fn read_until_error(
-        &mut self,
-        pace: &mut Pace,
-        delays: &mut towpath_env::retry::Delays,
-    ) -> Result<(), ClientError> {
+    async fn read_until_error(&mut self, delays: &mut Delays) -> Result<(), ClientError> {
         let mirror = self.mirror;
-        let client = mirror.client(mirror.origin());
-        let connection = client.connection(To::Broker(self.broker)).await?;
-        let mut connections = FetchConnections::new(connection.clone());
-        let mut window = FetchWindow::default();
+        let connection = mirror.client(mirror.origin()).connection(To::Broker(self.broker)).await?;
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let mut connected = Connected {
+            connections: FetchConnections::new(connection.clone()),
+            window: FetchWindow::default(),
+            follower_turns: FollowerTurns::default(),
+        };
         self.session.restart();
         self.identified.clear();
         self.compared.clear();
         loop {
-            let mut awaited = mirror.awaited.subscribe();
-            let (mut requested, deferred_by) = self.choose();
+            let (mut requested, deferred_by) = self.choose_when_admitted().await;
             let chosen_at = mirror.env.elapsed();
-            let mut poll_time = Duration::from_millis(mirror.limits.fetch_wait_ms);
-            if let Some(limit) = deferred_by {
-                // Some Kafka versions also use this time as the timeout of a read from tiered storage.
-                if !requested.iter().any(|requested| requested.at.has_more) {
-                    poll_time = poll_time.min(self.backlog.poll_time(chosen_at));
-                }
-                if requested.is_empty() {
-                    let has_debt = self.backlog.deferred_by(chosen_at).is_some();
-                    tokio::select! {
-                        () = self.backlog.turn(&mirror.env), if has_debt => {}
-                        _ = awaited.changed() => {}
-                        () = mirror.env.sleep(poll_time.max(NOTHING_TO_READ)) => {}
-                    }
-                    self.note_deferral(limit, chosen_at);
-                    continue;
-                }
-            }
+            let poll_time = self.poll_time(&requested, deferred_by);
             // A session names all topics by ID, or all by name.
             let by_id = version >= FETCH_BY_TOPIC_ID
                 && requested.iter().all(|requested| !requested.at.topic_id.is_nil());
@@ -155,66 +184,180 @@ impl Fetcher<'_> {
                 continue;
             }
             let version = if by_id { version } else { version.min(FETCH_BY_TOPIC_ID - 1) };
-            let backlogs = backlogs(&requested);
-            let parts = connections.prepare(client, client.config(), self.broker, backlogs).await;
-            let mut single = (requested[0].at.alone || parts > 1).then(Session::single);
-            let session = single.as_mut().unwrap_or(&mut self.session);
-            // Otherwise the fetch is a long poll, and its duration says nothing about the broker's load.
-            let at_once = backlogs > 0;
-            let started = mirror.env.elapsed();
-            let wait = if requested[0].at.alone { Duration::ZERO } else { poll_time };
-            let request = request(mirror, &connection, session, version, &requested, window)
-                .with_max_wait_ms(wait.as_millis() as i32);
-            let response = connections.fetch(request, version, parts, wait + FETCH_TIMEOUT_MARGIN).await?;
-            let latency = mirror.env.elapsed() - started;
-            if session.is_lost(response.error_code) {
+            let Some(fetch) = self.fetch(&mut connected, &requested, version, poll_time).await? else {
                 continue;
-            }
-            let what = || format!("{} broker {}", mirror.origin(), self.broker);
-            ClientError::check("Fetch", what, response.error_code, None)?;
+            };
             delays.reset();
-            let throttled = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-            let responses = session.answered(response);
-            let bytes = self.deliver(&requested, responses).await;
-            if requested[0].at.alone && bytes > 0 {
-                self.common_fetches_due = COMMON_FETCHES;
-            } else if bytes > 0 {
-                self.common_fetches_due = self.common_fetches_due.saturating_sub(1);
-            } else {
-                self.common_fetches_due = 0;
+            self.common_fetches.fetched(requested[0].at.alone, fetch.bytes);
+            if fetch.has_backlog && connection.is_distant() {
+                connected.window.adapt(fetch.bytes, fetch.latency, connection.round_trip());
             }
-            if at_once && connection.is_distant() {
-                window.adapt(bytes, latency, connection.round_trip());
-            }
-            mirror.metrics.fetched_bytes.inc_by(bytes);
-            mirror.metrics.fetch_seconds.observe(latency.as_secs_f64());
-            // The source's quota applies as well as our own limit.
-            let measured = at_once.then_some(latency);
-            let now = mirror.env.elapsed();
-            let wait = pace.after(bytes, measured, now).max(throttled);
             if let Some(limit) = deferred_by {
                 self.note_deferral(limit, chosen_at);
-            } else if at_once {
-                let is_distance = 2 * connection.round_trip() > latency && connection.is_distant();
-                let mut spent = mirror.delays.lock();
-                spent.add(
-                    if is_distance { Bottleneck::Network } else { Bottleneck::SourceOrNetwork },
-                    latency,
-                );
-                spent.add(Bottleneck::Target, now.saturating_sub(started + latency));
+            } else if fetch.has_backlog {
+                self.note_transfer(&fetch, &connection);
             }
-            let cause =
-                if pace.limits_until(now + wait) { Bottleneck::LinkBandwidth } else { Bottleneck::Source };
-            mirror.delays.lock().add(cause, wait);
-            mirror.metrics.throttled_seconds.inc_by(wait.as_secs_f64());
-            let rest = if at_once { Duration::ZERO } else { rest(requested.len(), latency) };
-            if !wait.max(rest).is_zero() {
-                mirror.env.sleep(wait.max(rest)).await;
+            self.wait_after(&fetch).await;
+        }
+    }
+
+    /// As [`Fetcher::choose`], but waits while a limit defers every partition.
+    async fn choose_when_admitted(&mut self) -> (Vec<Requested>, Option<Bottleneck>) {
+        let mirror = self.mirror;
+        loop {
+            let mut awaited = mirror.awaited.subscribe();
+            let limit = match self.choose() {
+                (requested, Some(limit)) if requested.is_empty() => limit,
+                chosen => return chosen,
+            };
+            let chosen_at = mirror.env.elapsed();
+            let poll_time = self.poll_time(&[], Some(limit));
+            let has_debt = self.backlog.deferred_by(chosen_at).is_some();
+            tokio::select! {
+                () = self.backlog.turn(&mirror.env), if has_debt => {}
+                _ = awaited.changed() => {}
+                () = mirror.env.sleep(poll_time.max(NOTHING_TO_READ)) => {}
+            }
+            self.note_deferral(limit, chosen_at);
+        }
+    }
+
+    fn poll_time(&self, requested: &[Requested], deferred_by: Option<Bottleneck>) -> Duration {
+        let usual = Duration::from_millis(self.mirror.limits.fetch_wait_ms);
+        // Kafka 3.6 and 3.7 also use this time as the timeout of a read from tiered storage.
+        if deferred_by.is_none() || backlogs(requested) > 0 {
+            return usual;
+        }
+        usual.min(self.backlog.poll_time(self.mirror.env.elapsed()))
+    }
+
+    /// Fetches once, and delivers the response. `None` means that the fetch must be repeated.
+    async fn fetch(
+        &mut self,
+        connected: &mut Connected,
+        requested: &[Requested],
+        version: i16,
+        poll_time: Duration,
+    ) -> Result<Option<Fetch>, ClientError> {
+        let mirror = self.mirror;
+        let client = mirror.client(mirror.origin());
+        let backlogs = backlogs(requested);
+        let parts = connected.connections.prepare(client, client.config(), self.broker, backlogs).await;
+        let connections = &connected.connections;
+        let turns = &mut connected.follower_turns;
+        let may_redirect = self.may_redirect(turns, requested);
+        let mut single = (requested[0].at.alone || parts > 1 || may_redirect).then(Session::single);
+        let session = single.as_mut().unwrap_or(&mut self.session);
+        let started = mirror.env.elapsed();
+        let request = request(mirror, connections.main(), session, version, requested, connected.window)
+            .with_max_wait_ms(poll_time.as_millis() as i32);
+        let leader = |request| connections.fetch(request, version, parts, poll_time + FETCH_TIMEOUT_MARGIN);
+        let Spliced { response, was_redirected, follower_bytes } = if may_redirect {
+            tokio::select! {
+                biased;
+                spliced = Box::pin(self.followers.fetch(client, request, version, leader)) => spliced?,
+                () = mirror.awaited.any() => return Ok(None),
+            }
+        } else {
+            Spliced { response: leader(request).await?, was_redirected: false, follower_bytes: 0 }
+        };
+        let latency = mirror.env.elapsed() - started;
+        if session.is_lost(response.error_code) {
+            return Ok(None);
+        }
+        let what = || format!("{} broker {}", mirror.origin(), self.broker);
+        ClientError::check("Fetch", what, response.error_code, None)?;
+        let throttled = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
+        let responses = session.answered(response);
+        if client.config().rack.is_some() {
+            for (index, data) in &responses {
+                let placed = &requested[*index].placed;
+                let is_intact = data.error_code == 0 && data.diverging_epoch.epoch < 0;
+                turns.checked(&placed.replicator.id, placed.leader_epoch, is_intact);
+            }
+        }
+        if may_redirect && !was_redirected && !requested[0].at.alone {
+            turns.not_offered(started);
+        }
+        let bytes = self.deliver(requested, responses).await;
+        turns.fetched(bytes);
+        mirror.metrics.fetched_bytes.inc_by(bytes);
+        mirror.metrics.follower_bytes.inc_by(follower_bytes);
+        mirror.metrics.fetch_seconds.observe(latency.as_secs_f64());
+        Ok(Some(Fetch {
+            started,
+            latency,
+            bytes,
+            throttled,
+            partitions: requested.len(),
+            has_backlog: backlogs > 0,
+            was_redirected,
+        }))
+    }
+
+    /// Moves wait only for leaders. That includes the write-back, on which every rollback depends.
+    fn may_redirect(&self, turns: &FollowerTurns, requested: &[Requested]) -> bool {
+        let now = self.mirror.env.elapsed();
+        let epochs =
+            requested.iter().map(|Requested { placed, .. }| (&placed.replicator.id, placed.leader_epoch));
+        self.followers.is_active(now)
+            && self.mirror.origin() == Side::Source
+            && self.mirror.awaited.is_empty()
+            && turns.is_due(epochs, now)
+    }
+
+    /// Attributes the time of a backlog's fetch and delivery, for the status.
+    fn note_transfer(&self, fetch: &Fetch, connection: &Connection) {
+        let is_distance = 2 * connection.round_trip() > fetch.latency && connection.is_distant();
+        let cause = if is_distance { Bottleneck::Network } else { Bottleneck::SourceOrNetwork };
+        let delivery = self.mirror.env.elapsed().saturating_sub(fetch.started + fetch.latency);
+        let mut spent = self.mirror.delays.lock();
+        spent.add(cause, fetch.latency);
+        spent.add(Bottleneck::Target, delivery);
+    }
+
+    /// Waits for the link's bandwidth limit, the source's quota, and a slow broker.
+    async fn wait_after(&mut self, fetch: &Fetch) {
+        let mirror = self.mirror;
+        let now = mirror.env.elapsed();
+        let measured = (fetch.has_backlog && !fetch.was_redirected).then_some(fetch.latency);
+        let wait = self.pace.after(fetch.bytes, measured, now).max(fetch.throttled);
+        let cause =
+            if self.pace.limits_until(now + wait) { Bottleneck::LinkBandwidth } else { Bottleneck::Source };
+        mirror.delays.lock().add(cause, wait);
+        mirror.metrics.throttled_seconds.inc_by(wait.as_secs_f64());
+        let rest = if fetch.has_backlog { Duration::ZERO } else { rest(fetch.partitions, fetch.latency) };
+        if !wait.max(rest).is_zero() {
+            mirror.env.sleep(wait.max(rest)).await;
+        }
+        if fetch.was_redirected {
+            self.wait_for_followers(fetch).await;
+        }
+    }
+
+    /// Waits for the next poll, or for a slow follower of a backlog. A move ends the wait.
+    async fn wait_for_followers(&mut self, fetch: &Fetch) {
+        let mirror = self.mirror;
+        let full_bytes =
+            TAIL_BYTES.min(mirror.limits.fetch_bytes_max).min(mirror.limits.fetch_partition_bytes_max);
+        // A follower lags, so the leader reports more records even when the mirror keeps up. Only the size
+        // shows a backlog.
+        let wait = if 2 * fetch.bytes >= full_bytes as u64 {
+            self.pace.step_back(fetch.latency)
+        } else {
+            (fetch.started + POLL_INTERVAL).saturating_sub(mirror.env.elapsed())
+        };
+        if !wait.is_zero() {
+            tokio::select! {
+                biased;
+                () = mirror.awaited.any() => {}
+                () = mirror.env.sleep(wait) => {}
             }
         }
     }
 
-    /// After OFFSET_OUT_OF_RANGE: whether the partition has not begun, and must wait before it begins at the log start offset.
+    /// After OFFSET_OUT_OF_RANGE: whether the partition has not begun, and must wait before it begins at the
+    /// log start offset.
     async fn postpones(&mut self, replicator: &Replicator) -> bool {
         let id = &replicator.id;
         if replicator.sent_to() != replicator.start || self.mirror.is_repartition_topic(&id.topic) {
@@ -239,8 +382,9 @@ impl Fetcher<'_> {
         self.mirror.metrics.throttled_seconds.inc_by(time.as_secs_f64());
     }
 
-    /// Selects the partitions of the next fetch: either one that must be fetched alone, or all fetchable ones with the starved
-    /// ones first. If partitions with a backlog are left out, this also returns the limit that defers them.
+    /// Selects the partitions of the next fetch: either one that must be fetched alone, or all fetchable ones
+    /// with the starved ones first. If partitions with a backlog are left out, this also returns the limit
+    /// that defers them.
     fn choose(&mut self) -> (Vec<Requested>, Option<Bottleneck>) {
         let now = self.mirror.env.elapsed();
         let placed = self.mirror.placed_on(self.broker).into_iter();
@@ -261,7 +405,7 @@ impl Fetcher<'_> {
             });
             deferred_by = (requested.len() < fetchable).then_some(limit).or(deferred_by);
         }
-        if self.common_fetches_due > 0 {
+        if self.common_fetches.are_due() {
             requested.iter_mut().for_each(|requested| requested.at.alone = false);
         }
         if let Some(index) = requested.iter().position(|requested| requested.at.alone) {
@@ -275,8 +419,9 @@ impl Fetcher<'_> {
         (requested, deferred_by)
     }
 
-    /// Before topics are read by name: removes those from `asked` whose ID at this broker is not the mirrored one. A
-    /// topic that was re-created under the same name would otherwise be mirrored as if it were the old one.
+    /// Before topics are read by name: removes those from `asked` whose ID at this broker is not the mirrored
+    /// one. A topic that was re-created under the same name would otherwise be mirrored as if it were the old
+    /// one.
     async fn identify(
         &mut self,
         connection: &Connection,
@@ -319,7 +464,8 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    /// Checks each partition before its first records after an interruption. Returns the indexes of those that must not continue.
+    /// Checks each partition before its first records after an interruption. Returns the indexes of those
+    /// that must not continue.
     async fn compare_last_records(
         &mut self,
         requested: &[Requested],
@@ -350,8 +496,8 @@ impl Fetcher<'_> {
         unconfirmed
     }
 
-    /// Queues the response's batches for the target, in order; waits while too much is in flight. Returns the bytes
-    /// read.
+    /// Queues the response's batches for the target, in order; waits while too much is in flight. Returns the
+    /// bytes read.
     async fn deliver(&mut self, requested: &[Requested], responses: Vec<(usize, PartitionData)>) -> u64 {
         let mut bytes = 0;
         let now = self.mirror.env.elapsed();
@@ -420,7 +566,8 @@ fn request(
         let wanted = if at.has_more { backlog_bytes } else { TAIL_BYTES };
         wanted.min(limits.fetch_partition_bytes_max).min(bytes_max)
     };
-    // An older controller advertises stale epochs during a reassignment (KAFKA-9212), for which leaders would reject every fetch.
+    // An older controller advertises stale epochs during a reassignment (KAFKA-9212), for which leaders would
+    // reject every fetch.
     let has_epochs = connection.versions().offers(Capability::LeaderEpochs);
     let wanted = requested.iter().map(|Requested { placed, at }| Wanted {
         id: &placed.replicator.id,
@@ -432,9 +579,12 @@ fn request(
             bytes_max: partition_bytes_max(at) as i32,
         },
     });
+    // The other partitions must not wait for a long poll of a single one. A wait time of 0 would abort a read
+    // from tiered storage.
+    let bytes_min = if requested[0].at.alone { 0 } else { 1 };
     session
         .request(wanted, version >= FETCH_BY_TOPIC_ID)
-        .with_min_bytes(1)
+        .with_min_bytes(bytes_min)
         .with_isolation_level(mirror.produces().into())
         .with_max_bytes(bytes_max as i32)
 }
@@ -526,7 +676,8 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
     })
 }
 
-/// A producer cannot retract a record, so the link reads only up to the last stable offset when it writes as a producer.
+/// A producer cannot retract a record, so the link reads only up to the last stable offset when it writes as
+/// a producer.
 fn readable_end(mirror: &Mirror, data: &PartitionData) -> i64 {
     if mirror.produces() { data.last_stable_offset } else { data.high_watermark }
 }
@@ -543,6 +694,28 @@ async fn on_error(mirror: &Arc<Mirror>, requested: &Requested, error: ResponseEr
             if error == ResponseError::TopicAuthorizationFailed && mirror.origin() == Side::Source {
                 mirror.report_denial();
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_fetches_neither_starve_the_other_partitions_nor_delay_the_search_for_a_gap() {
+        let mut common = CommonFetches::default();
+        let mut single_fetches = 0;
+        for _ in 0..90 {
+            let alone = !common.are_due();
+            single_fetches += u32::from(alone);
+            common.fetched(alone, 1);
+        }
+        assert_eq!(single_fetches, 10);
+        for was_alone in [true, false] {
+            common.fetched(true, 1);
+            common.fetched(was_alone, 0);
+            assert!(!common.are_due());
         }
     }
 }

@@ -1,9 +1,10 @@
-//! The data path of one link: its partitions with their leaders, the tasks that copy them, and the limits on these.
+//! The data path of one link: its partitions with their leaders, the tasks that copy them, and the limits on
+//! these.
 //!
-//! Owned by the link, whose `follow` decides which partitions exist. A [`fetcher`] reads from each broker of the
-//! source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one partition. Where the written
-//! side assigns its own offsets, a [`producer`] replaces the writer: on a Kafka target, and on the source after the producer
-//! cutover, when the fetchers read from the target.
+//! Owned by the link, whose `follow` decides which partitions exist. A [`fetcher`] reads from each broker of
+//! the source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one
+//! partition. Where the written side assigns its own offsets, a [`producer`] replaces the writer: on a Kafka
+//! target, and on the source after the producer cutover, when the fetchers read from the target.
 //!
 //! [`maps`] stores the offset maps, [`budget`] limits the bandwidth of backlogs, and [`diff`] compares both
 //! sides independently of the mirror.
@@ -21,6 +22,8 @@ mod empty_transactions;
 mod fetch_window;
 mod fetcher;
 pub mod filling;
+mod follower_turns;
+pub mod followers;
 mod identical;
 pub mod last_record;
 mod late_start;
@@ -158,7 +161,8 @@ pub struct Mirror {
     tails_checked_ms: AtomicI64,
     padding_denied: Mutex<padding::Denials>,
     direct_writes: strays::DirectWrites,
-    /// Write-locked while the target may already forward producers, although the mirror has not changed its direction yet.
+    /// Write-locked while the target may already forward producers, although the mirror has not changed its
+    /// direction yet.
     pub switching: tokio::sync::RwLock<()>,
     /// The offsets of direct writes that were deleted before they were copied.
     pub strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
@@ -233,7 +237,8 @@ impl Mirror {
         !self.features.keeps_offsets || self.direction() == Direction::Back
     }
 
-    /// Whether the producers change clusters by redeployment, so that the link copies direct writes without a command.
+    /// Whether the producers change clusters by redeployment, so that the link copies direct writes without a
+    /// command.
     pub fn mirrors_both_ways(&self, journal: &Journal) -> bool {
         let has_moved = |recorded: &Recorded| {
             Some(!recorded.families.get(&self.link)?.producers.as_ref()?.ends.is_empty())
@@ -265,12 +270,14 @@ impl Mirror {
     pub fn bandwidth_bytes_per_s(&self) -> u64 {
         match self.direction() {
             Direction::Forward => self.bandwidth_bytes_per_s,
-            // The write-back adds no load, because the producers would otherwise have written these records to the source.
+            // The write-back adds no load, because the producers would otherwise have written these records
+            // to the source.
             Direction::Back => 0,
         }
     }
 
-    /// Stops sending until [`Mirror::resume`], and waits until the offset maps include every batch that was sent.
+    /// Stops sending until [`Mirror::resume`], and waits until the offset maps include every batch that was
+    /// sent.
     pub async fn flush(&self) {
         self.is_flushing.store(true, Ordering::SeqCst);
         let has_landed = |Placed { replicator, .. }: &Placed| {
@@ -294,7 +301,8 @@ impl Mirror {
         self.is_flushing.load(Ordering::SeqCst)
     }
 
-    /// Makes the mirror fetch from `origin`, starting at the ends of the offset maps. The mirror must be paused.
+    /// Makes the mirror fetch from `origin`, starting at the ends of the offset maps. The mirror must be
+    /// paused.
     pub fn turn(&self, origin: Side) {
         let direction = Direction::from(origin);
         *self.direction.write() = direction;
@@ -338,7 +346,8 @@ impl Mirror {
         running.tasks.spawn(fetcher::run(self.clone(), broker, stop));
     }
 
-    /// Keeps the leaders on the target up to date while a producer move suspends the comparison of topics. Never returns.
+    /// Keeps the leaders on the target up to date while a producer move suspends the comparison of topics.
+    /// Never returns.
     pub async fn follow_target_leaders(self: &Arc<Self>) -> std::convert::Infallible {
         let topics = Vec::from_iter(self.topics());
         loop {
@@ -409,7 +418,8 @@ impl Mirror {
         self.acknowledged.send_modify(|count| *count += 1);
     }
 
-    /// Resolves when everything before these offsets of `side` is mirrored. These records do not wait for the budget.
+    /// Resolves when everything before these offsets of `side` is mirrored. These records do not wait for the
+    /// budget.
     ///
     /// # Errors
     /// As [`Mirror::behind`].
@@ -516,7 +526,8 @@ impl Mirror {
         }
     }
 
-    /// Removes the broker's fetcher. Returns false, and keeps the fetcher, if the broker still leads a mirrored partition.
+    /// Removes the broker's fetcher. Returns false, and keeps the fetcher, if the broker still leads a
+    /// mirrored partition.
     pub(crate) fn retire_fetcher(&self, broker: i32) -> bool {
         // `place` adds the partition before it looks for a fetcher under this lock.
         let mut running = self.running.lock();
@@ -550,8 +561,8 @@ impl Mirror {
         2 * self.limits.fetch_wait_ms as i64 + RESPONSE_MARGIN_MS
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE from the origin. An empty mirror starts at the log start offset. Any other mirror halts if
-    /// records are lost, and otherwise retries.
+    /// Handles OFFSET_OUT_OF_RANGE from the origin. An empty mirror starts at the log start offset. Any other
+    /// mirror halts if records are lost, and otherwise retries.
     pub(crate) async fn resolve_out_of_range(&self, replicator: &Replicator, at: FetchAt) {
         let id = &replicator.id;
         let (first, end) = match self.range_at_origin(id).await {
@@ -587,9 +598,9 @@ impl Mirror {
         replicator.halt(Halt { reason, fix, since_ms: self.env.now_ms() });
     }
 
-    /// Whether the source still has the mirrored topic. One that was re-created under the same name looks like a
-    /// truncated log. If it is another topic, this requests a metadata comparison, which halts the partition with the
-    /// right reason.
+    /// Whether the source still has the mirrored topic. One that was re-created under the same name looks
+    /// like a truncated log. If it is another topic, this requests a metadata comparison, which halts the
+    /// partition with the right reason.
     pub(crate) async fn is_same_topic(&self, replicator: &Replicator) -> bool {
         if self.origin() == Side::Target {
             // The link owns the target's topic, so its deletion is detected elsewhere.
@@ -609,12 +620,14 @@ impl Mirror {
         same
     }
 
-    /// After repeated empty fetches from `at`: whether there are no records from there on, only a gap up to the high watermark.
+    /// After repeated empty fetches from `at`: whether there are no records from there on, only a gap up to
+    /// the high watermark.
     pub(crate) async fn is_gap(&self, replicator: &Replicator, at: FetchAt) -> bool {
         let (id, origin) = (&replicator.id, self.client(self.origin()));
         let polled = async {
-            // A record at or after `at` shows that this is no gap, also where ListOffsets cannot tell yet what lies in
-            // tiered storage (Amazon MSK's Kafka 2.8). The one with the largest timestamp can be looked up.
+            // A record at or after `at` shows that this is no gap, also where ListOffsets cannot tell yet
+            // what lies in tiered storage (Amazon MSK's Kafka 2.8). The one with the largest timestamp can be
+            // looked up.
             let newest = match list_offset(origin, id, OffsetSpec::MaxTimestamp).await {
                 Err(error) if error.is_unsupported() => -1,
                 Err(error) if error.code() == Some(ResponseError::UnsupportedForMessageFormat) => -1,
@@ -630,11 +643,13 @@ impl Mirror {
         })
     }
 
-    /// An operator accepts the loss of a halted partition (`towpath resume --accept loss`): the target accepts
-    /// appends again, and mirroring continues at the first offset that both sides allow. Returns the skipped offsets.
+    /// An operator accepts the loss of a halted partition (`towpath resume --accept loss`): the target
+    /// accepts appends again, and mirroring continues at the first offset that both sides allow. Returns the
+    /// skipped offsets.
     ///
     /// # Errors
-    /// The partition is not mirrored or not halted, or a cluster does not respond. The partition stays halted.
+    /// The partition is not mirrored or not halted, or a cluster does not respond. The partition stays
+    /// halted.
     pub async fn accept_loss(&self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
         let Some(placed) = self.partition(id) else {
             return Err(LinkerError::refused(
@@ -689,14 +704,16 @@ impl Mirror {
         self.repartitioned_by(topic).next().is_some()
     }
 
-    /// The plan's applications that would give this name to a repartition topic. One ID may be the prefix of another.
+    /// The plan's applications that would give this name to a repartition topic. One ID may be the prefix of
+    /// another.
     pub fn repartitioned_by(&self, topic: &str) -> impl Iterator<Item = &String> {
         self.streams_applications
             .iter()
             .filter(move |application| towpath_plans::gates::is_repartition_topic(application, topic))
     }
 
-    /// Kafka Streams deletes the records of a repartition topic soon after it has committed them, and never needs them again.
+    /// Kafka Streams deletes the records of a repartition topic soon after it has committed them, and never
+    /// needs them again.
     fn skip_purged(&self, replicator: &Replicator, first: i64) {
         self.skip_to(replicator, first);
         if self.produces() && replicator.positions().copied_to() < first {

@@ -1,4 +1,5 @@
-//! Limits how fast a link reads from one source broker: by bandwidth, and by backing off when the broker slows down.
+//! Limits how fast a link reads from one source broker: by bandwidth, and by backing off when the broker
+//! slows down.
 
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ impl Pace {
         Pace { bytes_per_s, slow_above, paid_until: Duration::ZERO, usual_latency: None }
     }
 
-    /// How long to wait at `now` before the next fetch, after one that returned `bytes` within `latency` (`None`: the
-    /// fetch was a long poll, whose duration says nothing about the broker's load).
+    /// How long to wait at `now` before the next fetch, after one that returned `bytes` within `latency`
+    /// (`None`: the fetch was a long poll, whose duration says nothing about the broker's load).
     pub fn after(&mut self, bytes: u64, latency: Option<Duration>, now: Duration) -> Duration {
         let bandwidth = self.pay(bytes, now);
         let courtesy =
@@ -52,7 +53,8 @@ impl Pace {
         self.paid_until.saturating_sub(now + cost.min(BURST))
     }
 
-    fn step_back(&mut self, latency: Duration) -> Duration {
+    /// The backoff after a fetch that returned records within `latency`.
+    pub(crate) fn step_back(&mut self, latency: Duration) -> Duration {
         let usual = *self.usual_latency.get_or_insert(latency);
         let slow = latency > self.slow_above && latency > usual * SLOW_FACTOR;
         let sample = latency.min(usual * SLOW_FACTOR + Duration::from_millis(1));
@@ -62,18 +64,21 @@ impl Pace {
     }
 }
 
-/// How long to wait before the next fetch, after one that took `latency` and left nothing unread. A broker checks
-/// every partition of a session in each fetch, about 1 µs each: with thousands of partitions and few records, a fetch
-/// for each record would cost it a third of a core. Records that arrive during the wait share one fetch.
+/// How long to wait before the next fetch, after one that took `latency` and left nothing unread. A broker
+/// checks every partition of a session in each fetch, about 1 µs each: with thousands of partitions and few
+/// records, a fetch for each record would cost it a third of a core. Records that arrive during the wait
+/// share one fetch.
 pub fn rest(partitions: usize, latency: Duration) -> Duration {
     let apart = REST_PER_PARTITION * u32::try_from(partitions).unwrap_or(u32::MAX);
     let rest = apart.min(REST_MAX).saturating_sub(latency);
     if rest < REST_MIN { Duration::ZERO } else { rest }
 }
 
-/// Ten times what a partition costs the broker in a fetch, so that a link which keeps up takes a tenth of a core.
+/// Ten times what a partition costs the broker in a fetch, so that a link which keeps up takes a tenth of a
+/// core.
 const REST_PER_PARTITION: Duration = Duration::from_micros(10);
-/// Shorter waits are skipped, since a timer takes about as long to fire: few partitions are fetched again at once.
+/// Shorter waits are skipped, since a timer takes about as long to fire: few partitions are fetched again at
+/// once.
 const REST_MIN: Duration = Duration::from_millis(1);
 /// Longest time that a record may wait for its fetch.
 const REST_MAX: Duration = Duration::from_millis(50);

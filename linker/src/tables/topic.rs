@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::FetchRequest;
 use parking_lot::Mutex;
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
 use towpath_linker_mirror::budget::{Budgets, Share};
+use towpath_linker_mirror::followers::Followers;
 use towpath_plans::gates::{Resource, Right, Stage};
 use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo};
 use towpath_wire::client::admin::{
@@ -23,6 +25,8 @@ use crate::link::rights::principal;
 /// The limit of a table whose file has no `bandwidth_max`.
 const BYTES_PER_S_DEFAULT: u64 = 100_000_000;
 const USUAL_FETCH_BYTES: u64 = 1 << 20;
+/// The last Fetch version that identifies topics by name.
+const FETCH_VERSION_MAX: i16 = 12;
 const ATTEMPTS_MAX: usize = 5;
 const DELETE_RETENTION_DEFAULT_MS: i64 = 86_400_000;
 
@@ -39,6 +43,7 @@ pub fn grant(topic: &str, bootstrap: &str, principal: &str) -> String {
 
 pub(super) struct TopicReader {
     pub client: Client,
+    followers: Followers,
     cluster: String,
     topic: String,
     bytes_per_s: u64,
@@ -77,6 +82,7 @@ impl TopicReader {
         let (bytes_per_s, allowed_at) =
             (bytes_per_s.unwrap_or(BYTES_PER_S_DEFAULT).max(1), Mutex::new(client.env().elapsed()));
         TopicReader {
+            followers: Followers::new(client.config()),
             client,
             cluster: cluster.to_owned(),
             topic: topic.to_owned(),
@@ -140,8 +146,16 @@ impl TopicReader {
             let request = fetch_request(&from, bytes_max as i32).with_isolation_level(1);
             // Other tables share the connection, so only a read from tiered storage may wait.
             let request = if attempt == 0 { request.with_max_wait_ms(0) } else { request };
-            let response =
-                self.client.send(leader.clone(), request).await.map_err(|error| self.failed(error))?;
+            let send = |request: FetchRequest| self.client.send(leader.clone(), request);
+            let response = if attempt == 0 {
+                self.followers
+                    .fetch(&self.client, request, FETCH_VERSION_MAX, send)
+                    .await
+                    .map(|spliced| spliced.response)
+            } else {
+                send(request).await
+            };
+            let response = response.map_err(|error| self.failed(error))?;
             // A throttled response has no partition (KIP-219).
             let Some(data) = response.responses.into_iter().flat_map(|topic| topic.partitions).next() else {
                 self.client
@@ -193,7 +207,8 @@ impl TopicReader {
         ))
     }
 
-    /// Waits for the budget of the partition's leader. If the leader is unknown, the next fetch reports the error.
+    /// Waits for the budget of the partition's leader. If the leader is unknown, the next fetch reports the
+    /// error.
     async fn pay(&self, partition: i32, bytes: usize) {
         if let Some(share) = &self.share
             && let Ok(topic) = self.client.topic(&self.topic).await

@@ -15,6 +15,8 @@ mod diff_of_real_clusters;
 mod discovery;
 mod estate;
 mod exactly_once;
+#[cfg(target_os = "linux")]
+mod follower_reads;
 mod group_moves;
 mod legacy_certificates;
 mod login_files;

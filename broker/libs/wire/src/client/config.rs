@@ -1,7 +1,8 @@
 //! Configuration of a client: addresses, security, limits.
 //!
-//! [`Security`] is a cluster's `security:` entry in the linking service's configuration file. It holds references to
-//! secrets (`env:NAME`, `file:PATH`), which are read for each new connection, so that a rotated secret takes effect.
+//! [`Security`] is a cluster's `security:` entry in the linking service's configuration file. It holds
+//! references to secrets (`env:NAME`, `file:PATH`), which are read for each new connection, so that a rotated
+//! secret takes effect.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,6 +29,9 @@ pub struct ClientConfig {
     pub bootstrap: Vec<String>,
     /// The client id that brokers see in logs, quotas and group descriptions.
     pub client_id: String,
+    /// Kafka's `client.rack`. Only a reader that follows a leader's redirection to another replica may send
+    /// it (KIP-392).
+    pub rack: Option<String>,
     /// Encryption and authentication.
     pub security: Security,
     /// Time limit of a call, retries included.
@@ -125,6 +129,7 @@ impl Default for ClientConfig {
         ClientConfig {
             bootstrap: Vec::new(),
             client_id: "towpath".to_owned(),
+            rack: None,
             security: Security::default(),
             request_timeout: Duration::from_secs(30),
             attempt_timeout: Duration::from_secs(10),
@@ -193,7 +198,8 @@ impl Security {
         Ok(self)
     }
 
-    /// The user name of Confluent Cloud is an API key, and that of Event Hubs is a constant. Neither is a principal.
+    /// The user name of Confluent Cloud is an API key, and that of Event Hubs is a constant. Neither is a
+    /// principal.
     pub(super) fn adapt_to(&self, service: Option<ManagedService>) {
         let placeholder = match service {
             Some(ManagedService::ConfluentCloud) => "OWNER OF THE API KEY",
@@ -347,23 +353,26 @@ impl Mechanism {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// A PEM, PKCS#12 or JKS file with the CA certificates that the brokers' certificates are verified against. If unset,
-    /// the system's trust store is used.
+    /// A PEM, PKCS#12 or JKS file with the CA certificates that the brokers' certificates are verified
+    /// against. If unset, the system's trust store is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// The password of `ca` (Kafka's `ssl.truststore.password`). A JKS file can be read without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_password: Option<Secret>,
-    /// A PEM file with the client's certificate chain for mutual TLS, starting with the client's own certificate.
+    /// A PEM file with the client's certificate chain for mutual TLS, starting with the client's own
+    /// certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cert: Option<PathBuf>,
     /// A PEM file with the private key of `cert` (PKCS#8, PKCS#1 or SEC1).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
-    /// The password of an encrypted `key`, or of the key in `keystore` if it has its own (Kafka's `ssl.key.password`).
+    /// The password of an encrypted `key`, or of the key in `keystore` if it has its own (Kafka's
+    /// `ssl.key.password`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_password: Option<Secret>,
-    /// A PKCS#12, JKS or PEM file with the client's certificate chain and private key, instead of `cert` and `key`.
+    /// A PKCS#12, JKS or PEM file with the client's certificate chain and private key, instead of `cert` and
+    /// `key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keystore: Option<PathBuf>,
     /// The password of `keystore` (Kafka's `ssl.keystore.password`).
@@ -372,12 +381,13 @@ pub struct Tls {
     /// The name to expect in the brokers' certificates, if it differs from the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// Accepts X.509 version 1 certificates, from the brokers and in `cert`, and host names that appear only in the common
-    /// name. Requires `ca`.
+    /// Accepts X.509 version 1 certificates, from the brokers and in `cert`, and host names that appear only
+    /// in the common name. Requires `ca`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub legacy_certificates: bool,
-    /// Accepts a broker certificate for any host name, like an empty `ssl.endpoint.identification.algorithm`. Anyone with a
-    /// certificate from `ca` can then pose as a broker. Requires `ca`, and implies `legacy_certificates`.
+    /// Accepts a broker certificate for any host name, like an empty `ssl.endpoint.identification.algorithm`.
+    /// Anyone with a certificate from `ca` can then pose as a broker. Requires `ca`, and implies
+    /// `legacy_certificates`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_hostname_verification: bool,
     #[serde(skip)]
