@@ -198,7 +198,7 @@ class Migration(ConsoleTest):
         page.get_by_label("Window").fill("00:00-24:00")
         click(page, "Migrate")
         expect(page.locator(".timeline")).to_contain_text("when it is redeployed: tracker")
-        expect(page.locator(".notice")).to_contain_text("moves begin only in 00:00-24:00 UTC")
+        expect(page.locator(".notice").first).to_contain_text("moves begin only in 00:00-24:00 UTC")
         expect(page.locator(".command")).to_have_text("towpath migrate parcels --until consumers --window 00:00-24:00")
         self.assertIsNone(self.estate.status("parcels")["next"]["operation"], "a dry run starts nothing")
         self.confirm(page, "Migrate")
