@@ -131,6 +131,7 @@ impl Holder {
             leads = joined.leader == joined.member_id;
             let hold = self.hold_of(&joined, &assignors);
             let mut sent = None;
+            let mut is_synced = true;
             if leads {
                 match self.assign(&joined, &own, &assignors).await? {
                     Some(hold) if self.revoking().is_empty() => return Ok(hold),
@@ -142,18 +143,12 @@ impl Holder {
                     Some(version) => self.preempt_leader(&leaders, &own, &joined, described, version).await,
                     None => None,
                 };
-                if !self.sync(&own, &hold, Vec::new()).await? {
-                    continue;
-                }
+                is_synced = self.sync(&own, &hold, Vec::new()).await?;
             }
             failpoint::reach(|| "holder:streams:assigned".into());
             let seen = self.describe_group(&self.instance_ids()).await?;
             version = self.adopt_version(&seen).or(version);
-            // A stable group without tasks shows that the holder has won.
-            let has_won =
-                seen.state == STABLE && seen.live.iter().chain(&seen.fence).all(|it| it.assigned.is_empty());
-            if !has_won
-                && collisions < COLLISIONS_MAX
+            if collisions < COLLISIONS_MAX
                 && let Some(preemption) = sent
                 && preemption.has_collided().await
             {
@@ -161,7 +156,7 @@ impl Holder {
                 collisions += 1;
                 collided_at = Some(since);
                 self.outside_pause_max(since, self.await_leader(&seen, &hold)).await?;
-            } else {
+            } else if is_synced {
                 self.remove_stopped_threads(seen, &hold).await?;
             }
         }

@@ -73,8 +73,8 @@ pub struct Ledger {
     lost: BTreeMap<String, u64>,
     /// How often the `roundrobin` assignor of kafka-python met a member without topics, on which it fails.
     pub assignor_errors: usize,
-    /// Whether a Kafka Streams leader is always slower than the holder.
-    pub has_slow_leader: bool,
+    /// Whether a Kafka Streams leader computes its next assignment at once. `None` leaves that to chance.
+    pub is_leader_fast: Option<bool>,
     /// Violated invariants.
     pub violations: Vec<String>,
     /// The final end offset, once the producers have stopped.

@@ -56,6 +56,8 @@ struct Member {
 
 struct Group {
     phase: Phase,
+    /// The last generation whose assignment was appended. The log is ordered, so a second one loses.
+    assigned_generation: Option<i32>,
     generation: i32,
     protocol: String,
     leader: Option<String>,
@@ -350,7 +352,8 @@ impl Coordinator {
         tell(&self.env, || format!("{id} waits for its assignment, or gives all theirs"));
         // An earlier SyncGroup request of this member gets no response.
         member.sync = Some(answer);
-        if group.leader.as_ref() == Some(&id) {
+        if group.leader.as_ref() == Some(&id) && group.assigned_generation != Some(request.generation_id) {
+            group.assigned_generation = Some(request.generation_id);
             let assignments = request.assignments.iter();
             let assignments: BTreeMap<String, Bytes> =
                 assignments.map(|given| (given.member_id.to_string(), given.assignment.clone())).collect();
@@ -515,6 +518,7 @@ impl Group {
         Group {
             phase: if written.members.is_empty() { Phase::Empty } else { Phase::Stable },
             generation: written.generation,
+            assigned_generation: None,
             protocol: written.protocol,
             leader: written.leader,
             members: written.members.into_iter().map(member).collect(),

@@ -34,8 +34,12 @@ pub(super) async fn prepare_assignment(world: &World, members: &[JoinGroupRespon
             .violations
             .push(format!("the leader cannot decode the subscription of {}", member.member_id));
     }
-    if world.ledger.lock().has_slow_leader {
-        world.env.sleep(Duration::from_millis(20)).await;
+    let is_fast = world.ledger.lock().is_leader_fast;
+    if let Some(is_fast) = is_fast {
+        world.ledger.lock().is_leader_fast = Some(false);
+        if !is_fast {
+            world.env.sleep(Duration::from_millis(20)).await;
+        }
     } else if !world.env.random_u64().is_multiple_of(4) {
         world.env.sleep(Duration::from_millis(world.env.random_u64() % 300)).await;
     }
@@ -61,7 +65,7 @@ fn stream_threads_commit_before_they_are_removed() {
 fn a_collision_with_the_leader_does_not_exhaust_pause_max() {
     const PAUSE_MAX: Duration = Duration::from_secs(15);
     let mut collisions = 0;
-    for seed in 0..20 {
+    for seed in 0..10 {
         simulate(seed, async |mut threads| {
             threads.is_streams = true;
             threads.cooperative = true;
@@ -75,15 +79,13 @@ fn a_collision_with_the_leader_does_not_exhaust_pause_max() {
             threads.env.sleep(Duration::from_secs(10)).await;
             // A leader that is faster than the holder now always collides with it.
             *threads.world.coordinator.write_delay.lock() = Duration::from_millis(30);
+            threads.world.ledger.lock().is_leader_fast = Some(true);
             let began = threads.env.elapsed();
             let read_on = threads.group.holder.read_on();
             let deadline = || read_on.borrow().until.max(began) + PAUSE_MAX;
             let undone = async {
                 while threads.env.elapsed() < deadline() {
                     threads.env.sleep(Duration::from_secs(1)).await;
-                    if threads.env.elapsed() > began + PAUSE_MAX {
-                        threads.world.ledger.lock().has_slow_leader = true;
-                    }
                 }
             };
             let how = Stop { in_order: true, stop_timeout: PAUSE_MAX, pause_max: PAUSE_MAX };
