@@ -90,15 +90,18 @@ impl Evidence {
 
     /// Opens the family's evidence, and takes it over from the service that wrote it before.
     pub(crate) async fn ledger_of(&self, linked: &Linked) -> Result<Ledger, LinkerError> {
-        let ledger = Ledger::open(LedgerSpec {
-            store: self.store.clone(),
-            family: linked.plan.family.clone(),
-            clusters: identities(linked),
-            signer: self.signer.clone(),
-            former_signer: self.former_signer.clone(),
-            ownership: self.journal.ownership().clone(),
-            env: self.env.clone(),
-        })
+        let ledger = Ledger::open_as_owner_of(
+            &self.journal,
+            LedgerSpec {
+                store: self.store.clone(),
+                family: linked.plan.family.clone(),
+                clusters: identities(linked),
+                signer: self.signer.clone(),
+                former_signer: self.former_signer.clone(),
+                ownership: self.journal.ownership().clone(),
+                env: self.env.clone(),
+            },
+        )
         .await?;
         self.ledgers.lock().insert(linked.plan.family.clone(), ledger.clone());
         Ok(ledger)

@@ -337,7 +337,26 @@ impl HeldRoute {
                 return Ok(hold.insert(left).clone());
             }
         }
-        Ok(hold.insert(self.stop(true, &mut Removed::default()).await?).clone())
+        if seen.live.is_empty() || self.share().is_some() {
+            return Ok(hold.insert(self.stop(true, &mut Removed::default()).await?).clone());
+        }
+        // A rebalance hides the assignments, but members that have consumed commit when they are stopped.
+        let before = committed(&self.client, &self.name).await?;
+        let stopped = hold.insert(self.stop(true, &mut Removed::default()).await?).clone();
+        if committed(&self.client, &self.name).await? != before {
+            self.found_consuming.store(true, Ordering::Relaxed);
+        }
+        Ok(stopped)
+    }
+
+    /// Sends a heartbeat for the known membership. It neither creates nor removes a hold.
+    pub(crate) async fn keep_session(&self) {
+        let Ok(hold) = self.hold.try_lock() else { return };
+        if let Some(known) = &*hold
+            && let Err(error) = self.group.heartbeat(known).await
+        {
+            tracing::info!(group = self.name, error = error.one_line(), "the heartbeat on the target failed");
+        }
     }
 
     async fn stop(&self, in_order: bool, removed: &mut Removed) -> Result<FenceHold, LinkerError> {

@@ -1,9 +1,11 @@
-//! The `pause_max` that applies to a group. If the plan omits the key, the limit rises with what is observed of the group.
+//! The `pause_max` that applies to a group. If the plan omits the key, the limit rises with what is observed
+//! of the group.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::model::GroupPlan;
 
 use crate::holder::Stop;
@@ -37,7 +39,8 @@ impl PauseLimit {
         self.ms.fetch_max(ms, Ordering::Relaxed);
     }
 
-    /// `round_trip` is the sum for both clusters. Only whole seconds are added, so the limit for nearby clusters does not change.
+    /// `round_trip` is the sum for both clusters. Only whole seconds are added, so the limit for nearby
+    /// clusters does not change.
     pub fn allow_for(&self, round_trip: Duration) {
         self.round_trips_ms.store((round_trip * ROUND_TRIPS).as_secs() * 1_000, Ordering::Relaxed);
     }
@@ -56,11 +59,12 @@ impl PauseLimit {
     }
 
     /// How long members may take to stop in order. The rest of the limit is for the steps that follow.
-    pub fn patience(&self) -> Duration {
+    pub fn stop_timeout(&self) -> Duration {
         Duration::from_millis(self.ms.load(Ordering::Relaxed)) * 4 / 5 + self.round_trips() / 2
     }
 
-    /// Whether the move in progress is undone at the limit, instead of removing the members that have not stopped.
+    /// Whether the move in progress is undone at the limit, instead of removing the members that have not
+    /// stopped.
     pub fn spares_members(&self) -> bool {
         self.spares_members.load(Ordering::Relaxed)
     }
@@ -70,8 +74,12 @@ impl PauseLimit {
     }
 
     pub fn stop(&self, in_order: bool) -> Stop {
-        let patience =
-            if in_order && self.spares_members() { self.duration() + SPARED_MARGIN } else { self.patience() };
-        Stop { in_order, patience, pause_max: self.duration() }
+        let in_order = in_order && Safeguard::OrderlyStop.is_on();
+        let stop_timeout = if in_order && self.spares_members() {
+            self.duration() + SPARED_MARGIN
+        } else {
+            self.stop_timeout()
+        };
+        Stop { in_order, stop_timeout, pause_max: self.duration() }
     }
 }

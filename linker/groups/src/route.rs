@@ -299,6 +299,13 @@ impl TargetGroup {
         Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
     }
 
+    /// As [`TargetGroup::keep`], for a service whose route may be outdated: it only renews the session.
+    pub async fn keep_session(&self) {
+        if let Some(held) = &self.held {
+            Box::pin(held.keep_session()).await;
+        }
+    }
+
     async fn ask(&self, op: GroupOp) -> Result<LinkGroupState, LinkerError> {
         if let Some(held) = &self.held {
             return held.ask(op).await.map_err(LinkerError::at_target);

@@ -1,12 +1,13 @@
-//! Writes as an idempotent producer to one broker of a cluster that assigns its own offsets: a Kafka target, or the source after
-//! the producer cutover. Each acknowledgement extends the partition's offset map ([`crate::maps`]).
+//! Writes as an idempotent producer to one broker of a cluster that assigns its own offsets: a Kafka target,
+//! or the source after the producer cutover. Each acknowledgement extends the partition's offset map
+//! ([`crate::maps`]).
 //!
-//! Several requests are in flight at a time. All batches of a partition use one producer ID and consecutive sequence numbers, so
-//! when the cluster rejects one batch, it also rejects the following ones.
+//! Several requests are in flight at a time. All batches of a partition use one producer ID and consecutive
+//! sequence numbers, so when the cluster rejects one batch, it also rejects the following ones.
 //!
-//! A cluster deduplicates a retried batch, but it expires producer state by record timestamp, and then accepts any sequence
-//! number. So no batch is retried before [`crate::tail`] has checked which batches arrived, and a partition has several batches
-//! in flight only right after an acknowledgement.
+//! A cluster deduplicates a retried batch, but it expires producer state by record timestamp, and then
+//! accepts any sequence number. So no batch is retried before [`crate::tail`] has checked which batches
+//! arrived, and a partition has several batches in flight only right after an acknowledgement.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::Halt;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_wire::client::{Capability, ClientError, Connection, Records, To, TopicPartition};
 
 use crate::chunk::Chunk;
@@ -129,7 +131,8 @@ struct Lane {
     /// The maximum number of batches to merge. It decreases each time the cluster rejects a merged batch.
     together_max: usize,
     size_limit: SizeLimit,
-    /// Until then, waiting records precede empty transactions. So padding takes at most half of a busy partition's time.
+    /// Until then, waiting records precede empty transactions. So padding takes at most half of a busy
+    /// partition's time.
     records_until: Duration,
     /// The offset of the batch that was last rejected as out of order.
     out_of_order_at: Option<i64>,
@@ -162,7 +165,10 @@ impl Writer<'_> {
             while let Ok(chunk) = self.chunks.try_recv() {
                 self.queue(chunk);
             }
-            if !self.turns.is_empty() && self.answers.len() < REQUESTS_IN_FLIGHT_MAX {
+            if !self.turns.is_empty()
+                && self.answers.len() < REQUESTS_IN_FLIGHT_MAX
+                && !self.mirror.maps.may_have_rival()
+            {
                 let connection = match &connection {
                     Some(open) => open,
                     None => connection
@@ -485,7 +491,8 @@ impl Lane {
             .acknowledged
             .is_some_and(|(round, at)| round == flight.round && mirror.env.elapsed() < at + KNOWN_FOR);
         let is_new = self.waiting.front()?.piece.offsets.start >= replicator.sent_to();
-        // Direct writes from before the change of direction are older than these records, so they are copied first.
+        // Direct writes from before the change of direction are older than these records, so they are copied
+        // first.
         let must_wait = mirror.is_flushing() || mapping.strays(origin).is_some();
         if (flight.records > 0 && !is_known) || (is_new && must_wait) {
             return None;
@@ -519,7 +526,8 @@ impl Lane {
         let ready = self.waiting.iter().take(self.together_max).take_while(|next| {
             let is_adjacent =
                 std::mem::replace(&mut next_offset, next.piece.offsets.end) == next.piece.offsets.start;
-            mapping.is_saved(next.write_ahead) && (is_adjacent || !pads_every_gap)
+            (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
+                && (is_adjacent || !pads_every_gap)
         });
         let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit, merging)?;
         let made_of = self.waiting.drain(..count).collect();
@@ -567,7 +575,8 @@ impl Lane {
             tracing::info!(%side, partition = %sent.id, offset = from, "a batch is too large; splitting it");
             return mirror.mark_outcome_unknown(replicator, &mut mapping);
         }
-        // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a second rejection, the tail has shown that no delayed batch is the cause.
+        // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a second rejection, the tail has shown that no
+        // delayed batch is the cause.
         let is_forgotten = error == Some(E::OutOfOrderSequenceNumber)
             && self.out_of_order_at.replace(from) == Some(from)
             && !mirror.client(side).offers(Capability::AnyFirstSequence);

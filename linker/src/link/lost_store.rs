@@ -127,7 +127,7 @@ impl LostCutover {
         warning
     }
 
-    /// Saves the offset maps, and returns the journal entry of the producers and the groups. If a crash
+    /// Saves the claimed maps, and returns the journal entry of the producers and the groups. If a crash
     /// precedes that entry, the next start repeats the recovery.
     ///
     /// # Errors
@@ -136,7 +136,6 @@ impl LostCutover {
         let family = &linked.plan.family;
         let now_ms = target.env().now_ms();
         let mut ends = Vec::new();
-        maps.claim().await?;
         for (id, map) in self.maps {
             let offset = map.end().source;
             maps.insert(&id, map);

@@ -8,6 +8,7 @@ use towpath_api::Request;
 use towpath_api::outcome::StraysCopyOutcome;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::CommandResult;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::evidence::{Actor, Body, TopicKeyOrder};
 use towpath_plans::model::format_count;
 
@@ -17,7 +18,8 @@ use super::Producers;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which continuous copies are recorded in the evidence.
 const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
-/// Nothing undoes a reordering, so its alarm ends after this time. The status and the evidence keep the count.
+/// Nothing undoes a reordering, so its alarm ends after this time. The status and the evidence keep the
+/// count.
 const REORDER_ALARM_MS: i64 = 600_000;
 
 impl Producers {
@@ -59,7 +61,8 @@ impl Producers {
         self.link.ledger.record_signed(actor, vec![Body::Noted { sentence }]).await
     }
 
-    /// An alarm for each partition whose direct writes need an operator, with a key that is stable while the alarm lasts.
+    /// An alarm for each partition whose direct writes need an operator, with a key that is stable while the
+    /// alarm lasts.
     pub fn alarms(&self) -> Vec<(String, String)> {
         let (family, mirror) = (self.link.family(), &self.link.mirror);
         let mut alarms = Vec::new();
@@ -144,10 +147,11 @@ impl Producers {
     }
 
     pub(super) fn copies_continuously(&self) -> bool {
-        self.link.mirrors_both_ways() && self.may_write()
+        self.link.mirrors_both_ways() && self.may_write() && Safeguard::DirectWritesCopied.is_on()
     }
 
-    /// Handles direct writes, and removes deny ACLs that a crash has left behind, until the future is dropped.
+    /// Handles direct writes, and removes deny ACLs that a crash has left behind, until the future is
+    /// dropped.
     pub async fn watch(&self) {
         let may_write = || self.may_write();
         let copies_continuously = || self.copies_continuously();

@@ -146,7 +146,8 @@ impl Prepared {
     pub(super) fn assemble(self, journal: Journal) -> Arc<Service> {
         journal.resume_undelivered(self.undelivered);
         let who = own_name(&self.config);
-        let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who);
+        let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who)
+            .reporting_to(journal.ownership());
         let shared = Handles {
             operations: Arc::new(Operations::new(self.env.clone(), self.config.limits.operations_kept_max)),
             families: Families::new(journal.clone()),

@@ -232,9 +232,9 @@ impl Supervisor {
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
         let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
+        let maps = maps.owned_by(&self.journal, &plan.family);
         if !features.keeps_offsets || record.producers.is_some() {
-            self.journal.check_superseded().await?;
-            maps.claim().await?;
+            maps.claim(&self.journal).await?;
         }
         let mut moved = record.producers.clone();
         if features.has_mirror_topics
@@ -244,7 +244,7 @@ impl Supervisor {
                 Box::pin(LostCutover::find(&plan, &linked.written_back, &source, &target)).await?
         {
             let sentence = lost.warning();
-            self.journal.check_superseded().await?;
+            maps.claim(&self.journal).await?;
             let entry = Box::pin(lost.restore(linked, &target.client, &maps)).await?;
             ledger.record(None, Body::Noted { sentence }).await?;
             self.journal.append(entry).await?;

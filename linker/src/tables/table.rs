@@ -103,8 +103,6 @@ impl ManagedTable {
     pub(super) fn ledger(&self) -> BoxFuture<'_, Result<&Ledger>> {
         let context = &self.context;
         Box::pin(self.ledger.get_or_try_init(move || async move {
-            // Opening a chain stops its previous writer, which must not be this service's successor.
-            context.journal.check_superseded().await.map_err(failed)?;
             let spec = LedgerSpec {
                 store: context.store.clone(),
                 family: self.name.clone(),
@@ -114,7 +112,7 @@ impl ManagedTable {
                 ownership: context.journal.ownership().clone(),
                 env: context.env.clone(),
             };
-            Ledger::open(spec).await.map_err(failed)
+            Ledger::open_as_owner_of(&context.journal, spec).await.map_err(failed)
         }))
     }
 
@@ -141,7 +139,8 @@ impl ManagedTable {
     pub(super) fn schemas(&self, cluster: &str, topic: &str) -> TopicSchemas {
         let connections = &self.context.connections;
         let mut schemas = TopicSchemas::new(connections, cluster, topic, self.schemas.clone());
-        // The mirror does not wait for the copy of a new schema, and a row that was written as invalid stays so.
+        // The mirror does not wait for the copy of a new schema, and a row that was written as invalid stays
+        // so.
         self.context.journal.with(|recorded| {
             let plans = recorded
                 .families
@@ -156,7 +155,8 @@ impl ManagedTable {
         schemas
     }
 
-    /// Queries the topic's end offsets. A table whose cluster is down waits here, where it occupies no worker.
+    /// Queries the topic's end offsets. A table whose cluster is down waits here, where it occupies no
+    /// worker.
     pub(super) async fn poll_topic(&self) -> Result<Vec<i64>> {
         let file = self.record()?.file;
         let ends = self.reader(&file.cluster, &file).await?.ends().await?;
@@ -214,7 +214,8 @@ impl Turn<'_> {
             table.context.journal.check_superseded().await.map_err(failed)?;
             let record = table.unless_removed()?;
             let catalog = table.context.connections.catalog(&record.file.catalog)?;
-            // An empty replacement would hide the loss, for example on a standby that lacks the warehouse's folder.
+            // An empty replacement would hide the loss, for example on a standby that lacks the warehouse's
+            // folder.
             if let Some(location) = &record.location
                 && catalog.load(&table.name).await?.is_none()
             {

@@ -11,7 +11,8 @@ use towpath_plans::transition::GroupState;
 use crate::client::{Client, Offsets};
 use crate::commands::Command;
 use crate::daemons::call;
-use crate::estate::{ESTATE, FAMILY, Group, INPUT, Kind, Services, Target};
+use crate::estate::{ESTATE, FAMILY, Group, INPUT, Kind, Services, Target, Writes};
+use crate::faults;
 use crate::history::cover;
 use crate::ledger::{Fate, LEDGER, RecordId};
 use crate::operator::until;
@@ -31,7 +32,10 @@ pub async fn check() {
         let source = complete_log(Side::Source, topic).await;
         let target = complete_log(Side::Target, topic).await;
         assert!(source.keys().eq(target.keys()), "the sides have different records in {topic}");
-        assert!(ESTATE.target == Target::Kafka || source == target, "the offsets of {topic} differ");
+        // Padding is not idempotent, so a request that is late or repeated shifts the source's offsets.
+        let is_padded = *topic != INPUT || ESTATE.writes == Writes::Transactional;
+        let may_differ = ESTATE.target == Target::Kafka || (is_padded && faults::have_struck());
+        assert!(may_differ || source == target, "the offsets of {topic} differ");
         records += source.len() as u64;
         if *topic == INPUT {
             for group in &ESTATE.groups {
@@ -219,7 +223,9 @@ fn check_redeliveries(group: &Group, reported: &Reported) {
         );
     };
     check("committed", repeats(false), reported.repeated);
-    if !reported.has_uncounted_removal {
+    if group.kind == Kind::Held && !faults::have_struck() {
+        check("without a fault, delivered", repeats(true), reported.repeated);
+    } else if !reported.has_uncounted_removal {
         check("delivered", repeats(true), reported.repeated + reported.uncommitted);
     }
 }

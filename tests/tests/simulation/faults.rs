@@ -115,6 +115,10 @@ pub fn disarm() {
     TRAPS.lock().clear();
 }
 
+pub fn have_struck() -> bool {
+    LAST_END.load(Relaxed) > 0
+}
+
 pub fn have_ended() -> bool {
     now() >= LAST_END.load(Relaxed)
 }
@@ -168,6 +172,9 @@ impl Trap {
             network::disturb(one, other, disturbance, duration_ms);
             network::disturb(other, one, disturbance, duration_ms);
         };
+        if fault != Fault::Nothing {
+            LAST_END.fetch_max(now(), Relaxed);
+        }
         match fault {
             Fault::Nothing => return,
             Fault::LoseResponses => return network::disconnect(service),

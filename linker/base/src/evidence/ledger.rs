@@ -1,10 +1,10 @@
 //! The evidence chain of one family as this service appends to it.
 //!
-//! The slots of a shared log under `evidence/FAMILY` hold the lines of a bundle, in order: one each, or several that were written
-//! at the same time, since a write of many lines takes no longer than a write of one. `append_at` makes the writer exclusive:
-//! opening the ledger writes an entry into the slot that the previous writer expects to be next, so that its next append fails
-//! and it stops permanently. If a slot holds a line that this service sent without receiving a response, it is recognised and
-//! accepted.
+//! The slots of a shared log under `evidence/FAMILY` hold the lines of a bundle, in order: one each, or
+//! several that were written at the same time, since a write of many lines takes no longer than a write of
+//! one. `append_at` makes the writer exclusive: opening the ledger writes an entry into the slot that the
+//! previous writer expects to be next, so that its next append fails and it stops permanently. If a slot
+//! holds a line that this service sent without receiving a response, it is recognised and accepted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,6 +29,7 @@ use super::stream::{self, BundleStream};
 use super::tail::{Tail, payload};
 use super::{SOFTWARE, secret, snapshot};
 use crate::error::LinkerError;
+use crate::state::journal::Journal;
 use crate::state::ownership::JournalOwnership;
 
 /// Folder of the chains in the store.
@@ -88,6 +89,15 @@ impl Ledger {
     /// # Errors
     /// The store fails, or the chain is invalid; the error names the first invalid entry.
     pub async fn open(spec: LedgerSpec) -> Result<Ledger, LinkerError> {
+        Ledger::take_over(spec, None).await
+    }
+
+    /// As [`Ledger::open`], but never takes the chain from a service that has taken over `journal`.
+    pub async fn open_as_owner_of(journal: &Journal, spec: LedgerSpec) -> Result<Ledger, LinkerError> {
+        Ledger::take_over(spec, Some(journal)).await
+    }
+
+    async fn take_over(spec: LedgerSpec, journal: Option<&Journal>) -> Result<Ledger, LinkerError> {
         let prefix = format!("{FOLDER}/{}", spec.family);
         let log = SharedLog::open(spec.store.clone(), &prefix, spec.env.clone()).await?;
         let (pseudonyms, new_secret) = secret::pseudonyms(&*spec.store, &spec.family, &spec.env).await?;
@@ -95,6 +105,10 @@ impl Ledger {
         let snapshot_slots = AtomicU64::new(tail.slots());
         let first = loop {
             replay(&log, &mut tail).await?;
+            // The slot is chosen before this check, so a later successor fills it or follows it.
+            if let Some(journal) = journal {
+                journal.check_superseded().await?;
+            }
             let first = tail.head().entries == 0;
             let (at_ms, clusters) = (spec.env.now_ms(), spec.clusters.clone());
             let line = tail.draft(|chain| match first {
@@ -344,8 +358,8 @@ impl Inner {
         }
     }
 
-    /// Writes the lines that `make` returns into the next free slot, which may turn out to be a later one than
-    /// expected. The caller holds the lock `appending`.
+    /// Writes the lines that `make` returns into the next free slot, which may turn out to be a later one
+    /// than expected. The caller holds the lock `appending`.
     async fn write(&self, make: impl Fn(&mut Chain) -> Vec<Line>) -> Result<(), LinkerError> {
         loop {
             self.check_ownership()?;

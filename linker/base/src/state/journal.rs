@@ -4,6 +4,7 @@
 //! taken slot means that another service has opened the journal, and this one stops permanently.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use object_store::ObjectStore;
@@ -16,6 +17,7 @@ use towpath_env::Env;
 use towpath_plans::transition::GroupMove;
 use towpath_shared_log::{Appended, LogError, SharedLog};
 
+use super::lease::TAKEOVER_MIN;
 use super::ownership::JournalOwnership;
 use super::replay::Replay;
 use super::store_health::StoreHealth;
@@ -45,6 +47,8 @@ struct Inner {
     undelivered: parking_lot::Mutex<Undelivered>,
     /// The index of the next entry. Locked during a write.
     next: Mutex<u64>,
+    /// The index after the last confirmed append, for a reader that cannot wait for `next`.
+    confirmed: AtomicU64,
     ownership: JournalOwnership,
     store_health: StoreHealth,
 }
@@ -79,6 +83,7 @@ impl Journal {
             recorded: RwLock::new(recorded),
             undelivered: Default::default(),
             next: Mutex::new(next),
+            confirmed: AtomicU64::new(next),
             ownership: JournalOwnership::default(),
             store_health: StoreHealth::new(env),
         };
@@ -152,6 +157,7 @@ impl Journal {
         }
         self.apply(entry);
         *next += 1;
+        self.inner.confirmed.store(*next, Ordering::Relaxed);
         if next.is_multiple_of(CHECKPOINT_ENTRIES) {
             let body = Bytes::from(json(&*self.inner.recorded.read()));
             // A checkpoint that fails costs time at the next start, nothing else.
@@ -203,6 +209,29 @@ impl Journal {
         self.inner.store_health.alarm()
     }
 
+    /// As [`Journal::check_superseded`], without waiting for an append that is in progress.
+    pub async fn check_superseded_without_lock(&self) -> Result<(), LinkerError> {
+        self.check_ownership()?;
+        for (index, payload) in self.inner.log.read_from(self.inner.confirmed.load(Ordering::Relaxed)).await?
+        {
+            self.check_own(&read(index, &payload)?)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a standby may have taken over unnoticed, because this service has not been able to read the
+    /// journal. The standby may still reach the store, and both services may reach the clusters.
+    pub fn may_be_superseded(&self) -> bool {
+        self.inner.ownership.has_standby() && self.inner.store_health.unconfirmed_for() > TAKEOVER_MIN
+    }
+
+    fn check_own(&self, stamped: &Stamped) -> Result<(), LinkerError> {
+        if stamped.by == self.inner.instance || Safeguard::JournalOwnership.is_off() {
+            return Ok(());
+        }
+        Err(self.inner.ownership.lose(successor(&stamped.entry)))
+    }
+
     async fn read_new_entries(&self) -> Result<(), LinkerError> {
         self.check_ownership()?;
         if !self.inner.undelivered.lock().waiting().is_empty() {
@@ -230,9 +259,7 @@ impl Journal {
         };
         for (index, payload) in entries {
             let stamped: Stamped = read(index, &payload)?;
-            if stamped.by != self.inner.instance && Safeguard::JournalOwnership.is_on() {
-                return Err(self.inner.ownership.lose(successor(&stamped.entry)));
-            }
+            self.check_own(&stamped)?;
             self.apply(&stamped.entry);
             *next = index + 1;
         }

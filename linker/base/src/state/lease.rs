@@ -15,8 +15,11 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_shared_log::LogError;
 
+use super::ownership::JournalOwnership;
 use crate::error::LinkerError;
 
+/// A standby waits six seconds from the last renewal, which may precede an outage by [`RENEW_EVERY`].
+pub(super) const TAKEOVER_MIN: Duration = Duration::from_secs(4);
 /// How often the active service renews the lease.
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// How often a standby asks for renewals.
@@ -72,12 +75,18 @@ pub struct LeaseHolder {
     env: Env,
     by: String,
     who: String,
+    ownership: JournalOwnership,
 }
 
 impl LeaseHolder {
     /// `who` describes the service, and `instance` is the nonce in its journal entries.
     pub fn new(store: Arc<dyn ObjectStore>, env: Env, instance: &str, who: String) -> LeaseHolder {
-        LeaseHolder { store, env, by: instance.to_owned(), who }
+        LeaseHolder { store, env, by: instance.to_owned(), who, ownership: JournalOwnership::default() }
+    }
+
+    /// Records in `ownership` whether a standby watches the lease.
+    pub fn reporting_to(self, ownership: &JournalOwnership) -> LeaseHolder {
+        LeaseHolder { ownership: ownership.clone(), ..self }
     }
 
     /// Writes the lease once, then renews it while a standby asks for it, until `stop`. Without a standby
@@ -86,12 +95,17 @@ impl LeaseHolder {
         let mut request = None;
         let mut asked_at = None;
         for renewal in 0.. {
-            match read(&self.store, REQUEST).await {
+            let requested = read(&self.store, REQUEST).await;
+            let is_known = requested.is_ok();
+            match requested {
                 Ok(seen) if seen == request => {}
                 Ok(seen) => (request, asked_at) = (seen, Some(self.env.elapsed())),
                 Err(error) => tracing::info!(%error, "cannot check whether a standby watches the lease"),
             }
             let is_watched = asked_at.is_some_and(|at| self.env.elapsed() - at < RENEW_FOR);
+            if is_known {
+                self.ownership.set_has_standby(is_watched);
+            }
             if (renewal == 0 || is_watched)
                 && let Err(error) = self.write(renewal, false).await
             {

@@ -1,5 +1,6 @@
 //! Journal ownership: a service may act until another one opens the journal, and never again after that.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Notify;
@@ -18,9 +19,18 @@ struct Inner {
     lost: CancellationToken,
     successor: OnceLock<String>,
     suspected: Notify,
+    has_standby: AtomicBool,
 }
 
 impl JournalOwnership {
+    pub(super) fn has_standby(&self) -> bool {
+        self.inner.has_standby.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_has_standby(&self, has_standby: bool) {
+        self.inner.has_standby.store(has_standby, Ordering::Relaxed);
+    }
+
     /// Whether this service may still act.
     ///
     /// # Errors

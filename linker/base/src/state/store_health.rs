@@ -15,6 +15,8 @@ const OUTAGE_AFTER: Duration = Duration::from_secs(6);
 pub(super) struct StoreHealth {
     env: Env,
     unanswered: Mutex<Option<Unanswered>>,
+    /// When the last successful request was sent, on the monotonic clock.
+    confirmed_at: Mutex<Duration>,
 }
 
 /// The first request after the last successful one.
@@ -28,7 +30,11 @@ struct Unanswered {
 
 impl StoreHealth {
     pub(super) fn new(env: Env) -> StoreHealth {
-        StoreHealth { env, unanswered: Mutex::default() }
+        StoreHealth { confirmed_at: Mutex::new(env.elapsed()), env, unanswered: Mutex::default() }
+    }
+
+    pub(super) fn unconfirmed_for(&self) -> Duration {
+        self.env.elapsed().saturating_sub(*self.confirmed_at.lock())
     }
 
     /// Runs a request to the store, and records its outcome.
@@ -39,6 +45,9 @@ impl StoreHealth {
         let (since, since_ms) = (self.env.elapsed(), self.env.now_ms());
         self.unanswered.lock().get_or_insert(Unanswered { since, since_ms, last_error: None });
         let outcome = request.await;
+        if outcome.is_ok() {
+            *self.confirmed_at.lock() = since;
+        }
         let mut unanswered = self.unanswered.lock();
         match (&outcome, unanswered.as_mut()) {
             (Ok(()) | Err(LinkerError::Superseded { .. }), _) => *unanswered = None,

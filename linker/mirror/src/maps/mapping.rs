@@ -1,11 +1,13 @@
-//! The offset map of one partition, for a cluster that assigns its own offsets to the records that the link writes. Pure.
+//! The offset map of one partition, for a cluster that assigns its own offsets to the records that the link
+//! writes. Pure.
 //!
-//! Records keep their order, so the map follows from what is *skipped* on each side: markers, aborted and compacted records on
-//! the side that is read, records of other writers (direct writes) on the side that is written. All other offsets correspond one
-//! to one.
+//! Records keep their order, so the map follows from what is *skipped* on each side: markers, aborted and
+//! compacted records on the side that is read, records of other writers (direct writes) on the side that is
+//! written. All other offsets correspond one to one.
 //!
-//! A skip on the side that is read is saved before any later record is sent. After a crash the link therefore only counts its own
-//! records in the other side's tail ([`OffsetMapping::take_tail`]), whatever compaction has done to the originals meanwhile.
+//! A skip on the side that is read is saved before any later record is sent. After a crash the link therefore
+//! only counts its own records in the other side's tail ([`OffsetMapping::take_tail`]), whatever compaction
+//! has done to the originals meanwhile.
 
 mod alignment;
 mod copies;
@@ -14,7 +16,6 @@ use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
 
 use serde::{Deserialize, Serialize};
-use towpath_linker_base::safeguard::Safeguard;
 use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOffset};
 use towpath_wire::client::admin::ProducerIdentity;
 
@@ -23,11 +24,13 @@ use self::copies::{CopyNotes, CopyState};
 pub use self::copies::{KeyOrder, UncheckedCopies};
 use towpath_linker_base::error::Side;
 
-/// Crossings that are told apart. Beyond that some are joined: a group that stands among them repeats more, and misses nothing.
+/// Crossings that are told apart. Beyond that some are joined: a group that stands among them repeats more,
+/// and misses nothing.
 const CROSSINGS_MAX: usize = 64;
 /// Sequence numbers count up to the largest `i32`, and begin again at 0.
 const SEQUENCES: i64 = 1 << 31;
-/// No batch begins at this sequence number or later. Redpanda rejects a batch whose numbers wrap, and no batch has 2^30 records.
+/// No batch begins at this sequence number or later. Redpanda rejects a batch whose numbers wrap, and no
+/// batch has 2^30 records.
 const SEQUENCES_PER_EPOCH: i32 = 1 << 30;
 
 /// One value for each side.
@@ -75,7 +78,8 @@ impl Author {
         Author { sequence: ((i64::from(self.sequence) + records) % SEQUENCES) as i32, ..self }
     }
 
-    /// Whether its next batch needs a new epoch. This does not depend on the batch, so no batch of unknown outcome has this number.
+    /// Whether its next batch needs a new epoch. This does not depend on the batch, so no batch of unknown
+    /// outcome has this number.
     pub fn is_exhausted(self) -> bool {
         self.sequence >= SEQUENCES_PER_EPOCH
     }
@@ -136,7 +140,8 @@ pub struct Crossing {
 }
 
 impl Crossing {
-    /// The other side's offset of the first of these records from `offset` on. `None` if a range also contains other offsets.
+    /// The other side's offset of the first of these records from `offset` on. `None` if a range also
+    /// contains other offsets.
     fn counterpart(&self, side: Side, offset: i64) -> Option<i64> {
         let (here, there, records) = (&self.offsets[side], &self.offsets[side.other()], self.records as i64);
         let is_dense = here.end - here.start == records && there.end - there.start == records;
@@ -251,7 +256,8 @@ impl OffsetMapping {
         start.source == start.target && end.source == end.target && first == end.source - start.source
     }
 
-    /// Whether direct writes or missing padding give any record different offsets on the two sides. Padded gaps do not.
+    /// Whether direct writes or missing padding give any record different offsets on the two sides. Padded
+    /// gaps do not.
     pub fn is_shifted(&self) -> bool {
         self.identical_end().is_none()
             || self.map.runs().iter().map(offsets_of).any(|run| run.source != run.target)
@@ -271,7 +277,8 @@ impl OffsetMapping {
         [runs.get(next), runs[..next].last()].map(|run| run.map(offsets_of))
     }
 
-    /// The other side's offset of the first mapped record from `offset` on. Past the end both sides count alike.
+    /// The other side's offset of the first mapped record from `offset` on. Past the end both sides count
+    /// alike.
     pub fn next_counterpart(&self, side: Side, offset: i64) -> i64 {
         match &self.around(side, offset)[0] {
             Some(run) => run[side.other()].start + (offset - run[side].start).max(0),
@@ -315,7 +322,8 @@ impl OffsetMapping {
         gaps
     }
 
-    /// Where a group goes on that has committed `offset` on `side`: at the same record, or before strays that it would miss.
+    /// Where a group goes on that has committed `offset` on `side`: at the same record, or before strays that
+    /// it would miss.
     pub fn position(&self, side: Side, offset: i64) -> i64 {
         if self.is_identical_at(offset) {
             return offset;
@@ -391,7 +399,7 @@ impl OffsetMapping {
 
     /// Whether the store has this revision.
     pub fn is_saved(&self, revision: u64) -> bool {
-        self.saved.0 >= revision || Safeguard::MapSavedFirst.is_off()
+        self.saved.0 >= revision
     }
 
     /// Who writes mirrored records to `side`.
@@ -406,14 +414,16 @@ impl OffsetMapping {
         (self.write_ahead, self.author_set) = (self.revision, self.revision);
     }
 
-    /// Starts the next epoch of an exhausted author once all its batches are acknowledged. Returns whether it has done so.
+    /// Starts the next epoch of an exhausted author once all its batches are acknowledged. Returns whether it
+    /// has done so.
     pub fn renew_if_exhausted(&mut self, side: Side) -> bool {
         let is_idle = self.flight.records == 0 && !self.flight.is_unknown;
         let exhausted = self.author(side).filter(|author| is_idle && author.is_exhausted());
         exhausted.inspect(|author| self.set_author(side, author.renewed())).is_some()
     }
 
-    /// Whether the next batch must wait for a new epoch, or for the store: a restart recognises only the epoch that is saved.
+    /// Whether the next batch must wait for a new epoch, or for the store: a restart recognises only the
+    /// epoch that is saved.
     pub fn awaits_author(&self, side: Side) -> bool {
         let next = self.author(side).map(|author| i64::from(author.sequence) + self.flight.records);
         !self.is_saved(self.author_set) || next.is_some_and(|next| next >= SEQUENCES_PER_EPOCH.into())
@@ -446,7 +456,8 @@ impl OffsetMapping {
         self.flight = Flight { round: self.flight.round + 1, is_unknown, ..Flight::default() };
     }
 
-    /// `records` records within `offsets` of `origin` are sent now, as the returned author; `None`: they are not the next ones.
+    /// `records` records within `offsets` of `origin` are sent now, as the returned author; `None`: they are
+    /// not the next ones.
     pub fn send(&mut self, origin: Side, offsets: &Range<i64>, records: i64) -> Option<Author> {
         let next = self.flight.to.max(self.end()[origin]);
         let next = self
@@ -461,7 +472,8 @@ impl OffsetMapping {
         Some(author)
     }
 
-    /// How many markers `side` needs now, so that the next record gets the offset that it has on the other side.
+    /// How many markers `side` needs now, so that the next record gets the offset that it has on the other
+    /// side.
     pub fn padding_due(&self, side: Side) -> i64 {
         let Flight { is_unknown, records, is_padding, .. } = self.flight;
         if is_unknown || is_padding || records > 0 { 0 } else { self.padding_missing(side) }
@@ -491,7 +503,8 @@ impl OffsetMapping {
         self.flight.padded += markers;
     }
 
-    /// The records from offset `from` of `origin` on stand at `written`. `false`: that does not continue the map.
+    /// The records from offset `from` of `origin` on stand at `written`. `false`: that does not continue the
+    /// map.
     #[must_use]
     pub fn acknowledged(&mut self, origin: Side, from: i64, written: Range<i64>) -> bool {
         let (mut end, padded) = (self.end(), self.flight.padded);
@@ -507,8 +520,9 @@ impl OffsetMapping {
         continues
     }
 
-    /// Takes in what `side` holds from the map's end up to `end`. Compaction or retention may have removed batches there: the sequence
-    /// number of the link's next batch says how many of their records were the link's.
+    /// Takes in what `side` holds from the map's end up to `end`. Compaction or retention may have removed
+    /// batches there: the sequence number of the link's next batch says how many of their records were the
+    /// link's.
     ///
     /// # Errors
     /// The offset of a batch of the link that is not the next one by any account.
@@ -545,7 +559,8 @@ impl OffsetMapping {
             self.abandon_count(side);
         }
         if at < end || !removed.is_empty() {
-            // Nothing says whose these were, and the log lacks them: if they were the link's, they are written again.
+            // Nothing says whose these were, and the log lacks them: if they were the link's, they are
+            // written again.
             self.skip(side, at..end);
             if let Some(author) = self.author(side) {
                 self.set_author(side, author.renewed());
@@ -609,8 +624,8 @@ impl OffsetMapping {
         self.revision += 1;
     }
 
-    /// Forgets what both sides have deleted. A record that one side still has keeps its counterpart, so that a consumer there finds
-    /// it out of range instead of skipping it unawares.
+    /// Forgets what both sides have deleted. A record that one side still has keeps its counterpart, so that
+    /// a consumer there finds it out of range instead of skipping it unawares.
     pub fn trim(&mut self, log_start: Both<i64>) {
         let start = |side: Side| {
             log_start[side]
@@ -670,7 +685,8 @@ impl OffsetMapping {
         let mut offsets = Both::<Range<i64>>::default();
         (offsets[side], offsets[side.other()]) = (strays.start..to, copies);
         if records > 0 {
-            // The range may begin with aborted records. A batch of a partition that keeps its offsets has no gaps.
+            // The range may begin with aborted records. A batch of a partition that keeps its offsets has no
+            // gaps.
             let mut batch = offsets.clone();
             batch[side].start = to - records;
             self.note_offsets(&batch);

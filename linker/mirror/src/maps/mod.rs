@@ -1,8 +1,8 @@
 //! The offset maps of one family, kept beside the journal in a log of their own.
 //!
-//! A partition has an offset map as soon as the link writes it as an ordinary producer: to a Kafka target, or back to the source.
-//! [`OffsetMapping`] is the map of one partition; the mirror extends it, translation and diff read it. An entry of the log contains the
-//! changes since the previous entry, a few bytes per run.
+//! A partition has an offset map as soon as the link writes it as an ordinary producer: to a Kafka target, or
+//! back to the source. [`OffsetMapping`] is the map of one partition; the mirror extends it, translation and
+//! diff read it. An entry of the log contains the changes since the previous entry, a few bytes per run.
 
 mod mapping;
 #[cfg(test)]
@@ -20,6 +20,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use towpath_env::Env;
+use towpath_linker_base::state::journal::Journal;
 use towpath_offset_map::{Incarnation, PartitionMap, SourceOffset, TopicId};
 use towpath_shared_log::{Appended, SharedLog};
 use towpath_wire::client::TopicPartition;
@@ -52,6 +53,8 @@ pub struct Maps {
     next: tokio::sync::Mutex<u64>,
     wanted: Notify,
     saves: watch::Sender<()>,
+    /// The journal of the service that writes the maps, and the family's name.
+    owner: Option<(Journal, String)>,
 }
 
 /// An entry of the log, or a checkpoint.
@@ -78,8 +81,16 @@ impl Maps {
     pub async fn read(store: Arc<dyn ObjectStore>, family: &str, env: &Env) -> Result<Maps, LinkerError> {
         let log = SharedLog::open(store, &format!("linker/maps/{family}"), env.clone()).await?;
         let (pairings, next, wanted, saves) = Default::default();
-        let maps =
-            Maps { log, env: env.clone(), instance: env.uuid().to_string(), pairings, next, wanted, saves };
+        let maps = Maps {
+            log,
+            env: env.clone(),
+            instance: env.uuid().to_string(),
+            pairings,
+            next,
+            wanted,
+            saves,
+            owner: None,
+        };
         let mut next = maps.next.lock().await;
         if let Some((upto, body)) = maps.log.latest_checkpoint().await? {
             maps.load(upto, &body)?;
@@ -90,14 +101,18 @@ impl Maps {
         Ok(maps)
     }
 
-    /// Takes the log over: whoever wrote it before saves nothing more, and so sends nothing that this service could not account for.
+    /// Takes the log over: whoever wrote it before saves nothing more, and so sends nothing that this service
+    /// could not account for.
     ///
     /// # Errors
     /// As [`Maps::read`].
-    pub async fn claim(&self) -> Result<(), LinkerError> {
+    pub async fn claim(&self, journal: &Journal) -> Result<(), LinkerError> {
         let mut next = self.next.lock().await;
+        journal.check_superseded().await?;
         while self.log.append_at(*next, self.encode(Vec::new())?).await? == Appended::Taken {
             self.catch_up(&mut next).await?;
+            // The other writer may be this service's successor.
+            journal.check_superseded().await?;
         }
         *next += 1;
         Ok(())
@@ -136,6 +151,18 @@ impl Maps {
     /// Asks for a save soon: records wait for it.
     pub fn want_saved(&self) {
         self.wanted.notify_one();
+    }
+
+    pub fn owned_by(self, journal: &Journal, family: &str) -> Maps {
+        Maps { owner: Some((journal.clone(), family.to_owned())), ..self }
+    }
+
+    /// Whether another service may be writing in the opposite direction, which is possible once the producers
+    /// have moved. This service would take those records for new ones, and mirror them back.
+    pub fn may_have_rival(&self) -> bool {
+        let Some((journal, family)) = &self.owner else { return false };
+        journal.may_be_superseded()
+            && journal.with(|recorded| recorded.families.get(family).is_some_and(|it| it.producers.is_some()))
     }
 
     /// Changes with each save.

@@ -112,7 +112,8 @@ fn among_endless_strays_a_group_repeats_less_than_it_lags() {
     }
 }
 
-/// A map of a partition that is written back, whose offsets 0 and 1 hold an aborted transaction and have been padded.
+/// A map of a partition that is written back, whose offsets 0 and 1 hold an aborted transaction and have been
+/// padded.
 fn padded() -> OffsetMapping {
     let mut mapping = mapping();
     mapping.set_author(Source, AUTHOR);
@@ -229,7 +230,11 @@ async fn maps_are_read_as_they_were_saved_and_only_the_last_service_saves() {
     let (ours, read) = (shared.lock().clone(), successor.of_topic("views").unwrap().lock().clone());
     assert!(ours.map.runs().len() > 200 && ours.map.to_bytes().len() < 4 * ours.map.runs().len());
     assert_eq!((read.map, read.notes), (ours.map, ours.notes));
-    successor.claim().await.unwrap();
+    let journals = Arc::new(InMemory::new());
+    let superseded = Journal::open(journals.clone(), Env::seeded(1, 0), "first").await.unwrap();
+    let journal = Journal::open(journals, Env::seeded(2, 0), "second").await.unwrap();
+    successor.claim(&journal).await.unwrap();
+    assert!(matches!(maps.claim(&superseded).await, Err(LinkerError::Superseded { .. })));
     shared.lock().skip(Source, 9_000..9_001);
     assert!(matches!(maps.save().await, Err(LinkerError::Superseded { .. })));
     let mapping = shared.lock();

@@ -83,6 +83,10 @@ impl<'a> Heartbeats<'a> {
             if self.link.journal.check_ownership().is_err() {
                 continue;
             }
+            if self.link.journal.may_be_superseded() {
+                self.target.keep_session().await;
+                continue;
+            }
             let (group, target) = (&self.group.name, &self.link.target.name);
             match self.target.keep(self.journal.record().state.is_at_rest()).await {
                 Ok(false) => {}

@@ -1,6 +1,7 @@
 //! Restores a group to the state in the journal, after a restart or after its fence has expired.
 
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Effect, GroupMove, GroupState, Next, resume};
@@ -9,10 +10,33 @@ use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 use crate::moves::steps::executor::Executor;
 
+/// [`resume`], apart from the safeguard that a simulation has switched off.
+fn resume_unless_switched_off(mut record: GroupMove, now_ms: i64) -> Next {
+    if record.state == GroupState::Recorded && Safeguard::RecordDurable.is_off() {
+        record.state = GroupState::FinalOffsets;
+        record.finals.clear();
+    }
+    if Safeguard::ShareKept.is_off() {
+        record.share_before = None;
+    }
+    let (_, mut next) = resume(&record, now_ms);
+    let safeguard = if next.record.state == GroupState::Undoing {
+        Safeguard::UndoAfterCrash
+    } else {
+        Safeguard::FinishAfterCrash
+    };
+    if !record.state.is_at_rest() && safeguard.is_off() {
+        next.effects.clear();
+    }
+    next
+}
+
 impl LinkedGroup {
     /// Makes the group this link's at the target and ends what a crash left half done.
     pub async fn recover(&self) -> Result<(), LinkerError> {
-        if let Some(recorded) = self.producers().decided(&self.record(), self.link.env.now_ms()) {
+        if let Some(recorded) = self.producers().decided(&self.record(), self.link.env.now_ms())
+            && Safeguard::JointOutcome.is_on()
+        {
             self.journal.append(Entry::Group(Box::new(recorded))).await?;
         }
         let record = self.record();
@@ -20,7 +44,7 @@ impl LinkedGroup {
             return Ok(());
         }
         self.target.declare(&record).await?;
-        let (_, next) = resume(&record, self.link.env.now_ms());
+        let next = resume_unless_switched_off(record.clone(), self.link.env.now_ms());
         let mut run = self.run();
         // The journal is written first, so a crash may have left the last change out of the evidence.
         let told = self.link.ledger.last_group_state(&self.group.name);
@@ -50,7 +74,8 @@ impl LinkedGroup {
         self.settle_evidence(&mut run).await;
     }
 
-    /// Takes over the fence, or sets a new one. Members that consumed on the source meanwhile raise an alarm in the status.
+    /// Takes over the fence, or sets a new one. Members that consumed on the source meanwhile raise an alarm
+    /// in the status.
     pub async fn adopt_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let next = Next { record: self.record(), effects: vec![Effect::AdoptFence] };
         let adopted = Executor::new(self, run).carry_out(next).await;

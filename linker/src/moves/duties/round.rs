@@ -40,7 +40,7 @@ impl<'a> Rounds<'a> {
         if group.link.journal.check_ownership().is_err() {
             return;
         }
-        if record.state.is_over() {
+        if record.state.is_over() || group.link.journal.may_be_superseded() {
             return status.poll().await;
         }
         for (actor, body) in group.findings.take_evidence() {

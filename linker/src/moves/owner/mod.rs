@@ -6,6 +6,7 @@ mod complete;
 mod move_group;
 mod release;
 mod result;
+mod suspension;
 mod target_lost;
 mod unknown_move;
 
@@ -109,6 +110,7 @@ impl Owner {
     /// Runs until `stop`. A command that is in progress then ends at its next step, and resumes from the
     /// journal at the next start.
     pub async fn run(mut self, stop: CancellationToken) {
+        let link = self.group.link.clone();
         let group_stop = self.group.stop.clone();
         let mut running = std::pin::pin!(async {
             let stopped = async {
@@ -120,7 +122,7 @@ impl Owner {
         // This guard is dropped before `running`, so the caller of a cancelled command sees the group as
         // stopped.
         let _ended = group_stop.clone().drop_guard();
-        running.as_mut().await;
+        suspension::run_unless_replaced(&link.env, &link.journal, running.as_mut()).await;
     }
 
     async fn serve(&mut self) {

@@ -1,10 +1,11 @@
-//! Counts the records that a move can have delivered twice: those between the final offsets and the ends of the partitions after the
-//! members had stopped, unless the members committed and stopped in order.
+//! Counts the records that a move can have delivered twice: those between the final offsets and the ends of
+//! the partitions after the members had stopped, unless the members committed and stopped in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_linker_base::error::Side;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::holder::opaque_assignor;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::ends;
@@ -48,7 +49,8 @@ impl<'a> RedeliveryCounter<'a> {
         }
     }
 
-    /// The high watermarks on the side that a stopped group leaves. Missing partitions are read after the switch.
+    /// The high watermarks on the side that a stopped group leaves. Missing partitions are read after the
+    /// switch.
     pub(super) async fn ends_at_stop(self, record: &GroupMove, bounds: &[PartitionBounds]) -> HighWatermarks {
         let partitions: Vec<_> =
             bounds.iter().map(|at| TopicPartition::new(at.topic.as_str(), at.partition)).collect();
@@ -62,11 +64,12 @@ impl<'a> RedeliveryCounter<'a> {
         basis: RedeliveryBasis,
         known: HighWatermarks,
     ) -> Option<Redelivery> {
-        if basis == RedeliveryBasis::Adopted {
+        if basis == RedeliveryBasis::Adopted || Safeguard::RedeliveryCounted.is_off() {
             return Some(Redelivery { records_max: 0, basis, committed_lag: None });
         }
         let mut uncommitted = self.uncommitted(record, leaving(record), known).await?;
-        // Forwarded members fetch from the target, which is ahead of the source once the producers have moved.
+        // Forwarded members fetch from the target, which is ahead of the source once the producers have
+        // moved.
         if self.group.is_rolling() && leaving(record) == Side::Source {
             for (id, on_target) in self.uncommitted(record, Side::Target, HighWatermarks::new()).await? {
                 uncommitted.entry(id).and_modify(|count| *count = on_target.max(*count));
@@ -84,7 +87,8 @@ impl<'a> RedeliveryCounter<'a> {
         Some(Redelivery { records_max, basis, committed_lag })
     }
 
-    /// A direct write has another place in each log, so a group may resume before records that it has consumed.
+    /// A direct write has another place in each log, so a group may resume before records that it has
+    /// consumed.
     fn repeated_for_direct_writes(self, record: &GroupMove) -> u64 {
         let side = leaving(record);
         let repeated = |at: &FinalPosition| {
@@ -152,8 +156,8 @@ pub(super) fn committing_assignments(members: &Members) -> Vec<Vec<TopicPartitio
     members.live.iter().map(|member| member.assigned.clone()).collect()
 }
 
-/// False for the clients that are known to redeliver records in an ordinary rebalance: Java's auto-commit with `cooperative-sticky`,
-/// kafka-go and Faust. A rebalance hides the assignor.
+/// False for the clients that are known to redeliver records in an ordinary rebalance: Java's auto-commit
+/// with `cooperative-sticky`, kafka-go and Faust. A rebalance hides the assignor.
 fn commits_on_revocation(members: &Members) -> bool {
     !matches!(members.protocol.as_str(), "" | "cooperative-sticky")
         && opaque_assignor(members).is_none()

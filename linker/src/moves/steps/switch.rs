@@ -1,6 +1,8 @@
-//! The steps that change a group's route on the target, and give the group its final offsets on the side that it enters.
+//! The steps that change a group's route on the target, and give the group its final offsets on the side that
+//! it enters.
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::{from_wire, positions_of, target_offsets};
 use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Position, Route};
@@ -76,17 +78,19 @@ impl LinkedGroup {
         frozen: &mut Vec<GroupMember>,
     ) -> Result<Guarded, LinkerError> {
         let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
-        if let Membership::Gone(why) = self.source.stands(hold).await? {
+        if let Membership::Gone(why) = self.source.stands(hold).await?
+            && Safeguard::FenceConfirmed.is_on()
+        {
             run.step(format!("the fence on the source expired: {why}"));
             return Ok(Guarded::FenceGone);
         }
         let moving: Vec<FinalPosition> =
             record.finals.iter().filter(|at| record.moves(at.partition)).cloned().collect();
         let offsets = target_offsets(&moving);
-        let mut set = offsets.clone();
+        let mut set = if Safeguard::FinalsOnTarget.is_on() { offsets.clone() } else { Vec::new() };
         set.extend(self.left_over(record).await?);
         let from = if record.share_before.is_some() { Route::Target } else { Route::Draining };
-        run.tell_parking(Side::Target, self.target.parking());
+        run.report_parking(Side::Target, self.target.parking());
         let state = self.target.switch(record, from, Route::Target, set).await?;
         run.pause.opened();
         self.report_adoption(run, &state, std::mem::take(frozen));
@@ -135,7 +139,7 @@ impl LinkedGroup {
     ) -> Result<Guarded, LinkerError> {
         let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
         match self.source.commit_finals(hold, &record.finals).await? {
-            Membership::Stands => Ok(Guarded::Done),
+            Membership::Present => Ok(Guarded::Done),
             Membership::Gone(why) => {
                 run.step(format!("the fence on the source expired: {why}"));
                 Ok(Guarded::FenceGone)
