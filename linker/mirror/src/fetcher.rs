@@ -276,7 +276,7 @@ impl Fetcher<'_> {
                 turns.checked(&placed.replicator.id, placed.leader_epoch, is_intact);
             }
         }
-        if may_redirect && !was_redirected && !requested[0].at.alone {
+        if may_redirect && !was_redirected && throttled.is_zero() && !requested[0].at.alone {
             turns.not_offered(started);
         }
         let bytes = self.deliver(requested, responses).await;

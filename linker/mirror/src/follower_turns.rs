@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use towpath_wire::client::TopicPartition;
 
-/// The time between two redirected fetches near the end of the log. It also lets the followers learn the high watermark.
+/// The time between two redirected fetches near the end of the log. A follower learns the high watermark with
+/// the next batch, or else after `replica.fetch.wait.max.ms` (500 ms). The mirror does not wait for that, so
+/// the leader serves the last batch before a pause.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many empty responses, the partitions count as idle.
 const EMPTY_POLLS_MAX: u32 = 4;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -26,6 +27,8 @@ use uuid::Uuid;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the leader is read instead of a follower that has failed, or whose batches were unusable.
 const LEADER_ONLY_FOR: Duration = Duration::from_secs(30);
+/// An older idle connection is replaced, because a NAT or a load balancer may have dropped it silently.
+const IDLE_MAX: Duration = Duration::from_secs(120);
 
 /// A partition as a request names it. Depending on the version, either the topic's name or its ID is empty.
 type Key = (TopicName, Uuid, i32);
@@ -38,9 +41,10 @@ pub struct Followers {
 
 #[derive(Default)]
 struct State {
-    connections: HashMap<i32, Arc<Connection>>,
+    /// By broker ID, with the time of the last use.
+    connections: HashMap<i32, (Arc<Connection>, Duration)>,
     paused_until: Duration,
-    /// The partitions whose batches were unusable, with the time of the next attempt.
+    /// The partitions that a follower could not serve, with the time of the next attempt.
     leader_only: HashMap<Key, Duration>,
 }
 
@@ -111,7 +115,10 @@ impl Followers {
         let follower_bytes = (record_bytes(&response) - direct_bytes) as u64;
 
         if !routes.leader.is_empty() {
-            let part = part_of(&request, room(&request, &response), |key| routes.leader.contains(key));
+            // The followers' backlogs must not starve these partitions, so the response may exceed its
+            // limit by a quarter.
+            let bytes_max = room(&request, &response).max(request.max_bytes / 4);
+            let part = part_of(&request, bytes_max, |key| routes.leader.contains(key));
             replace(&mut response, &routes.leader, leader(part).await?);
         }
         Ok(Spliced { response, was_redirected, follower_bytes })
@@ -171,12 +178,13 @@ impl Followers {
         request: FetchRequest,
         version_max: i16,
     ) -> Result<FetchResponse, ClientError> {
+        let now = client.env().elapsed();
         let known = self.state.lock().connections.get(&broker).cloned();
         let connection = match known {
-            Some(connection) if connection.is_usable() => connection,
+            Some((connection, used_at)) if connection.is_usable() && now < used_at + IDLE_MAX => connection,
             _ => client.connection_with(To::Broker(broker), &self.config).await?,
         };
-        self.state.lock().connections.insert(broker, connection.clone());
+        self.state.lock().connections.insert(broker, (connection.clone(), now));
         let response = connection.send_up_to(request, version_max).await?;
         ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
         Ok(response)
@@ -196,6 +204,15 @@ impl Followers {
         response: &mut FetchResponse,
         now: Duration,
     ) -> Vec<Key> {
+        for (key, copy) in partitions(fetched) {
+            // OFFSET_NOT_AVAILABLE only means that the follower's high watermark lags.
+            if let Some(error) = ResponseError::try_from_code(copy.error_code)
+                && error != ResponseError::OffsetNotAvailable
+            {
+                tracing::info!(partition = ?key, ?error, "the follower rejects the fetch; reading from the leader");
+                self.state.lock().leader_only.insert(key, now + LEADER_ONLY_FOR);
+            }
+        }
         let may_be_full = wanted.len() > 1 && record_bytes(fetched) > 0;
         let copies: HashMap<_, _> = partitions(fetched)
             .filter(|(_, copy)| copy.error_code == 0 && copy.diverging_epoch.epoch < 0)
@@ -305,7 +322,6 @@ fn room(request: &FetchRequest, response: &FetchResponse) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::ResponseError;
     use kafka_protocol::messages::BrokerId;
     use kafka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse};
     use towpath_wire::batch::BatchBuilder;

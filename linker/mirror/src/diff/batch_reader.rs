@@ -21,7 +21,10 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_env::simulation::block_on;
 use towpath_plans::diff::RecordRef;
-use towpath_wire::client::{Client, ClientConfig, ClientError, FetchConnections, To, TopicPartition};
+use towpath_wire::client::{
+    Capability, Client, ClientConfig, ClientError, FetchConnections, To, TopicPartition,
+};
+use towpath_wire::private::MIRROR_APPEND;
 
 use super::client::reader_name;
 use super::decode::{Batch, Input, Undecodable};
@@ -105,6 +108,12 @@ impl Fetched {
     }
 }
 
+struct Leader {
+    broker: i32,
+    /// Without the epoch (-1), a former leader would keep responding as a follower (KIP-392).
+    epoch: i32,
+}
+
 type Visit<'a> = dyn FnMut(Read<'_>) -> Result<(), ReadError> + 'a;
 
 /// Why the reader does not continue with a partition.
@@ -125,8 +134,8 @@ pub(super) struct BatchReader {
     committed: bool,
     env: Env,
     runtime: Handle,
-    /// The leaders' broker IDs, by topic and partition.
-    leaders: HashMap<String, HashMap<i32, i32>>,
+    /// By topic and partition.
+    leaders: HashMap<String, HashMap<i32, Leader>>,
     /// By broker ID, with the time of the last use.
     connections: HashMap<i32, (FetchConnections, Duration)>,
     followers: Followers,
@@ -326,7 +335,7 @@ impl BatchReader {
             .retain(|_, (connection, used_at)| connection.main().is_usable() && now < *used_at + IDLE_MAX);
         for one in wanted {
             match self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition)) {
-                Some(leader) => queues.entry(*leader).or_default().push_back(one),
+                Some(leader) => queues.entry(leader.broker).or_default().push_back(one),
                 None => drop(self.leaders.remove(&one.id.topic)),
             }
         }
@@ -352,8 +361,13 @@ impl BatchReader {
         let topics = wanted.iter().map(|one| one.id.topic.as_str());
         let unknown: BTreeSet<&str> = topics.filter(|topic| !self.leaders.contains_key(*topic)).collect();
         if !unknown.is_empty() {
+            // The bundled broker has no followers.
+            let sends_epochs = client.offers(Capability::LeaderEpochs) && !client.supports(MIRROR_APPEND, 0);
             for (name, topic) in client.metadata(&Vec::from_iter(unknown)).await?.topics {
-                let leaders = topic.partitions.iter().filter_map(|one| Some((one.index, one.leader?)));
+                let leaders = topic.partitions.iter().filter_map(|one| {
+                    let epoch = if sends_epochs { one.leader_epoch } else { -1 };
+                    Some((one.index, Leader { broker: one.leader?, epoch }))
+                });
                 self.leaders.insert(name, leaders.collect());
             }
             self.timeout = TIMEOUT + client.round_trip(&To::Any).await? * TIMEOUT_ROUND_TRIPS;
@@ -371,7 +385,9 @@ impl BatchReader {
         let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
         for one in wanted {
             let estimated_bytes = i32::try_from(one.estimated_bytes).unwrap_or(i32::MAX);
+            let leader = self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition));
             let partition = FetchPartition::default()
+                .with_current_leader_epoch(leader.map_or(-1, |leader| leader.epoch))
                 .with_partition(one.id.partition)
                 .with_fetch_offset(one.offsets.start)
                 .with_partition_max_bytes(estimated_bytes.clamp(FETCH_PARTITION_BYTES_MAX, share));
