@@ -111,11 +111,8 @@ async fn prepare(service: &Arc<Service>, family: &Family) -> Result<()> {
         return Ok(());
     }
     // A scan waits for operations, and a visitor should see the whole estate early.
-    until("a scan finds the groups", STEP_MAX, async || {
-        let Ok(scan) = service.scans().latest_scan("legacy") else { return Ok(None) };
-        Ok(scan.proposal.families.iter().any(|family| !family.groups.is_empty()).then_some(()))
-    })
-    .await?;
+    until("the first scan", STEP_MAX, async || Ok(service.scans().latest_scan("legacy").ok().map(drop)))
+        .await?;
     done(service.link("plan.yaml", &family.plan(), &request("begin the migration")).await?).await?;
     all_groups("the consumers arrive on the target", |group| {
         group.source_members > 0
