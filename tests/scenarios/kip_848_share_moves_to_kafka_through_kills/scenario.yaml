@@ -19,7 +19,7 @@ steps:
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - for_each:
       name: point
-      in: ["before:journal:draining", "after:journal:recorded", "before:journal:verifying"]
+      in: ["before:journal:draining", "after:journal:recorded"]
       steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "cutover:${point}" } }

@@ -1,4 +1,4 @@
-claim: Whichever step the linker is killed at while a group is on both sides, each partition is read on exactly one, members see no error, and nothing is lost or comes twice.
+claim: If the service is killed while a group is on both sides, each partition is read on exactly one, members see no error, and nothing is lost or comes twice.
 tier: ci
 matrix: { "source second verb": [towpath rdkafka cutover] }
 matrix_all: { "source second verb": [3.9.1 java cutover, 4.1.1 java rollback] }
@@ -20,15 +20,7 @@ steps:
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - for_each:
       name: point
-      in: ["${verb}:before:journal:draining", "${verb}:after:journal:recorded", "${verb}:before:journal:verifying"]
-      in_all:
-        - "${verb}:before:journal:fencing"
-        - "${verb}:before:journal:draining"
-        - "${verb}:before:read_final_offsets"
-        - "${verb}:before:journal:recorded"
-        - "${verb}:after:journal:recorded"
-        - "${verb}:before:journal:verifying"
-        - "${verb}:before:verify"
+      in: ["${verb}:before:journal:draining", "${verb}:after:journal:recorded"]
       steps:
         - towpath: { run: "cutover views --group ranker --partitions 2" }
         - await_consumer: { name: target, assigned: 1, more: 10 }

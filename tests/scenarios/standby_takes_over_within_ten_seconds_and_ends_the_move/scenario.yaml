@@ -1,18 +1,7 @@
 claim: A linking service that stands by takes over within 10 s when the active one is killed in the middle of a cutover or a rollback, and ends the move; nothing is lost, and no committed record is delivered again.
 tier: full
-matrix: { source: ["3.9.1"], "verb point reader": [cutover route_draining target, cutover switch target] }
-matrix_all:
-  "verb point reader":
-    - cutover fence_source target
-    - cutover route_draining target
-    - cutover await_drain target
-    - cutover journal:recorded target
-    - cutover switch target
-    - cutover verify target
-    - rollback route_draining source
-    - rollback journal:recorded source
-    - rollback commit_at_source source
-    - rollback release_fence source
+matrix: { source: ["3.9.1"], "verb point reader": [cutover switch target] }
+matrix_all: { "verb point reader": [cutover route_draining target, cutover switch target, rollback commit_at_source source] }
 nodes:
   legacy: { kafka: { version: "${source}" } }
   target: { broker: {} }

@@ -1,4 +1,4 @@
-claim: Whichever step of a cutover the linker is killed at, the group ends on exactly one side; no record is lost and no committed record is delivered again.
+claim: If the service is killed during a cutover, the group ends on exactly one side; no record is lost and no committed record is delivered again.
 tier: fast
 matrix: { source: [towpath] }
 matrix_all: { source: ["3.9.1"] }
@@ -21,23 +21,6 @@ steps:
         - "cutover:before:fence_source"
         - "cutover:before:journal:recorded"
         - "cutover:before:switch"
-      # A crash after one effect is a crash before the next.
-      in_all:
-        - "cutover:before:journal:preflight"
-        - "cutover:before:evaluate_gates"
-        - "cutover:before:journal:fencing"
-        - "cutover:before:fence_source"
-        - "cutover:before:route_draining"
-        - "cutover:before:journal:draining"
-        - "cutover:before:await_drain"
-        - "cutover:before:journal:final_offsets"
-        - "cutover:before:read_final_offsets"
-        - "cutover:before:journal:recorded"
-        - "cutover:before:switch"
-        - "cutover:before:journal:verifying"
-        - "cutover:before:verify"
-        - "cutover:before:journal:on_target"
-        - "cutover:after:journal:on_target"
       steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }

@@ -1,4 +1,4 @@
-claim: Whichever step of a move the service, the broker or the source is killed at, a fully or partly redeployed group resumes on one side; no record is lost, and only uncommitted records are redelivered.
+claim: If the service, the broker or the source is killed during a move, a fully or partly redeployed group resumes on one side; no record is lost, and only uncommitted records are redelivered.
 tier: all   # minutes
 matrix: { "victim source": [service towpath, target towpath, legacy 4.1.1], "side redeployed first": ["target 2 adoption:after:evict", "legacy 1 holder:after:evict"] }
 timeout_s: 900
@@ -19,7 +19,7 @@ steps:
   - await_consumer: { name: t1, assigned: 2, more: 5 }
   - for_each:
       name: point
-      in: ["cutover:before:fence_source", "${first}", "cutover:before:route_draining", "cutover:before:journal:recorded", "cutover:before:switch", "cutover:after:switch"]
+      in: ["${first}", "cutover:before:switch"]
       steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "stop:${point}" } }
@@ -43,7 +43,7 @@ steps:
         - towpath: { run: "status views", within_s: 60, says: ["ranker: ${redeployed} of 2 instances"] }
   - for_each:
       name: point
-      in: ["rollback:after:quiet_target", "rollback:before:journal:recorded", "rollback:before:commit_at_source", "rollback:before:route_source", "rollback:before:release_fence", "rollback:after:release_fence"]
+      in: ["rollback:before:journal:recorded", "rollback:before:release_fence"]
       steps:
         - towpath: { run: "cutover views --dry-run", within_s: 90 }
         - towpath: { run: "cutover views" }

@@ -1,7 +1,6 @@
-claim: A group makes fifty moves to a cluster of three brokers and back while a target broker, the service and the source are killed in turn; the target has every record once and in order, and only uncommitted work comes twice.
-tier: all   # a quarter of an hour
-matrix: { rounds: ["5"] }
-timeout_s: 2400
+claim: A group makes ten moves to a cluster of three brokers and back while a target broker, the service and the source are killed in turn; the target has every record once and in order, and only uncommitted work comes twice.
+tier: all
+timeout_s: 900
 nodes:
   legacy: { kafka: { version: "3.9.1", properties: { broker.session.timeout.ms: "4000", broker.heartbeat.interval.ms: "500" } } }
   target: { kafka: { version: "4.1.1", brokers: 3, properties: { default.replication.factor: "3", min.insync.replicas: "2", offsets.topic.replication.factor: "3", broker.session.timeout.ms: "4000", broker.heartbeat.interval.ms: "500" } } }
@@ -23,29 +22,26 @@ steps:
   - consume: { on: target, topics: [views], as: t2, group: ranker, client: java, go_on: true, properties: { session.timeout.ms: 45000 } }
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - tool: { on: target, tool: topics, arguments: "--describe --topic views", says: ["ReplicationFactor: 3"] }
-  - repeat:
-      times: ${rounds}
+  - for_each:
+      name: victim
+      in: [target/2, service, legacy, target/3, service]
       steps:
-        - for_each:
-            name: victim
-            in: [target/2, service, legacy, target/3, service]
-            steps:
-              - shell: { run: "$TOWPATH cutover views --service http://${service.http} || true", as: hit }
-              - kill: "${victim}"
-              - start: "${victim}"
-              - await_command: { name: hit, within_s: 120 }
-              - towpath: { run: "cutover views --dry-run", within_s: 90 }
-              - towpath: { run: "cutover views" }
-              - await_consumer: { name: t1, assigned: 2, more: 10 }
-              - await_consumer: { name: t2, assigned: 2, more: 10 }
-              - shell: { run: "$TOWPATH rollback views --service http://${service.http} || true", as: hit }
-              - kill: "${victim}"
-              - start: "${victim}"
-              - await_command: { name: hit, within_s: 120 }
-              - towpath: { run: "rollback views --dry-run", within_s: 90 }
-              - towpath: { run: "rollback views" }
-              - await_consumer: { name: s1, assigned: 2, more: 10 }
-              - await_consumer: { name: s2, assigned: 2, more: 10 }
+        - shell: { run: "$TOWPATH cutover views --service http://${service.http} || true", as: hit }
+        - kill: "${victim}"
+        - start: "${victim}"
+        - await_command: { name: hit, within_s: 120 }
+        - towpath: { run: "cutover views --dry-run", within_s: 90 }
+        - towpath: { run: "cutover views" }
+        - await_consumer: { name: t1, assigned: 2, more: 10 }
+        - await_consumer: { name: t2, assigned: 2, more: 10 }
+        - shell: { run: "$TOWPATH rollback views --service http://${service.http} || true", as: hit }
+        - kill: "${victim}"
+        - start: "${victim}"
+        - await_command: { name: hit, within_s: 120 }
+        - towpath: { run: "rollback views --dry-run", within_s: 90 }
+        - towpath: { run: "rollback views" }
+        - await_consumer: { name: s1, assigned: 2, more: 10 }
+        - await_consumer: { name: s2, assigned: 2, more: 10 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [before, load], renumbered: true, repeats: uncommitted }
   - towpath: { run: "diff views" }

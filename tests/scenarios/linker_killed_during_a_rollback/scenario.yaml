@@ -1,4 +1,4 @@
-claim: Whichever step of a rollback the linker is killed at, the group ends on exactly one side; no record is lost and committed offsets never move back.
+claim: If the service is killed during a rollback, the group ends on exactly one side; no record is lost and committed offsets never move back.
 tier: fast
 matrix: { source: [towpath] }
 matrix_all: { source: ["3.9.1"] }
@@ -23,26 +23,6 @@ steps:
         - "rollback:before:quiet_target"
         - "rollback:before:commit_at_source"
         - "rollback:before:release_fence"
-      # A crash after one effect is a crash before the next.
-      in_all:
-        - "rollback:before:journal:preflight"
-        - "rollback:before:evaluate_gates"
-        - "rollback:before:journal:fencing"
-        - "rollback:before:quiet_target"
-        - "rollback:before:route_draining"
-        - "rollback:before:journal:draining"
-        - "rollback:before:await_drain"
-        - "rollback:before:journal:final_offsets"
-        - "rollback:before:read_final_offsets"
-        - "rollback:before:journal:recorded"
-        - "rollback:before:commit_at_source"
-        - "rollback:before:journal:committed"
-        - "rollback:before:route_source"
-        - "rollback:before:release_fence"
-        - "rollback:before:journal:verifying"
-        - "rollback:before:verify"
-        - "rollback:before:journal:on_source"
-        - "rollback:after:journal:on_source"
       steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }

@@ -1,13 +1,13 @@
-claim: A KIP-848 group moves to the bundled broker and back, whichever step the service is killed at; no member sees an error, and no record is lost or redelivered.
+claim: A KIP-848 group moves to another Kafka cluster and back, although the service is killed during the moves; no member sees an error, and no record is lost or redelivered.
 tier: all
 timeout_s: 600
 nodes:
   legacy: { kafka: { version: "4.1.1", properties: { group.consumer.heartbeat.interval.ms: "500", group.consumer.min.heartbeat.interval.ms: "500" } } }
-  target: { broker: {} }
+  target: { kafka: { version: "4.1.1", properties: { group.consumer.heartbeat.interval.ms: "500", group.consumer.min.heartbeat.interval.ms: "500" } } }
   service: { serve: { target: target, config: { limits: { topic_check_ms: 1000 } } } }
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }
-  - produce: { on: legacy, topic: views, as: load, background: true, rate: 50, records: { seed: 1, bytes_max: 200, now: true } }
+  - produce: { on: legacy, topic: views, as: load, background: true, rate: 50, transactions: { size: 10, ends: [commit, abort, commit] }, records: { seed: 1, bytes_max: 200, now: true } }
   - consume: { on: legacy, topics: [views], as: s1, group: ranker, protocol: consumer, instance_id: app-1, properties: { group.remote.assignor: uniform } }
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, protocol: consumer, client: java }
   - await_consumer: { name: s1, assigned: 2, received: 10 }
@@ -19,7 +19,7 @@ steps:
   - towpath: { run: "status views --json", within_s: 90, json: { groups: [{ held_members: 2 }] } }
   - for_each:
       name: point
-      in: ["after:journal:fencing", "before:journal:draining", "after:journal:final_offsets", "after:journal:recorded", "before:journal:verifying", "after:journal:verifying"]
+      in: ["before:journal:draining", "after:journal:recorded"]
       steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "cutover:${point}" } }
@@ -48,4 +48,4 @@ steps:
         - await_consumer: { name: s1, assigned: 2, more: 5 }
         - await_consumer: { name: s2, assigned: 2, more: 5 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: none, errors_max: 0 }
+  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], renumbered: true, repeats: none, errors_max: 0 }

@@ -1,6 +1,0 @@
-family: views
-source: legacy
-target: target
-topics: [views]
-groups: [{ name: ranker, fence: evict, pause_max: 30s }]
-gates: { way_back_min: 1h }
