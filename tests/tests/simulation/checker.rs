@@ -174,7 +174,9 @@ impl Reported {
                 }
                 Body::Noted { sentence } if sentence.contains(subject.name) => {
                     // An expired hold on a Kafka target is reported without a number.
-                    if sentence.contains("delivered on both clusters") {
+                    if sentence.contains("delivered on both clusters")
+                        && ESTATE.services == Services::ShortHolds
+                    {
                         reported.has_expired_hold = true;
                         reported.repeated += u64::from(u32::MAX);
                     }

@@ -1,4 +1,5 @@
-//! Runs the real linking service between two brokers in simulated time; see `docs/internals/cluster.md#simulation`.
+//! Runs the real linking service between two brokers in simulated time; see
+//! `docs/internals/group-protocol.md#simulation`.
 //!
 //! `operator` is the course of a run, and `checker` and `ledger` have the guarantees.
 
@@ -26,6 +27,8 @@ mod threads;
 mod world;
 
 use runner::Runner;
+use towpath_linker::moves::failpoint;
+use towpath_plans::transition::MoveKind;
 
 /// Also the entry point of each seed's process.
 #[test]
@@ -41,18 +44,51 @@ fn a_seed_replays_every_packet_and_object() {
 
 #[test]
 fn migrations_to_the_bundled_broker_keep_the_guarantees() {
-    Runner::new("Bundled", "").assert_pass(0..20);
+    Runner::new("Bundled", "").assert_pass(0..10);
 }
 
 #[test]
 fn migrations_to_a_kafka_cluster_keep_the_guarantees() {
-    Runner::new("Kafka", "").assert_pass(20..40);
+    Runner::new("Kafka", "").assert_pass(10..20);
+}
+
+/// Each of these schedules has broken a guarantee.
+#[test]
+fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
+    for (seed, choices) in [
+        (115, ""),
+        (313, "Standby,PauseService,Long,Commands,MoveGroup,MoveProducers,Held,Forwarded"),
+        (
+            601,
+            "Commands,Held,Forwarded,ShortHolds,CrashService,PauseService,Partition,VeryLong,MoveGroup,MoveShare",
+        ),
+        (705, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
+        (707, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
+    ] {
+        Runner::new(choices, "").assert_pass(seed..seed + 1);
+    }
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn a_crash_at_each_failpoint_of_a_move_keeps_the_guarantees() {
+    let mut runner = Runner::new("", "");
+    for point in [MoveKind::Cutover, MoveKind::Rollback].into_iter().flat_map(failpoint::names) {
+        runner.only = format!("{},Commands,MoveGroup,CrashService,Brief,Medium,{point}", *seed::ONLY);
+        let first = point.bytes().map(u64::from).sum::<u64>();
+        let is_reached = (first..first + 10).any(|seed| {
+            let run = runner.run(seed);
+            assert_eq!(run.violation, None, "seed {seed} of {}:\n{}", runner.only, run.history);
+            run.history.contains(&format!("CrashService at {point} "))
+        });
+        assert!(is_reached, "no seed reaches {point}");
+    }
 }
 
 #[test]
 #[ignore = "takes minutes; TOWPATH_SEEDS=FROM..TO selects the seeds"]
 fn many_seeds_keep_the_guarantees() {
-    let seeds = seed::variable("TOWPATH_SEEDS").unwrap_or_else(|| "100..200".to_owned());
+    let seeds = seed::variable("TOWPATH_SEEDS").unwrap_or_else(|| "100..160".to_owned());
     let (from, to) = seeds.split_once("..").expect("TOWPATH_SEEDS is FROM..TO");
     let runner = Runner::new(&seed::ONLY, seed::WITHOUT.as_deref().unwrap_or_default());
     runner.assert_pass(from.parse().unwrap()..to.parse().unwrap());

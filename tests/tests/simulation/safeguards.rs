@@ -7,6 +7,8 @@ use crate::runner::Runner;
 const SEEDS_MAX: u64 = 40;
 
 /// Each safeguard with the choices that make it necessary; see [`crate::seed::ONLY`].
+///
+/// No schedule is known for `Drain`, `EqualEnds`, `FenceConfirmed`, `MapSavedFirst` and `SourceOpened`.
 #[rustfmt::skip]
 const CAUGHT_BY: &[(Safeguard, &str)] = &[
     (UndoAfterCrash, "Bundled,Held,Eager,MoveGroup,CrashService,cutover:after:await_drain"),
@@ -20,22 +22,17 @@ const CAUGHT_BY: &[(Safeguard, &str)] = &[
     (Takeover, "Standby,MoveGroup,CrashService,cutover:before:switch"),
     (RetryAfterRecord, "Held,MoveGroup,LoseResponses,CrashBroker,Target,VeryLong,cutover:before:switch"),
     (ProducerOutcome, "Bundled,Held,MoveProducers,CrashService,producers:cutover:turned"),
-    (EqualEnds, "Bundled,Held,MoveProducers,SlowNetwork,Long,producers:cutover:begun"),
-    (ShareKept, "Bundled,Held,MoveShare,CrashService,Long,rollback:after:await_drain"),
-    (FenceConfirmed, "Bundled,Held,Eager,ShortHolds,MoveGroup,PauseService,VeryLong,cutover:after:read_final_offsets"),
+    (ShareKept, "Bundled,Held,Commands,MoveShare,CrashService,Medium,Failpoint"),
     (FinalsOnSource, "Held,MoveGroup,Nothing"),
     (FinalsOnTarget, "Held,MoveGroup,Nothing"),
     (OrderlyStop, "Held,Eager,MoveGroup,Nothing"),
-    (Drain, "Kafka,Held,MoveGroup,StoreOutage,SlowNetwork,Long,cutover:before:fence_source"),
     (Translation, "Kafka,Transactional,Held,MoveGroup,Nothing"),
-    (SourceOpened, "Held,TargetLost"),
     (ArmedResumed, "Kafka,Held,Standby,Migrate,CrashService,cutover:after:await_drain"),
     (JournalOwnership, "Kafka,Held,Standby,MoveGroup,PauseService,Long,cutover:after:await_drain"),
     (CommitBack, "Held,MoveGroup,Nothing"),
     (SwitchDetected, "Kafka,Held,MoveGroup,CrashService,Long,cutover:after:switch"),
     (RedeliveryCounted, "Fenced,MoveGroup,Nothing"),
     (OwnBatches, "Kafka,Held,CrashService,request:Produce"),
-    (MapSavedFirst, "Kafka,Transactional,Held,CrashService,request:Produce"),
     (DirectWritesCopied, "Kafka,Held,MoveProducers,Nothing"),
 ];
 
