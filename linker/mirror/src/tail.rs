@@ -188,10 +188,14 @@ impl Mirror {
             }
             None => {
                 let given = self.authors[side].get_or_try_init(|| new_producer(client)).await?;
-                (
-                    vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }],
-                    Some(Author::new(*given)),
-                )
+                let author = Author::new(*given);
+                // Padding needs no producer ID, so a previous service may have written some.
+                let tail = if self.features.keeps_offsets && *from < end {
+                    read_tail(client, id, *from..end, author).await?
+                } else {
+                    vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }]
+                };
+                (tail, Some(author))
             }
         };
         let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return Ok(()) };

@@ -64,6 +64,7 @@ fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
         ),
         (705, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
         (707, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
+        (1312, "Standby,StoreOutage,PauseService,Long,VeryLong"),
     ] {
         Runner::new(choices, "").assert_pass(seed..seed + 1);
     }
