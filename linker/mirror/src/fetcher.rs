@@ -300,7 +300,7 @@ impl Fetcher<'_> {
         let now = self.mirror.env.elapsed();
         let epochs =
             requested.iter().map(|Requested { placed, .. }| (&placed.replicator.id, placed.leader_epoch));
-        self.followers.is_active(now)
+        self.followers.is_active(self.mirror.client(Side::Source))
             && self.mirror.origin() == Side::Source
             && self.mirror.awaited.is_empty()
             && turns.is_due(epochs, now)

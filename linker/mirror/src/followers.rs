@@ -70,8 +70,8 @@ impl Followers {
     }
 
     /// Whether the client has a rack, and no follower has failed recently.
-    pub(crate) fn is_active(&self, now: Duration) -> bool {
-        self.config.rack.is_some() && now >= self.state.lock().paused_until
+    pub(crate) fn is_active(&self, client: &Client) -> bool {
+        self.config.rack.is_some() && client.env().elapsed() >= self.state.lock().paused_until
     }
 
     /// Fetches `request`, which must not belong to a fetch session. `leader` sends a request to the partitions' leader, in a
@@ -87,7 +87,7 @@ impl Followers {
         leader: impl Fn(FetchRequest) -> F,
     ) -> Result<Spliced, ClientError> {
         let now = client.env().elapsed();
-        if !self.is_active(now) {
+        if !self.is_active(client) {
             return Ok(Spliced {
                 response: leader(request).await?,
                 was_redirected: false,

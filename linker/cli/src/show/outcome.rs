@@ -315,7 +315,7 @@ mod tests {
         }))] }));
         let text = text(&view("cutover", 0, None, outcome), false);
         fits(&text);
-        for part in ["> 48.0 s", "from the last observed commit; the group was not seen resuming"] {
+        for part in ["> 48.0 s", "from the last observed commit and not ended when last observed"] {
             assert!(text.contains(part), "{text}");
         }
     }
