@@ -295,7 +295,8 @@ impl Fetcher<'_> {
         }))
     }
 
-    /// Moves wait only for leaders. That includes the write-back, on which every rollback depends.
+    /// A slow follower must not delay a move. The fetcher therefore reads from the leader while a move waits,
+    /// and always for the write-back, on which a rollback depends.
     fn may_redirect(&self, turns: &FollowerTurns, requested: &[Requested]) -> bool {
         let now = self.mirror.env.elapsed();
         let epochs =
@@ -419,7 +420,7 @@ impl Fetcher<'_> {
         (requested, deferred_by)
     }
 
-    /// Before topics are read by name: removes those from `asked` whose ID at this broker is not the mirrored
+    /// Before topics are read by name: removes each topic whose ID at this broker is not the mirrored
     /// one. A topic that was re-created under the same name would otherwise be mirrored as if it were the old
     /// one.
     async fn identify(

@@ -4,6 +4,7 @@
 //! plan. This file arms, resumes and ends it, and [`groups`] moves each group when the group is ready.
 //!
 //! A migration (`towpath migrate`) is an armed move with several [`stages`]; [`start`] creates it.
+//! The CLI links the plans first, in `linker/cli/src/commands/migrate.rs`. A migration never runs `complete`.
 //!
 //! [`waves`] schedules the groups of every move of a whole family, armed or not.
 

@@ -1,5 +1,6 @@
-//! Runs the stages of a migration. The next stage follows from the journal, so a restart, a new plan and a
-//! person's own moves need no recovery.
+//! Runs the stages of a migration. The current stage is not stored: it is the first stage with a part that
+//! has not moved, according to the journal. After a restart, each group's task recovers its own move, and the
+//! migration retries a move that was undone. The counts of failed attempts start again at zero.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

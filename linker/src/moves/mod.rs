@@ -4,6 +4,9 @@
 //! runs [`steps`], which share a [`run`]. Between commands the owner does the group's [`duties`]. All of
 //! these act on a [`group::LinkedGroup`]: [`source_side`] stops the group on the source and releases it, and
 //! [`observe`] gathers what the gates evaluate.
+//!
+//! Here, "the fence" is any [`towpath_plans::transition::HoldKind`]. Usually it is the holder, a group leader
+//! that assigns no partitions. A `share` is the partition count of a partial cutover, unrelated to KIP-932.
 
 mod batching;
 mod duties;

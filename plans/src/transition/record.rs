@@ -58,7 +58,8 @@ pub enum GroupState {
     OnSource,
     /// Gates are evaluated. Nothing has changed yet.
     Preflight,
-    /// The side that the group leaves is being fenced.
+    /// The members on the side that the group leaves are being stopped. Usually they commit, revoke their
+    /// partitions, and stay in the group.
     Fencing,
     /// The fence is in place, and the mirror is catching up with the records from before the fence.
     Draining,
@@ -67,6 +68,7 @@ pub enum GroupState {
     /// The point of no return: the final offsets are in the journal, and the switch is in progress.
     Recorded,
     /// Rollback only: the fence member has committed the final offsets on the source, and is leaving.
+    /// Recovery does not repeat the commit, because the consumers may already have resumed.
     Committed,
     /// The group may consume on its new side. Its offsets and first commits are being checked.
     Verifying,
@@ -150,7 +152,7 @@ impl std::fmt::Display for GroupState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Route {
-    /// On the source; members at the target are held.
+    /// On the source. Members on the target are held, or forwarded to the source with `redeploy: rolling`.
     Source,
     /// On neither side.
     Draining,
@@ -365,7 +367,8 @@ pub enum MoveConclusion {
     },
 }
 
-/// The journal's record of one group. It contains everything needed to finish or undo a move after a crash.
+/// The journal's record of one group, from which a move is finished or undone after a crash. A joint move
+/// with the producers also depends on their record; see [`super::ProducersMove::decided`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupMove {
     /// The name of the family.

@@ -20,6 +20,9 @@ const STOPPED: &str = "the linking service stopped before the record step";
 /// Decides how to recover after a crash. The returned record must be in the journal before its first
 /// effect. If it equals `record`, it is already there. "Extension" is a cutover that extends a partial one.
 ///
+/// The caller must apply [`super::ProducersMove::decided`] first. If the producers of a joint move have
+/// switched, a group in `FinalOffsets` must follow them, and its move must not be undone.
+///
 /// ```text
 /// OnSource, Completed, Cancelled          at rest   []
 /// OnTarget                                at rest   [AdoptFence]

@@ -32,7 +32,8 @@ fn resume_unless_switched_off(mut record: GroupMove, now_ms: i64) -> Next {
 }
 
 impl LinkedGroup {
-    /// Makes the group this link's at the target and ends what a crash left half done.
+    /// Registers the group with this link on the target. An interrupted move is finished if it had reached
+    /// `Recorded` or if the producers of its joint move have switched. Otherwise, the move is undone.
     pub async fn recover(&self) -> Result<(), LinkerError> {
         if let Some(recorded) = self.producers().decided(&self.record(), self.link.env.now_ms())
             && Safeguard::JointOutcome.is_on()

@@ -131,7 +131,7 @@ impl LinkedGroup {
         }
     }
 
-    /// [`LinkedGroup::until`] for work after the record step, which no abort interrupts.
+    /// [`LinkedGroup::until`] for work that neither an abort nor `pause_max` may interrupt.
     pub async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, StepError> {
         self.until(std::future::pending(), work).await
     }

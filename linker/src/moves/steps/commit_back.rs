@@ -1,5 +1,7 @@
 //! Commits the target's offsets on the source while a step waits and the group consumes on the target. No
 //! round of duties runs during a command, so the step does this part of the round itself.
+//!
+//! The final offsets of a rollback are committed in [`super::switch`].
 
 use std::time::Duration;
 
@@ -62,7 +64,7 @@ impl LinkedGroup {
         // The group still consumes on the target, so a separate run keeps this time out of the move's pause.
         let mut repair = run.for_repair();
         let adopted = self.source.adopt(&mut repair, record).await;
-        // Report evictions even if the adoption failed, because the next poll no longer lists those members.
+        // Report evictions even if fencing failed, because the next poll no longer lists those members.
         for alarm in repair.take_alarms() {
             self.findings.incident("stragglers", alarm.clone());
             run.add_alarms([alarm]);

@@ -71,7 +71,8 @@ impl Executor<'_> {
         }
     }
 
-    /// An interrupt cancels steps that only observe and wait. The other steps always finish.
+    /// An abort or `pause_max` cancels a step that observes, waits, or stops the members. A route change and
+    /// the commit of the final offsets are not cancelled.
     async fn step(&mut self, record: &GroupMove, effect: Effect) -> Result<Option<Event>, StepError> {
         let (group, run, results) = (self.group, &mut *self.run, &mut self.results);
         let hold = record.fence.as_ref().or(results.hold.as_ref());

@@ -34,7 +34,8 @@ impl<'a> Executor<'a> {
         Executor { joint, ..self }
     }
 
-    /// For every other transition.
+    /// For work that evaluates no gates. This includes a move that resumes after a restart, whose earlier
+    /// [`StepResults`] are lost.
     pub fn new(group: &'a LinkedGroup, run: &'a mut Run) -> Executor<'a> {
         Executor::for_move(group, run, Preflight::default())
     }
