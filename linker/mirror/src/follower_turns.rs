@@ -1,7 +1,7 @@
 //! Decides which of a fetcher's requests may be redirected to [`crate::followers`]. Pure.
 //!
-//! A leader that redirects neither waits for records nor checks for truncation. So it serves the first fetch in each of its epochs,
-//! and the long polls of idle partitions. Busy partitions are polled at an interval.
+//! A leader that redirects neither waits for records nor checks for truncation. So it serves the first fetch
+//! in each of its epochs, and the long polls of idle partitions. Busy partitions are polled at an interval.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,11 +1,13 @@
 //! Reads records from the replica in the client's rack (KIP-392), and everything else from the leader.
 //!
-//! Every fetch goes to the leader first. A leader that prefers another replica returns its own log start offset, high watermark and
-//! last stable offset, and no records. The follower's batches are then put into that response. Its offsets and errors are never passed
-//! on: its high watermark lags, and it applies retention and compaction by itself. If its batches are not plainly the next ones, the
-//! partition is fetched from the leader again, without the rack.
+//! Every fetch goes to the leader first. A leader that prefers another replica returns its own log start
+//! offset, high watermark and last stable offset, and no records. The follower's batches are then put into
+//! that response. Its offsets and errors are never passed on: its high watermark lags, and it applies
+//! retention and compaction by itself. If its batches are not plainly the next ones, the partition is fetched
+//! from the leader again, without the rack.
 //!
-//! A leader that redirects does not check `last_fetched_epoch`. The follower does, but only when there are records to fetch.
+//! A leader that redirects does not check `last_fetched_epoch`. The follower does, but only when there are
+//! records to fetch.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
@@ -74,8 +76,9 @@ impl Followers {
         self.config.rack.is_some() && client.env().elapsed() >= self.state.lock().paused_until
     }
 
-    /// Fetches `request`, which must not belong to a fetch session. `leader` sends a request to the partitions' leader, in a
-    /// version up to `version_max`. With a rack, the fetch does not wait for new records.
+    /// Fetches `request`, which must not belong to a fetch session. `leader` sends a request to the
+    /// partitions' leader, in a version up to `version_max`. With a rack, the fetch does not wait for new
+    /// records.
     ///
     /// # Errors
     /// Only those of `leader`.
@@ -195,7 +198,8 @@ impl Followers {
         state.paused_until = state.paused_until.max(client.env().elapsed() + time);
     }
 
-    /// Puts one follower's batches into the leader's `response`. Returns the partitions that the leader must serve.
+    /// Puts one follower's batches into the leader's `response`. Returns the partitions that the leader must
+    /// serve.
     fn splice(
         &self,
         request: &FetchRequest,
@@ -246,7 +250,8 @@ impl Followers {
     }
 }
 
-/// The complete batches within `offsets`. `None` if an offset has no record, or a batch is corrupt or has an old format.
+/// The complete batches within `offsets`. `None` if an offset has no record, or a batch is corrupt or has an
+/// old format.
 fn consecutive_batches(records: &Bytes, offsets: &Range<i64>) -> Option<Bytes> {
     let mut next = offsets.start;
     let mut length = 0;
@@ -269,8 +274,8 @@ fn consecutive_batches(records: &Bytes, offsets: &Range<i64>) -> Option<Bytes> {
     Some(records.slice(..length))
 }
 
-/// Replaces the redirections of `keys` with the leader's second response. A partition that a throttled response omits is removed,
-/// because its redirection would look like an offset gap.
+/// Replaces the redirections of `keys` with the leader's second response. A partition that a throttled
+/// response omits is removed, because its redirection would look like an offset gap.
 fn replace(response: &mut FetchResponse, keys: &HashSet<Key>, second: FetchResponse) {
     for topic in &mut response.responses {
         topic

@@ -1,4 +1,5 @@
-//! The mirror and the diff read from the replica in their rack, and from the leader when that replica fails or a move waits.
+//! The mirror and the diff read from the replica in their rack, and from the leader when that replica fails
+//! or a move waits.
 
 use std::collections::BTreeMap;
 
