@@ -102,5 +102,9 @@ pub(super) async fn at_or_before(
         end = batches.first().map_or(from, |first| first.base_offset().min(from));
         width = width.saturating_mul(2);
     }
+    // Transactions that always overlap leave no boundary inside the log.
+    if search.start <= log.start && search.seen.len() > 1 {
+        return Ok(None);
+    }
     Ok(Some(search.start))
 }

@@ -169,6 +169,7 @@ async fn a_start_does_not_split_a_transaction() {
     let cases = [
         ("views-within", "aA.aa", "aA", 3),
         ("views-overlapping", "..abAcB", "cC", 2),
+        ("views-never-closed", "abAaBb", "AB", 0),
         ("views-long", long.as_str(), "aA", 3),
         ("views-between", "abAB.", "aA", 5),
         // A group that has consumed everything may have committed the marker's offset.
@@ -179,7 +180,11 @@ async fn a_start_does_not_split_a_transaction() {
         for (topic, old, new, _) in cases {
             write_transactions(&estate, topic, old, new).await;
         }
-        estate.link("start: 1h").await.unwrap();
+        let warnings = estate.link("start: 1h").await.unwrap();
+        assert!(
+            warnings.iter().any(|it| it.ends_with("no safe start: views-never-closed-0")),
+            "{warnings:?}"
+        );
         for (topic, _, _, start) in cases {
             assert_eq!(start_of(&estate, topic), start, "{topic}");
         }

@@ -131,15 +131,18 @@ impl Estate {
         assert!(results.values().all(Result::is_ok), "{results:?}");
     }
 
-    async fn link(&self, keys: &str) -> Result<(), String> {
+    /// Returns the warnings.
+    async fn link(&self, keys: &str) -> Result<Vec<String>, String> {
         let plan = format!(
             "family: {FAMILY}\nsource: legacy\ntarget: new\ntopics: [{{ pattern: \"views.*\" }}]\n\
              groups: [{{ name: ranker, pause_max: 20s, uncommitted: earliest }}]\n\
              gates: {{ lag_max: 10m, uncompared_max: 10m, way_back_min: 1h }}\n{keys}\n"
         );
         let operation = self.service.link("plan.yaml", &plan, &request()).await;
-        assert_done(&operation.map_err(|error| error.one_line())?.ended().await);
-        Ok(())
+        let ended = operation.map_err(|error| error.one_line())?.ended().await;
+        assert_done(&ended);
+        let Some(towpath_api::Outcome::Link(outcome)) = ended.outcome else { panic!("{ended:#?}") };
+        Ok(outcome.warnings)
     }
 
     /// Waits until the link has mirrored and compared everything.
