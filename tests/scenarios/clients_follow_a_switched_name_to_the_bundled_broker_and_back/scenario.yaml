@@ -67,6 +67,7 @@ steps:
       repeats_max: 100
       tolerated:
         - { group: kafkajs, on: [name], contains: "Connection error", why: "the consumer crashes, and restarts itself from the name" }
+        - { group: kafkajs, on: [name], contains: "No broker available", why: "the same crash, if the consumer finds all its connections closed" }
         - { group: kafka-go, on: [name], contains: "", why: "the reader returns the errors of its closed connections" }
         - { group: franz-go, on: [name], contains: UNKNOWN_TOPIC_ID, why: "the client may read the other cluster's metadata before its restart" }
   - expect_applications: { <<: *complete, load: other }
