@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -103,6 +104,8 @@ pub struct Comparison {
     pub(super) source: Reader,
     pub(super) target: Reader,
     pub(super) exceptions: Arc<Mutex<Exceptions>>,
+    /// The round trip to the source, as of the last fetch of stored batches.
+    pub(super) source_round_trip: Mutex<Duration>,
 }
 
 impl Comparison {
@@ -126,7 +129,15 @@ impl Comparison {
     ) -> Result<Comparison, LinkerError> {
         let source = Reader::open(&spec.readers, &spec.source, Side::Source, reads_committed, &spec.env)?;
         let target = Reader::open(&spec.readers, &spec.target, Side::Target, reads_committed, &spec.env)?;
-        Ok(Comparison { spec, numbering, reads_committed, source, target, exceptions: Arc::default() })
+        Ok(Comparison {
+            spec,
+            numbering,
+            reads_committed,
+            source,
+            target,
+            exceptions: Arc::default(),
+            source_round_trip: Mutex::default(),
+        })
     }
 
     /// Compares every range, and calls `report` with the range's index and outcome. Both sides must have

@@ -10,7 +10,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::OffsetRange;
 use towpath_plans::evidence::{Body, PseudonymKind, RangeCompared};
 use towpath_plans::model::RecordContents;
-use towpath_wire::client::TopicPartition;
+use towpath_wire::client::{DISTANT_ROUND_TRIP, TopicPartition};
 use uuid::Uuid;
 
 use super::allowance::{Allowance, Candidate};
@@ -50,6 +50,31 @@ impl Drop for Urgent<'_> {
     }
 }
 
+/// What decided how long a round has compared.
+#[derive(Clone, Copy)]
+struct RoundTiming {
+    took: Duration,
+    /// Whether the budget has shortened the round.
+    is_deferred: bool,
+    is_at_limit: bool,
+    round_trip: Duration,
+}
+
+impl RoundTiming {
+    fn bottleneck(self) -> Bottleneck {
+        // The budget pays for the next round meanwhile. If it is the limit, rounds therefore become short.
+        if self.is_deferred && self.took < 2 * ROUND_SPACING {
+            Bottleneck::Budget
+        } else if self.is_at_limit {
+            Bottleneck::DiffBandwidth
+        } else if self.round_trip >= DISTANT_ROUND_TRIP {
+            Bottleneck::SourceOrNetwork
+        } else {
+            Bottleneck::Diff
+        }
+    }
+}
+
 impl Diff {
     /// Compares the records that both sides have, in the partitions of `only` or in all. Returns whether more
     /// work remains.
@@ -77,13 +102,14 @@ impl Diff {
         if !partition_ranges.is_empty() {
             let compared = self.compare(&partition_ranges, &terms).await;
             let bytes = self.spend(&partition_ranges);
-            if !is_deferred {
-                let took = self.link.env.elapsed() - began;
-                let is_at_limit = bytes as f64 > AT_LIMIT * terms.bytes_per_s as f64 * took.as_secs_f64();
-                self.delays
-                    .lock()
-                    .add(if is_at_limit { Bottleneck::DiffBandwidth } else { Bottleneck::Diff }, took);
-            }
+            let took = self.link.env.elapsed() - began;
+            let timing = RoundTiming {
+                took,
+                is_deferred,
+                is_at_limit: bytes as f64 > AT_LIMIT * terms.bytes_per_s as f64 * took.as_secs_f64(),
+                round_trip: *self.comparison.source_round_trip.lock(),
+            };
+            self.delays.lock().add(timing.bottleneck(), took);
             self.save()?;
             compared?;
         }
@@ -93,8 +119,9 @@ impl Diff {
         drop(comparing);
         if is_deferred {
             let env = &self.link.env;
-            stop.run_until_cancelled(env.sleep((began + ROUND_SPACING).saturating_sub(env.elapsed()))).await;
-            self.delays.lock().add(Bottleneck::Budget, env.elapsed() - began);
+            let wait = (began + ROUND_SPACING).saturating_sub(env.elapsed());
+            stop.run_until_cancelled(env.sleep(wait)).await;
+            self.delays.lock().add(Bottleneck::Budget, wait);
         }
         Ok(has_more? || !whole || is_deferred || cancel_round.is_cancelled())
     }
@@ -439,6 +466,19 @@ fn end(positions: &Positions) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_round_is_not_attributed_to_the_budget() {
+        let distant = RoundTiming {
+            took: Duration::from_secs(8),
+            is_deferred: true,
+            is_at_limit: false,
+            round_trip: Duration::from_millis(80),
+        };
+        assert_eq!(distant.bottleneck(), Bottleneck::SourceOrNetwork);
+        assert_eq!(RoundTiming { round_trip: Duration::ZERO, ..distant }.bottleneck(), Bottleneck::Diff);
+        assert_eq!(RoundTiming { took: ROUND_SPACING, ..distant }.bottleneck(), Bottleneck::Budget);
+    }
 
     #[tokio::test]
     async fn a_caller_that_gives_up_waiting_for_the_lock_is_not_urgent() {

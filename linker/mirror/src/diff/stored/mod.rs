@@ -154,6 +154,9 @@ impl Comparison {
             };
             let (fetched, compared) = tokio::join!(fetching, self.run_matchers(open, report));
             let (source, target) = fetched?;
+            if !source.ranges.is_empty() {
+                *self.source_round_trip.lock() = source.round_trip;
+            }
             open = Vec::new();
             for range in compared? {
                 if range.stop == Stop::Waiting && !range.is_cut_off {
