@@ -17,10 +17,12 @@ pub(super) const OWNER_FIX: &str = "run `towpath doctor` as the user that runs t
 
 pub(super) fn check(service: &Subject, config: &ServiceConfig, env: &Env) -> [Check; 2] {
     let secrets =
-        Api::new(config, &Registry::new(), |_, _| String::new()).and_then(|_| match config.signing_key {
-            Some(_) => signer(config, env).and_then(|_| former_signer(config)).map(drop),
-            // `signer` would create a key.
-            None => Ok(()),
+        Api::new(config, &Registry::new(), |_| Box::pin(async { Ok(Ok(String::new())) })).and_then(|_| {
+            match config.signing_key {
+                Some(_) => signer(config, env).and_then(|_| former_signer(config)).map(drop),
+                // `signer` would create a key.
+                None => Ok(()),
+            }
         });
     let kinds = [
         (!config.tokens.is_empty()).then_some("API tokens"),

@@ -35,6 +35,7 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use prometheus::{IntGauge, Registry};
 use tokio::net::TcpListener;
@@ -44,8 +45,9 @@ use tower::ServiceExt;
 use towpath_http::Server;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::BundleStream;
 use towpath_linker_base::state::succession::Active;
-use towpath_plans::evidence::Verified;
+use towpath_plans::evidence::Broken;
 
 use crate::service::Service;
 pub use gateway::Gateway;
@@ -54,8 +56,8 @@ use limits::Limiter;
 use problem::Refusal;
 pub use routes::openapi_document;
 
-/// Renders a verified bundle as an HTML page. The program that serves the API supplies it.
-pub type ReportPage = fn(bundle: &str, verified: &Verified) -> String;
+/// Verifies a bundle, and renders it as an HTML page. The program that serves the API supplies it.
+pub type ReportPage = fn(BundleStream) -> BoxFuture<'static, Result<Result<String, Broken>, LinkerError>>;
 
 /// Builds the routes of the console: `/`, `/console` and everything below it. They authenticate their own
 /// requests.

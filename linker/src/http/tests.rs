@@ -52,7 +52,12 @@ impl Api {
         let service = Service::open(config, Env::seeded(seed, 0), registry.clone()).await.unwrap();
         let stop = CancellationToken::new();
         let limiter = Limiter::new(2, &registry).unwrap();
-        let report = |bundle: &str, _: &towpath_plans::evidence::Verified| format!("<html>{bundle}");
+        let report: super::ReportPage = |bundle| {
+            Box::pin(async move {
+                let bundle = to_bytes(axum::body::Body::from_stream(bundle), 1 << 20).await.unwrap();
+                Ok(Ok(format!("<html>{}", String::from_utf8_lossy(&bundle))))
+            })
+        };
         let shared = Shared { service: service.clone(), stop: stop.clone(), limiter, report };
         Api { router: router(shared, Arc::new(Guard::new(tokens).unwrap())), service, stop, _data: data }
     }
@@ -219,6 +224,7 @@ async fn a_cancelled_family_keeps_its_status_and_its_evidence() {
     let bundle = to_bytes(bundle.into_body(), 1 << 20).await.unwrap();
     let verified = towpath_plans::evidence::verify_bytes(&bundle, None).unwrap();
     assert_eq!(verified.header.entries, lines.len() as u64);
+    assert_eq!(*lines, Vec::from_iter(std::str::from_utf8(&bundle).unwrap().lines().skip(1)));
     let report = api.answer("GET", "/v1/families/views/evidence/report", None).await;
     assert_eq!(report.status(), 200);
     assert_eq!(report.headers()["content-type"], "text/html; charset=utf-8");

@@ -1,15 +1,16 @@
 //! The evidence as files: a family's bundle, report and CSV, and the report of the whole estate.
 
+use axum::BoxError;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use towpath_api::Problem;
 use towpath_dashboards::estate_report::{self, EstateReport, FamilyEvidence};
 use towpath_dashboards::quantity::At;
 
-use super::evidence::{self, Detail, Record, report_model};
+use super::evidence::{self, Record, report_model};
 use super::not_linked;
 use crate::view::{counted, moment};
 use crate::visit::Visit;
@@ -32,15 +33,9 @@ pub async fn of_family(visit: Visit, Path((family, file)): Path<(String, String)
         "report" => {
             report_model(&visit, &family).await.map(|model| report(towpath_dashboards::render(&model)))
         }
-        "csv" => (evidence::read(&visit, &family, Detail::All).await)
-            .and_then(|chain| {
-                csv(&chain.records).map_err(|error| Problem {
-                    kind: "bug".into(),
-                    message: error.to_string(),
-                    fix: None,
-                })
-            })
-            .map(|bytes| attachment(&family, "csv", "text/csv; charset=utf-8", bytes.into())),
+        "csv" => evidence::stream_records(&visit, &family)
+            .await
+            .map(|records| attachment(&family, "csv", "text/csv; charset=utf-8", csv(records))),
         _ => return super::not_found(visit).await,
     };
     response.unwrap_or_else(|problem| {
@@ -100,18 +95,24 @@ fn attachment(family: &str, extension: &str, media: &str, body: Body) -> Respons
         .into_response()
 }
 
-fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
+fn csv(records: BoxStream<'static, Result<Record, String>>) -> Body {
     // Without a byte-order mark, Excel does not read UTF-8.
-    let mut bytes = Vec::from("\u{feff}");
+    let mark = Vec::from("\u{feff}");
+    let names = csv_row(&["entry", "time (UTC)", "who", "what", "reason", "accepted risks"]);
+    let rows = records.map(|record| -> Result<Vec<u8>, BoxError> {
+        let Record { sequence, at_ms, who, what, reason, accepted, .. } = record?;
+        csv_row(&[&sequence.to_string(), &At(at_ms).to_string(), &who, &what, &reason, &accepted.join("; ")])
+    });
+    Body::from_stream(stream::iter([Ok(mark), names]).chain(rows))
+}
+
+fn csv_row(cells: &[&str]) -> Result<Vec<u8>, BoxError> {
+    let mut bytes = Vec::new();
     let mut writer = csv::WriterBuilder::new()
         .quote_style(csv::QuoteStyle::Always)
         .terminator(csv::Terminator::CRLF)
         .from_writer(&mut bytes);
-    writer.write_record(["entry", "time (UTC)", "who", "what", "reason", "accepted risks"])?;
-    for Record { sequence, at_ms, who, what, reason, accepted, .. } in records {
-        let texts = [who, what, reason, &accepted.join("; ")].map(|text| inert(text));
-        writer.write_record([sequence.to_string(), At(*at_ms).to_string()].iter().chain(&texts))?;
-    }
+    writer.write_record(cells.iter().map(|cell| inert(cell)))?;
     writer.flush()?;
     drop(writer);
     Ok(bytes)

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use towpath_api::Problem;
 use towpath_dashboards::report::ReportModel;
 use towpath_linker::http::guard::Right;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::evidence::{BundleStream, verify_stream};
-use towpath_plans::evidence::{Body, Entry, Signatures, Verified};
+use towpath_linker_base::evidence::{BundleStream, entry_lines, verify_stream};
+use towpath_plans::evidence::{Body, Entry, Line, Signatures, Verified};
 use towpath_plans::gates::Verdict;
 use towpath_wording::report::ReportBuilder;
 
@@ -33,12 +35,12 @@ pub struct Chain {
     read_ms: i64,
     detail: Detail,
     verified: Verified,
-    pub records: Vec<Record>,
+    records: Vec<Record>,
 }
 
 /// Routine entries make up nearly all of a long chain, so they are kept only on request.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Detail {
+enum Detail {
     WithoutRoutine,
     All,
 }
@@ -235,7 +237,7 @@ async fn recent_or_read(visit: &Visit, family: &str) -> Result<Arc<Chain>, Probl
     Ok(chain)
 }
 
-pub async fn read(visit: &Visit, family: &str, detail: Detail) -> Result<Chain, Problem> {
+async fn read(visit: &Visit, family: &str, detail: Detail) -> Result<Chain, Problem> {
     let keep = move |records: &mut Vec<Record>, entry| {
         let record = record(entry);
         if detail == Detail::All || !record.is_routine {
@@ -244,6 +246,27 @@ pub async fn read(visit: &Visit, family: &str, detail: Detail) -> Result<Chain, 
     };
     let (records, verified) = read_verified(visit, family, keep).await?;
     Ok(Chain { read_ms: visit.now_ms, detail, verified, records })
+}
+
+/// Every entry, without holding the chain in memory. The chain is verified first, because a response that has
+/// begun cannot report an invalid entry. The stream fails if it does not lead to the verified head.
+pub async fn stream_records(
+    visit: &Visit,
+    family: &str,
+) -> Result<BoxStream<'static, Result<Record, String>>, Problem> {
+    let ((), Verified { header, .. }) = read_verified(visit, family, |_: &mut (), _| {}).await?;
+    let lines = entry_lines(bundle(visit, family).await?);
+    let mut chain = towpath_plans::evidence::Chain::new(family, header.software);
+    let lines = lines.map(|line| line.map_err(|error| error.one_line()));
+    let missing = futures::stream::iter([Err("the evidence has become shorter".to_owned())]);
+    let records = lines.chain(missing).take(header.entries as usize).map(move |line| {
+        let entry = chain.follow(&Line::parse(&line?)?).map_err(|error| error.message())?;
+        if chain.head().entries == header.entries && chain.head().hash != header.head {
+            return Err("the evidence has changed since its verification".to_owned());
+        }
+        Ok(record(entry))
+    });
+    Ok(records.boxed())
 }
 
 pub async fn report_model(visit: &Visit, family: &str) -> Result<ReportModel, Problem> {

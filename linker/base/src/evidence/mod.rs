@@ -22,7 +22,7 @@ mod tests;
 pub use archive::Archive;
 pub use key::{former_signer, signer};
 pub use ledger::{Ledger, LedgerSpec};
-pub use stream::{BundleStream, verify_stream};
+pub use stream::{BundleStream, entry_lines, verify_stream};
 
 /// Name and version that entries and bundles carry.
 const SOFTWARE: &str = concat!("towpath ", env!("CARGO_PKG_VERSION"));

@@ -12,7 +12,7 @@ use towpath_shared_log::SharedLog;
 
 use crate::error::LinkerError;
 
-/// The consecutive parts of a bundle.
+/// The consecutive parts of a bundle. No part ends inside the text of a line.
 pub type BundleStream = BoxStream<'static, Result<Bytes, LinkerError>>;
 
 /// The header line, followed by the lines in the first `slots` slots.
@@ -28,6 +28,17 @@ pub(super) fn bundle(header: String, log: SharedLog, slots: u64) -> BundleStream
         Ok(Some((stream::iter(parts), (log, last + 1))))
     });
     stream::iter([Ok(Bytes::from(header))]).chain(reads.try_flatten()).boxed()
+}
+
+/// The lines after the header, without their line feeds.
+pub fn entry_lines(bundle: BundleStream) -> BoxStream<'static, Result<String, LinkerError>> {
+    let parts = bundle.map_ok(|part| {
+        let text = String::from_utf8_lossy(&part);
+        let lines: Vec<Result<String, LinkerError>> =
+            text.split('\n').filter(|line| !line.is_empty()).map(|line| Ok(line.to_owned())).collect();
+        stream::iter(lines)
+    });
+    parts.try_flatten().skip(1).boxed()
 }
 
 /// Verifies a bundle and passes each entry to `visit`, on a thread where that does not delay the mirror.

@@ -7,7 +7,11 @@ mod tests;
 mod verify;
 
 use clap::Subcommand;
-pub use towpath_wording::report::report;
+use futures::future::BoxFuture;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::{BundleStream, verify_stream};
+use towpath_plans::evidence::Broken;
+use towpath_wording::report::ReportBuilder;
 pub use towpath_wording::scorecard::scorecard_page;
 use towpath_wording::sentence;
 
@@ -31,6 +35,15 @@ pub enum Command {
     /// Write the HTML report of every family, or of one bundle
     #[command(after_help = help::EVIDENCE_REPORT)]
     Report(verify::ReportArguments),
+}
+
+/// The report that the HTTP API serves.
+pub fn report(bundle: BundleStream) -> BoxFuture<'static, Result<Result<String, Broken>, LinkerError>> {
+    Box::pin(async move {
+        let take = |builder: &mut ReportBuilder, entry| builder.take(&entry);
+        let read = verify_stream(bundle, ReportBuilder::default(), take).await?;
+        Ok(read.map(|(builder, verified)| towpath_dashboards::render(&builder.finish(&verified))))
+    })
 }
 
 /// Runs a verb.

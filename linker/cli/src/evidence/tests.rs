@@ -9,8 +9,7 @@ use towpath_plans::evidence::{
 };
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::{GroupState, LinkState, MoveKind, Origin};
-
-use super::report;
+use towpath_wording::report::report;
 
 const BEGAN_MS: i64 = 1_795_438_897_123;
 

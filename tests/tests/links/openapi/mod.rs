@@ -414,7 +414,8 @@ async fn serve(
     });
     let config = ServiceConfig::parse(&file.to_string(), "service.yaml").unwrap();
     let registry = prometheus::Registry::new();
-    let api = Api::new(&config, &registry, |_, _| "<html></html>".into()).unwrap();
+    let api =
+        Api::new(&config, &registry, |_| Box::pin(async { Ok(Ok("<html></html>".to_owned())) })).unwrap();
     let service = Service::open(config, Env::real(), registry).await.unwrap();
     tokio::spawn(api.serve(service.clone(), socket, stop.clone()));
     (service, CheckedClient::connect(base).await)
