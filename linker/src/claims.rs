@@ -121,6 +121,8 @@ pub(crate) struct Claims {
     families: Families,
     locks: Arc<FamilyLocks>,
     tasks: Tasks,
+    /// See [`own_name`].
+    name: String,
     /// By family: the last tenure that another service has ended.
     lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
 }
@@ -134,6 +136,7 @@ impl Claims {
             families: shared.families.clone(),
             locks: shared.locks.clone(),
             tasks: shared.tasks.clone(),
+            name: own_name(&shared.config),
             lost_tenures: Mutex::default(),
         })
     }
@@ -143,7 +146,7 @@ impl Claims {
             source_cluster_id: linked.source_cluster_id.clone(),
             family: linked.plan.family.clone(),
             tenure: linked.tenure,
-            service: own_name(&self.config),
+            service: self.name.clone(),
             client_id: target.config.client_id.to_string(),
             ignored_topics: linked.plan.ignored_topics.iter().cloned().collect(),
             lease_ms: (RENEWALS_PER_LEASE * self.config.limits.topic_check_ms)

@@ -61,7 +61,8 @@ impl Estate {
             .collect();
         let mut others: Vec<String> =
             service.journal().with(|recorded| recorded.families.keys().cloned().collect());
-        others.retain(|name| !linked.iter().any(|family| family.name() == name));
+        let names: HashSet<&str> = linked.iter().map(Family::name).collect();
+        others.retain(|name| !names.contains(name.as_str()));
         linked.extend(others.iter().filter_map(|name| Family::load(service, name)));
         let scans = scans(service);
         let unplanned = scans.iter().flat_map(|scan| unplanned(scan, &linked)).collect();

@@ -1,7 +1,7 @@
 //! The last hour of each family's lag, freshness and throughput, for the charts. Prometheus keeps longer
 //! periods.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,12 +37,10 @@ impl Trends {
         tokio::spawn(async move {
             while service.stopping().run_until_cancelled(service.env().sleep(SAMPLE_EVERY)).await.is_some() {
                 let families = service.families();
-                sampled
-                    .0
-                    .lock()
-                    .retain(|name, _| families.iter().any(|running| running.link.family() == name));
-                for running in families {
-                    sampled.add(running.link.family(), sample(&service, &running));
+                let names: BTreeSet<&str> = families.iter().map(|running| running.link.family()).collect();
+                sampled.0.lock().retain(|name, _| names.contains(name.as_str()));
+                for running in &families {
+                    sampled.add(running.link.family(), sample(&service, running));
                     tokio::task::yield_now().await;
                 }
             }

@@ -327,10 +327,16 @@ impl Operations {
             is_silent: false,
         });
         let mut all = self.all.lock();
-        let next = all.last_key_value().map_or(0, |(last, _)| last + 1);
+        let next: u64 = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(next, operation.clone());
         let mut by_family = self.by_family.lock();
         by_family.entry(family.to_owned()).or_default().push(operation.clone());
+        self.changed.notify_one();
+        // Pruning visits the operations of every family, so a large estate is pruned less often.
+        let prune_every = by_family.len().div_ceil(FAMILIES_PRUNED_PER_OPERATION);
+        if !next.is_multiple_of(prune_every as u64) {
+            return operation;
+        }
         let ended: Vec<u64> = all
             .iter()
             .filter(|(_, operation)| operation.view.borrow().state == OperationState::Ended)
@@ -349,7 +355,6 @@ impl Operations {
             }
             all.remove(index);
         }
-        self.changed.notify_one();
         operation
     }
 
@@ -406,6 +411,8 @@ fn may_be_awaited(operation: &Arc<Operation>, of_family: &[Arc<Operation>]) -> b
 pub const STEPS_KEPT_MAX: usize = 1_000;
 /// Hex digits of an operation's id: enough to be unique in one service's memory.
 const ID_DIGITS: usize = 12;
+/// The average number of families whose ended operations are checked when an operation begins.
+const FAMILIES_PRUNED_PER_OPERATION: usize = 50;
 
 #[cfg(test)]
 mod tests {
@@ -488,5 +495,14 @@ mod tests {
         }
         assert_eq!(operations.map_of("0", |view| view.verb.clone()), ["migrate", "pause"]);
         assert_eq!(operations.views(None).len(), 20);
+    }
+
+    #[test]
+    fn the_operations_of_a_large_estate_stay_bounded() {
+        let operations = Operations::new(Env::seeded(1, 0), 2);
+        for family in (0..200).cycle().take(1_000) {
+            operations.begin("diff", &family.to_string(), &request()).end(CommandResult::done(would("diff")));
+        }
+        assert!((200..204).contains(&operations.views(None).len()));
     }
 }

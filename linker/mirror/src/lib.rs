@@ -539,7 +539,8 @@ impl Mirror {
     }
 
     /// Updates the gauges.
-    pub fn observe(&self) {
+    /// Returns the number of halted partitions.
+    pub fn observe(&self) -> i64 {
         let (now_ms, fresh_ms) = (self.env.now_ms(), self.fresh_ms());
         let (mut halted, mut messages, mut oldest) = (0, 0, Some(0));
         for placed in self.partitions.read().values() {
@@ -554,6 +555,7 @@ impl Mirror {
         self.metrics.lag_ms.set(oldest.unwrap_or(-1));
         let in_flight = self.limits.mirror_in_flight_bytes_max - self.in_flight.available_permits();
         self.metrics.in_flight_bytes.set(in_flight as i64);
+        halted
     }
 
     /// A side counts as reachable for this long after its last response: two long polls and a margin.

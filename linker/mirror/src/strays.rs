@@ -28,7 +28,7 @@ use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_ba
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
 
 use crate::Mirror;
-use crate::maps::{Author, Both, Copying, SharedOffsetMapping, TailBatch};
+use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
 use crate::pieces::{Gaps, Merging, Piece, SizeLimit, committed};
 use crate::replicator::Replicator;
 use crate::tail::read_tail;
@@ -81,11 +81,27 @@ struct Read {
 
 impl Mirror {
     fn strayed(&self) -> Vec<DirectWriteLog<'_>> {
-        let partitions = self.partitions().into_iter();
-        let logs = partitions.flat_map(|placed| {
-            [Side::Source, Side::Target].map(|side| DirectWriteLog::of(self, &placed.replicator, side))
-        });
-        logs.flatten().collect()
+        self.logs_with(|_, _| true)
+    }
+
+    /// The logs whose offset map satisfies `is_wanted`. Alarms poll this, and usually find none.
+    fn logs_with(&self, is_wanted: impl Fn(&OffsetMapping, Side) -> bool) -> Vec<DirectWriteLog<'_>> {
+        // No offset map is locked while the partitions are locked.
+        let mapped: Vec<Arc<Replicator>> = {
+            let partitions = self.partitions.read();
+            let replicators = partitions.values().map(|placed| &placed.replicator);
+            replicators.filter(|replicator| replicator.mapping().is_some()).cloned().collect()
+        };
+        let mut logs = Vec::new();
+        for replicator in &mapped {
+            let Some(mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { continue };
+            for side in [Side::Source, Side::Target] {
+                if is_wanted(&mapping, side) {
+                    logs.extend(DirectWriteLog::of(self, replicator, side));
+                }
+            }
+        }
+        logs
     }
 
     fn direct_write_log(&self, id: &TopicPartition, side: Side) -> Option<DirectWriteLog<'_>> {
@@ -108,7 +124,7 @@ impl Mirror {
 
     /// The partitions and sides with known direct writes that have not been copied.
     pub fn strays_waiting(&self) -> Vec<(TopicPartition, Side, Range<i64>)> {
-        self.strayed()
+        self.logs_with(|mapping, side| mapping.strays(side).is_some())
             .into_iter()
             .filter_map(|one| one.waiting().map(|offsets| (one.id, one.side, offsets)))
             .collect()

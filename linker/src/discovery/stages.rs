@@ -1,7 +1,7 @@
 //! Compares the latest scan of a cluster with the journal: how much of the estate is unplanned, linked, moved
 //! and completed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use towpath_api::{EstateProgress, EstateShare};
 use towpath_linker_base::state::Recorded;
@@ -24,6 +24,7 @@ pub fn estate_progress(inventory: &Inventory, recorded: &Recorded, redeploying: 
     let mut topics: HashMap<&str, Stage> = HashMap::new();
     let mut patterns: Vec<(&TopicPattern, Stage)> = Vec::new();
     let mut groups: HashMap<&str, Stage> = HashMap::new();
+    let redeploying: HashSet<&String> = redeploying.iter().collect();
     let mut records: Vec<_> = recorded.families.values().collect();
     records.retain(|record| {
         record.linked.source_cluster_id == inventory.cluster_id && record.link.state != LinkState::Cancelled

@@ -48,6 +48,9 @@ impl ClusterWatch {
 
     /// Clusters that cannot be reached, with the groups that this stops.
     pub fn outages(&self) -> Vec<Outage> {
+        if self.reachability.unreachable().is_empty() {
+            return Vec::new();
+        }
         let redeployed = self.families.redeployed_groups();
         self.journal.with(|recorded| outage::all(&self.reachability, recorded, &redeployed))
     }
@@ -75,8 +78,10 @@ impl ClusterWatch {
             self.env.sleep(Duration::from_millis(self.config.limits.topic_check_ms)).await;
             let mut pairs = BTreeMap::new();
             for running in self.families.running() {
-                let (source, target) = (running.link.source.clone(), running.link.target.clone());
-                pairs.insert((source.name.clone(), target.name.clone()), (source, target));
+                let (source, target) = (&running.link.source, &running.link.target);
+                pairs
+                    .entry((source.name.clone(), target.name.clone()))
+                    .or_insert_with(|| (source.clone(), target.clone()));
             }
             let addresses = &self.reachability.addresses;
             join_all(pairs.values().map(|(source, target)| addresses.check(source, target))).await;

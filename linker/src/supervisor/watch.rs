@@ -31,6 +31,10 @@ pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
 
 async fn record_changes(running: &Running) -> Result<(), LinkerError> {
     let link = &running.link;
+    let halted_partitions = link.mirror.observe();
+    if halted_partitions == 0 && running.record().halts.is_empty() {
+        return Ok(());
+    }
     let mut halted: BTreeMap<(String, i32), Halt> = BTreeMap::new();
     for placed in link.mirror.partitions() {
         let id = &placed.replicator.id;
@@ -41,7 +45,6 @@ async fn record_changes(running: &Running) -> Result<(), LinkerError> {
             halted.insert(key, halt);
         }
     }
-    link.mirror.observe();
     let record = running.record();
     if record.state.is_over() {
         return Ok(());

@@ -80,6 +80,11 @@ impl Inventory {
         self.topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok().map(|at| &self.topics[at])
     }
 
+    pub(super) fn topics_beginning_with(&self, prefix: &str) -> &[TopicFacts] {
+        let from = &self.topics[self.topics.partition_point(|topic| topic.name.as_str() < prefix)..];
+        &from[..from.partition_point(|topic| topic.name.starts_with(prefix))]
+    }
+
     pub fn group(&self, name: &str) -> Option<&GroupFacts> {
         self.groups.binary_search_by(|group| group.name.as_str().cmp(name)).ok().map(|at| &self.groups[at])
     }

@@ -214,8 +214,9 @@ fn group(
     let is_foreign = |topic: &TopicFacts| {
         is_internal_topic(&group.name, &topic.name) && !group.internal_topics().contains(&topic.name)
     };
-    let selects_topics =
-        group.streams.is_some() && is_plain(&group.name) && !inventory.topics.iter().any(is_foreign);
+    let selects_topics = group.streams.is_some()
+        && is_plain(&group.name)
+        && !inventory.topics_beginning_with(&group.name).iter().any(is_foreign);
     let (key, internal_topics) =
         if selects_topics { ("streams", &[][..]) } else { ("name", group.internal_topics()) };
     file.line(&format!("  - {key}: {}", scalar(&group.name)));

@@ -31,7 +31,9 @@ impl GroupForwarding {
 
 fn keeps_state(inventory: &Inventory, group: &GroupFacts) -> bool {
     let is_state = |topic: &str| is_state_topic(&group.name, topic) || is_internal_topic(&group.name, topic);
-    inventory.topics.iter().any(|topic| is_state(&topic.name)) && {
+    let of_streams = inventory.topics_beginning_with(&group.name);
+    let of_quix = inventory.topics_beginning_with(&format!("changelog__{}", group.name));
+    of_streams.iter().chain(of_quix).any(|topic| is_state(&topic.name)) && {
         let topics: Vec<&str> = inventory.topics.iter().map(|topic| topic.name.as_str()).collect();
         companions_of(inventory, group, group.consumed(), &topics).iter().any(|it| is_state(&it.topic))
     }

@@ -1,6 +1,7 @@
 //! `towpath discover`: scans a cluster, or fetches the service's latest scan, and proposes families and
 //! plans.
 
+use std::collections::HashSet;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -438,12 +439,11 @@ fn write_plans(folder: &Path, discovery: &Discovery, overwrite: bool) -> Result<
         };
         plans.push(PlanWritten { family: family.name.clone(), file, written });
     }
+    let files: HashSet<&PathBuf> = plans.iter().map(|plan| &plan.file).collect();
     // A family's name follows from its topics, so an earlier scan may have used other names.
     for entry in std::fs::read_dir(folder).map_err(|error| failed(folder, error))?.flatten() {
         let file = entry.path();
-        if file.extension().is_some_and(|extension| extension == "yaml")
-            && plans.iter().all(|plan| plan.file != file)
-        {
+        if file.extension().is_some_and(|extension| extension == "yaml") && !files.contains(&file) {
             note(&format!(
                 "{} belongs to no family of this scan; if it is a plan, it may overlap the new plans",
                 file.display()

@@ -180,9 +180,10 @@ impl Mirror {
                 () = rounds.requested.notified() => {}
                 () = &mut retry => {
                     retry = Box::pin(self.env.sleep(RETRY_INTERVAL));
-                    let logs = if is_enabled() { self.strayed() } else { Vec::new() };
-                    for log in logs.iter().filter(|log| log.needs(job)) {
-                        rounds.request(&log.id, log.side);
+                    if is_enabled() {
+                        for log in self.logs_with(|mapping, side| job.is_needed(mapping, side)) {
+                            rounds.request(&log.id, log.side);
+                        }
                     }
                 }
             }
@@ -203,12 +204,18 @@ impl Mirror {
     }
 }
 
+impl Job {
+    fn is_needed(self, mapping: &OffsetMapping, side: Side) -> bool {
+        match self {
+            Job::Copy => mapping.strays(side).is_some(),
+            Job::CheckOrder => mapping.unchecked_copies(side).is_some(),
+        }
+    }
+}
+
 impl DirectWriteLog<'_> {
     fn needs(&self, job: Job) -> bool {
-        match job {
-            Job::Copy => self.waiting().is_some(),
-            Job::CheckOrder => self.mapping.lock().unchecked_copies(self.side).is_some(),
-        }
+        job.is_needed(&self.mapping.lock(), self.side)
     }
 
     async fn round(self, job: Job, permits: &Semaphore) {

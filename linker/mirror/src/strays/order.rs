@@ -66,20 +66,16 @@ impl Mirror {
 
     /// The partitions with copies whose order has not been checked, and the side of their direct writes.
     pub fn unchecked_copies(&self) -> Vec<(TopicPartition, Side)> {
-        let logs = self.strayed().into_iter();
-        logs.filter(|log| log.mapping.lock().unchecked_copies(log.side).is_some())
-            .map(|log| (log.id, log.side))
-            .collect()
+        let logs = self.logs_with(|mapping, side| mapping.unchecked_copies(side).is_some());
+        logs.into_iter().map(|log| (log.id, log.side)).collect()
     }
 
     /// The topics with reordered or repaired keys.
     pub fn key_order(&self) -> BTreeMap<String, KeyOrder> {
         let mut topics: BTreeMap<String, KeyOrder> = BTreeMap::new();
-        for log in self.strayed() {
+        for log in self.logs_with(|mapping, side| mapping.key_order(side) != KeyOrder::default()) {
             let order = log.mapping.lock().key_order(log.side);
-            if order != KeyOrder::default() {
-                topics.entry(log.id.topic).or_default().merge(order);
-            }
+            topics.entry(log.id.topic).or_default().merge(order);
         }
         topics
     }

@@ -50,11 +50,14 @@ pub struct Topics {
     diff: Arc<Diff>,
     /// The links of all families.
     running: OwningLinks,
+    /// By used topic: the family that last mirrored it. Each status poll of a shared group looks up every
+    /// partition, and must not search all links for each.
+    last_owners: Arc<RwLock<BTreeMap<String, String>>>,
 }
 
 impl Topics {
     pub fn new(link: Arc<Link>, diff: Arc<Diff>, running: OwningLinks) -> Topics {
-        Topics { link, diff, running }
+        Topics { link, diff, running, last_owners: Arc::default() }
     }
 
     /// The running links that may mirror these topics: the family's own first, then those of other families.
@@ -65,13 +68,14 @@ impl Topics {
             return owning_links;
         }
         let running = self.running.0.read();
-        let others = running.values().filter(|other| {
-            other.link.family() != self.link.family()
-                && other.link.source.id == self.link.source.id
-                && other.link.target.id == self.link.target.id
-        });
-        owning_links.extend(others.cloned());
+        owning_links.extend(running.values().filter(|other| self.may_use(&other.link)).cloned());
         owning_links
+    }
+
+    fn may_use(&self, other: &Link) -> bool {
+        other.family() != self.link.family()
+            && other.source.id == self.link.source.id
+            && other.target.id == self.link.target.id
     }
 
     /// The link of any family, if it runs.
@@ -195,14 +199,29 @@ impl Topics {
 
     /// The link that mirrors a partition now.
     pub fn owning_link_of(&self, id: &TopicPartition) -> Option<(OwningLink, Placed)> {
+        let with_partition = |owning_link: OwningLink| {
+            let placed = owning_link.link.mirror.partition(id)?;
+            Some((owning_link, placed))
+        };
+        if let Some(found) = self.last_owner(&id.topic).and_then(with_partition) {
+            return Some(found);
+        }
         if !self.may_read(&id.topic) {
             return None;
         }
-        let mut owning_links = self.owning_links().into_iter();
-        owning_links.find_map(|owning_link| {
-            let placed = owning_link.link.mirror.partition(id)?;
-            Some((owning_link, placed))
-        })
+        let own = OwningLink { link: self.link.clone(), diff: self.diff.clone() };
+        if let Some(found) = with_partition(own) {
+            return Some(found);
+        }
+        let (owner, placed) = self.owning_links().into_iter().find_map(with_partition)?;
+        self.last_owners.write().insert(id.topic.clone(), owner.link.family().to_owned());
+        Some((owner, placed))
+    }
+
+    fn last_owner(&self, topic: &str) -> Option<OwningLink> {
+        let last_owners = self.last_owners.read();
+        let family = last_owners.get(topic)?;
+        self.running.0.read().get(family).filter(|owner| self.may_use(&owner.link)).cloned()
     }
 
     /// The partition's mirror, if its owning link is running.
