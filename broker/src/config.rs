@@ -264,7 +264,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            connections_max: 4_096,
+            connections_max: 16_384,
             connections_per_address_max: CONNECTIONS_UNBOUNDED,
             connections_per_principal_max: CONNECTIONS_UNBOUNDED,
             connections_before_login_max: 1_024,

@@ -9,6 +9,8 @@ The sizes `estate-N` have N families, each with 25 partitions and one group. The
 and a second table has the times of the commands that cover all families, with the CPU time of the service, and
 with that of the command and both brokers.
 
+Each phase reports its time, its CPU time and any failure on stderr. A failure does not stop the later phases.
+
 TOWPATH_BINARIES names what is measured, `LABEL=PATH` separated by commas, one row for each in every size; without it
 the debug build. Results go to stdout as a table in Markdown, and to tests/bench/results/sizes.json.
 """
@@ -24,7 +26,9 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Collection, Iterable
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -89,6 +93,10 @@ def get(port: int, path: str, timeout_s: float = 60) -> str:
         return answer.read().decode()
 
 
+def report(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
 def metric(port: int, name: str) -> float:
     values = re.findall(rf"^{name}(?:{{.*}})? (\S+)$", get(port, "/metrics"), re.M)
     return sum(map(float, values))
@@ -149,11 +157,21 @@ class Estate:
 
     def close(self) -> None:
         for daemon in reversed(self.daemons):
-            daemon.stop()
+            try:
+                daemon.stop()
+            except subprocess.TimeoutExpired:
+                report(f"{daemon.name} did not stop in time, and was killed")
 
     def requests(self) -> float:
         """Requests that both brokers have taken so far."""
         return sum(metric(broker.port, "towpath_broker_requests_total") for broker in self.daemons[:2])
+
+    def target_connections(self) -> float:
+        """Connections that the target has accepted so far; NaN if it does not respond."""
+        try:
+            return metric(self.daemons[1].port, "towpath_broker_connections_total")
+        except OSError:
+            return float("nan")
 
     def fill(self, size: Size) -> None:
         """A topic for each family with a record or more in every partition, and a position there for every group."""
@@ -187,8 +205,8 @@ class Estate:
             done = subprocess.run(
                 [self.binary, *words], capture_output=True, text=True, timeout=limit_s, env=environment, cwd=self.folder
             )
-        except subprocess.TimeoutExpired:
-            return None, "", limit_s
+        except subprocess.TimeoutExpired as expired:
+            return None, (expired.stderr or b"").decode(errors="replace"), limit_s
         return done.returncode, done.stdout + done.stderr, time.monotonic() - began
 
     def link(self, size: Size) -> tuple[int, str]:
@@ -214,36 +232,60 @@ class Estate:
         brokers = sum(Usage(broker.process.pid).cpu_s() for broker in self.daemons[:2])
         return brokers + times.children_user + times.children_system
 
-    def timed(self, command: str, *arguments: str) -> Json:
-        """The result and the time of one of ESTATE_COMMANDS, as fields of a row."""
-        service_before, others_before = self.usage.cpu_s(), self.other_cpu_s()
-        code, said, took = self.towpath(*command.split(), *arguments, limit_s=ESTATE_STEP_MAX_S)
-        fields = {
-            command: code if code == 0 else f"{code}: {said[:1000]} ... {said[-1000:]}",
-            f"{command}_s": took,
-            f"{command}_cpu_s": (self.usage.cpu_s() - service_before, self.other_cpu_s() - others_before),
-        }
-        print(f"{command}: {with_cpu(fields, command)}", file=sys.stderr, flush=True)
-        return fields
+    @contextmanager
+    def phase(self, row: Json, name: str) -> Iterator[None]:
+        """Adds the time and the CPU time to `row`. `row[name]` is 0, or says why the phase has failed."""
+        began, service_before, others_before = time.monotonic(), self.usage.cpu_s(), self.other_cpu_s()
+        row[name] = 0
+        try:
+            yield
+        except Exception as error:
+            row[name] = f"{type(error).__name__}: {error}"
+        row[f"{name}_s"] = time.monotonic() - began
+        row[f"{name}_cpu_s"] = (self.usage.cpu_s() - service_before, self.other_cpu_s() - others_before)
+        report(f"{name}: {with_cpu(row, name)}")
+        if row[name]:
+            report(row[name])
+            self.report_warnings()
+
+    def report_warnings(self) -> None:
+        """A broker logs why it closes connections, which its clients cannot know."""
+        for daemon in self.daemons:
+            for warning in re.findall(r"^.*(?:WARN|ERROR|panicked|cannot start).*$", daemon.log.read_text(), re.M)[-3:]:
+                report(f"{daemon.name}: {warning[:500]}")
+
+    def timed(self, row: Json, command: str, *arguments: str) -> None:
+        limit_s = ESTATE_STEP_MAX_S if command in ESTATE_COMMANDS else STEP_MAX_S
+        with self.phase(row, command):
+            code, said, _ = self.towpath(*command.split(), *arguments, limit_s=limit_s)
+            if code != 0:
+                row[command] = f"{code}: {said if len(said) <= 4000 else said[:3000] + ' ... ' + said[-1000:]}"
 
     def discover_and_migrate(self) -> Json:
+        row: Json = {}
         plans = f"{self.folder}/plans"
-        row = self.timed("discover", "source", "--config", str(self.service.config), "--plans", plans, "--sample", "1s")
-        return row | self.timed("migrate", *sorted(glob.glob(f"{plans}/*.yaml")), "--until", "linked")
+        self.timed(row, "discover", "source", "--config", str(self.service.config), "--plans", plans, "--sample", "1s")
+        self.timed(row, "migrate", *sorted(glob.glob(f"{plans}/*.yaml")), "--until", "linked")
+        return row
 
     def families(self) -> list[str]:
         return [one["family"] for one in json.loads(get(self.service.port, "/v1/families"))["families"]]
 
     def wait_until_equal(self, linked: int) -> bool:
         """Until the mirrors hold what the source holds, and the diffs have compared it."""
+        states: Counter[str] = Counter()
 
         def are_equal() -> bool:
-            families = json.loads(get(self.service.port, "/v1/status"))["families"]
-            return [family["diff"]["verdict"] for family in families] == ["pass"] * linked
+            status = json.loads(get(self.service.port, "/v1/status"))
+            states.clear()
+            states.update(family["diff"]["verdict"] for family in status["families"])
+            states.update(status["starting"].values())
+            return states["pass"] == linked
 
         try:
             until("the diffs pass", are_equal, CAUGHT_UP_MAX_S)
-        except TimedOut:
+        except TimedOut as error:
+            report(f"{error}: {states.most_common(5)}")
             return False
         return True
 
@@ -255,7 +297,8 @@ def response_ms(service: Daemon, path: str, rounds: int) -> float | None:
         began = time.monotonic()
         try:
             get(service.port, path)
-        except OSError:
+        except OSError as error:
+            report(f"{path}: {error}")
             return None
         took.append(time.monotonic() - began)
     return 1000 * statistics.median(took)
@@ -276,41 +319,44 @@ def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
     with tempfile.TemporaryDirectory(prefix="towpath-sizes-") as folder:
         estate = Estate(binary, folder, {"limits": limits})
         try:
-            estate.fill(size)
+            with estate.phase(row, "fill"):
+                estate.fill(size)
             if size.discovered:
                 row |= estate.discover_and_migrate()
             else:
-                _, row["refused"] = estate.link(size)
-            families = estate.families()
-            linked = len(families)
-            row["families"] = linked if linked == size.families else f"{linked} of {size.families}"
-            row["caught_up"] = estate.wait_until_equal(linked)
+                with estate.phase(row, "link"):
+                    _, row["refused"] = estate.link(size)
+            families = []
+            with estate.phase(row, "catch up"):
+                families = estate.families()
+                linked = len(families)
+                row["families"] = linked if linked == size.families else f"{linked} of {size.families}"
+                row["caught_up"] = estate.wait_until_equal(linked)
             service = estate.service
-            before, asked = estate.usage.cpu_s(), estate.requests()
-            began = time.monotonic()
-            time.sleep(ESTATE_REST_S if size.discovered else REST_S)
-            rested_s = time.monotonic() - began
-            row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / rested_s
-            row["requests_per_s"] = (estate.requests() - asked) / rested_s
-            row["open_files"] = estate.usage.open_files()
-            row["connections"] = estate.usage.connections_to(estate.ports.values())
-            row["resident_mb"] = estate.usage.resident_mb()
+            with estate.phase(row, "rest"):
+                asked, before = estate.requests(), estate.usage.cpu_s()
+                began = time.monotonic()
+                time.sleep(ESTATE_REST_S if size.discovered else REST_S)
+                rested_s = time.monotonic() - began
+                row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / rested_s
+                row["requests_per_s"] = (estate.requests() - asked) / rested_s
+                row["open_files"] = estate.usage.open_files()
+                row["connections"] = estate.usage.connections_to(estate.ports.values())
+                row["resident_mb"] = estate.usage.resident_mb()
             row["status_ms"] = response_ms(service, "/v1/status", rounds=5)
             if size.discovered:
                 # The console would serve further requests from the snapshot of the first.
                 row["console_ms"] = response_ms(service, "/console", rounds=1)
-                row |= estate.timed("status")
-                row |= estate.timed("evidence report", "--output", f"{folder}/evidence")
+                estate.timed(row, "status")
+                estate.timed(row, "evidence report", "--output", f"{folder}/evidence")
             family = min(families, default="none-is-linked")
-            target = estate.daemons[1].port
-            opened = metric(target, "towpath_broker_connections_total")
-            code, said, row["diff_s"] = estate.towpath("diff", family, "--anew")
-            row["diff_connections"] = metric(target, "towpath_broker_connections_total") - opened
-            row["diff"] = code if code == 0 else f"{code}: {said}"
+            opened = estate.target_connections()
+            estate.timed(row, "diff", family, "--anew")
+            row["diff_connections"] = estate.target_connections() - opened
             for verb in VERBS:
-                code, said, row[f"{verb}_s"] = estate.towpath(verb, family, "--reason", "measured")
-                row[verb] = code if code == 0 else f"{code}: {said}"
-                row.setdefault("open_files_moved", estate.usage.open_files())
+                estate.timed(row, verb, family, "--reason", "measured")
+                with suppress(OSError):
+                    row.setdefault("open_files_moved", estate.usage.open_files())
         finally:
             estate.close()
     return row
@@ -335,6 +381,13 @@ COLUMNS: list[tuple[str, Callable[..., str]]] = [
 ]
 
 
+def measured(cell: Callable[..., str], row: Json) -> str:
+    try:
+        return cell(row)
+    except KeyError:
+        return "not measured"
+
+
 def milliseconds(took: float | None) -> str:
     return "no response" if took is None else f"{took:.0f} ms"
 
@@ -347,7 +400,7 @@ def seconds(row: Json, verb: str) -> str:
         case str(said) if said.startswith("None"):
             return f"not within {took:.0f} s"
         case _:
-            return "refused"
+            return f"failed after {took:.1f} s"
 
 
 def with_cpu(row: Json, command: str) -> str:
@@ -394,16 +447,16 @@ def main() -> None:
         for label, binary in binaries():
             row = measure(label, binary, size, options.limits)
             rows.append(row)
-            line([cell(row) for _, cell in COLUMNS])
+            line([measured(cell, row) for _, cell in COLUMNS])
             os.makedirs(os.path.dirname(RESULTS), exist_ok=True)
             with open(RESULTS, "w") as file:
                 json.dump(rows, file, indent=1)
     if estates := [row for row in rows if "discover" in row]:
         print_estates(estates)
     for row in rows:
-        if not row["caught_up"]:
+        if not row.get("caught_up"):
             print(f"\n{row['size']}, {row['binary']}: not every diff had passed, so the service was not at rest")
-        for what in ("refused", "diff", *VERBS, *ESTATE_COMMANDS):
+        for what in ("fill", "refused", "catch up", "rest", "diff", *VERBS, *ESTATE_COMMANDS):
             if row.get(what):
                 print(f"\n{row['size']}, {row['binary']}: {what}: {row[what]}")
 

@@ -17,7 +17,7 @@ use crate::metadata::config::{
 };
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
-use crate::server::{ClientContext, Endpoint};
+use crate::server::{ClientContext, Endpoint, connections_max};
 use crate::shared::Shared;
 
 /// Resource types on the wire (Kafka's `ConfigResource.Type`).
@@ -258,6 +258,7 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
         ("offsets.topic.num.partitions", config.groups.offsets_partitions.to_string()),
         ("broker.id", config.node_id.to_string()),
         ("listeners", format!("{}://{}", endpoint.name, endpoint.address)),
+        ("max.connections", connections_max(&config.limits).min(i32::MAX as usize).to_string()),
         ("node.id", config.node_id.to_string()),
         ("num.partitions", config.partitions_default.to_string()),
         ("transaction.max.timeout.ms", config.transactions.timeout_max_ms.to_string()),

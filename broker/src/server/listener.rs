@@ -392,6 +392,11 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
 /// File descriptors that the broker itself needs: WAL, store, pages, `fetch_files_max` by default.
 const OWN_FILES: usize = 384;
 
+/// `limits.connections_max`, or fewer if the limit of open files is too low for it.
+pub fn connections_max(limits: &Limits) -> usize {
+    within_files(limits.connections_max, 0, files::limit()).0
+}
+
 /// The configured bounds of connections, or what the limit of open files leaves: for those not logged in at
 /// most a quarter.
 fn within_files(connections: usize, guests: usize, files: Option<u64>) -> (usize, usize) {

@@ -29,7 +29,7 @@ pub use self::endpoint::Endpoint;
 pub use self::failed_logins::FailedLogins;
 pub use self::in_flight::{Produced, ProducesInFlight};
 pub use self::library::Library;
-pub use self::listener::{Listener, ListenerContext};
+pub use self::listener::{Listener, ListenerContext, connections_max};
 pub use self::outdated::topic_of_outdated_read;
 pub use self::refusals::Refusals;
 pub use self::response::{Part, Response, head};

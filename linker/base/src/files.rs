@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use towpath_env::files::{self, FIX};
-use towpath_plans::gates::OpenFilesObserved;
+use towpath_plans::gates::{GateName, OpenFilesObserved, Unobservable};
 use towpath_wire::client::Client;
 
 use crate::error::LinkerError;
@@ -92,9 +92,17 @@ pub fn api_connections(configured: usize) -> usize {
     configured.min(usize::try_from(part).unwrap_or(usize::MAX))
 }
 
-/// The open files that a move's gate checks. Where the system does not report them, the gate passes.
-pub fn observed() -> OpenFilesObserved {
-    OpenFilesObserved { open: files::open().unwrap_or(0), limit: files::limit(), needed: MOVE }
+/// The open files that a move's gate checks.
+///
+/// # Errors
+/// The operating system does not report them.
+pub fn observed() -> Result<OpenFilesObserved, Unobservable> {
+    let open = files::open().ok_or_else(|| Unobservable {
+        gate: GateName::OpenFiles,
+        reason: "the linking service cannot count its open files".into(),
+        fix: "allow the service to read /proc/self/fd (/dev/fd on other systems than Linux)".into(),
+    })?;
+    Ok(OpenFilesObserved { open, limit: files::limit(), needed: MOVE })
 }
 
 /// The alarm in `status` when moves would be rejected because too few files are left.

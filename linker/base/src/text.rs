@@ -6,6 +6,9 @@ use time::macros::format_description;
 /// The maximum number of names that a message lists. Further names are only counted.
 const NAMES_MAX: usize = 5;
 
+/// Part of the error about a family that is still starting. The CLI recognizes that error by these words.
+pub const NOT_RUNNING_YET: &str = "is linked, but not running yet";
+
 /// The first names, and how many more there are.
 pub fn named(names: &[&str]) -> String {
     match names.split_at_checked(NAMES_MAX) {

@@ -10,13 +10,14 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
-use towpath_api::{OperationState, Progress, StepSeen, exit};
+use towpath_api::{OperationState, Outcome, Progress, StepSeen, exit};
 use towpath_env::{Env, Problem};
+use towpath_plans::model::PlanSet;
 
 pub use self::polling::poll_migrations;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
-use crate::received::ReceivedOperation;
+use crate::received::{ReceivedOperation, outcome_of};
 use crate::service::{self, Api};
 use crate::{rendered, sheets, show, waiting};
 
@@ -58,6 +59,15 @@ impl Left {
     /// What the verb exits with.
     pub fn exit_code(&self) -> u8 {
         if self.detached { exit::RUNNING } else { self.view.exit_code.unwrap_or(exit::UNKNOWN) }
+    }
+
+    /// The warnings of a link or a migration.
+    pub fn warnings(&self) -> &[String] {
+        match outcome_of(&self.view) {
+            Ok(Some(Outcome::Link(outcome))) => &outcome.warnings,
+            Ok(Some(Outcome::Migration(outcome))) => &outcome.warnings,
+            _ => &[],
+        }
     }
 
     /// What failed.
@@ -128,10 +138,26 @@ pub async fn follow(api: &Api, begun: ReceivedOperation) -> Result<Left, Failure
 /// As [`to_the_end`].
 pub async fn follow_as(api: &Api, begun: ReceivedOperation, label: Option<String>) -> Result<Left, Failure> {
     note(&format!("operation {} (Ctrl-C detaches; the operation continues in the service)", begun.id));
-    let mut progress = OperationProgress {
+    let progress = OperationProgress {
         prefix: label.map(|label| format!("[{label}] ")).unwrap_or_default(),
         ..OperationProgress::new()
     };
+    follow_with(api, begun, progress).await
+}
+
+/// As [`follow`], without showing the steps.
+///
+/// # Errors
+/// As [`to_the_end`].
+pub async fn follow_quietly(api: &Api, begun: ReceivedOperation) -> Result<Left, Failure> {
+    follow_with(api, begun, OperationProgress::quiet()).await
+}
+
+async fn follow_with(
+    api: &Api,
+    begun: ReceivedOperation,
+    mut progress: OperationProgress,
+) -> Result<Left, Failure> {
     progress.show(&begun);
     let about = [("family", begun.family.clone())];
     let bars = progress.bars.clone();
@@ -215,10 +241,44 @@ fn lost(view: &ReceivedOperation, failure: &Failure) -> Failure {
     Failure::new("service", problem, exit::UNKNOWN)
 }
 
+/// Shows on stderr how many of a command's families have finished a phase.
+pub struct FamilyCount {
+    progress: Progress,
+    display: OperationProgress,
+}
+
+impl FamilyCount {
+    pub fn new(what: &str, total: usize) -> FamilyCount {
+        let progress = Progress { what: what.into(), done: 0, total: total as u64 };
+        FamilyCount { progress, display: OperationProgress::new() }
+    }
+
+    /// Shows nothing for a few families, whose steps are shown instead.
+    pub fn set(&mut self, done: usize) {
+        if self.progress.total <= PlanSet::FEW as u64 {
+            return;
+        }
+        let before = std::mem::replace(&mut self.progress.done, done as u64);
+        if std::io::stderr().is_terminal() {
+            self.display.draw(&self.progress);
+        } else if before != self.progress.done {
+            self.display.print_line(&self.progress);
+        }
+    }
+}
+
+impl Drop for FamilyCount {
+    fn drop(&mut self) {
+        self.display.clear();
+    }
+}
+
 /// Shows an operation's new steps and its progress on stderr.
 struct OperationProgress {
     /// Empty unless other operations share the terminal.
     prefix: String,
+    /// Counts the steps without showing them.
+    is_quiet: bool,
     steps_shown: u64,
     views_shown: u64,
     /// The time of the first step. A service that resumes an armed move numbers its steps from 0 again.
@@ -234,6 +294,7 @@ impl OperationProgress {
     fn new() -> OperationProgress {
         OperationProgress {
             prefix: String::new(),
+            is_quiet: false,
             steps_shown: 0,
             views_shown: 0,
             first_step_ms: None,
@@ -244,11 +305,19 @@ impl OperationProgress {
         }
     }
 
+    fn quiet() -> OperationProgress {
+        OperationProgress { is_quiet: true, ..OperationProgress::new() }
+    }
+
     fn show(&mut self, view: &ReceivedOperation) {
         self.views_shown += 1;
         let first_step_ms = view.steps.first().map(|step| step.at_ms);
         if std::mem::replace(&mut self.first_step_ms, first_step_ms) != first_step_ms {
             self.steps_shown = 0;
+        }
+        if self.is_quiet {
+            self.steps_shown = view.numbered_steps().last().map_or(0, |(number, _)| number + 1);
+            return;
         }
         for (number, step) in view.numbered_steps() {
             if number < self.steps_shown {

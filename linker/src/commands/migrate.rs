@@ -35,8 +35,8 @@ pub(super) async fn dry_run(
     let (plan, features) = match own.map(|index| beside.remove(index)) {
         Some(text) => {
             let mut checked = service.check(&text.file, &text.yaml, &beside).await?;
-            let (_, members) = service.supervisor.check_activation(&mut checked, request).await?;
-            if let Ok(running) = service.family(family) {
+            let members = service.supervisor.check_activation(&mut checked, request).await?.members_at_target;
+            if let Some(running) = service.families.find(family) {
                 for name in running.dropped_by(&checked.file.plan).await? {
                     warnings.push(format!("the plan drops group {name}, and its route on the target"));
                 }
@@ -89,7 +89,7 @@ pub(super) async fn dry_run(
             (Plan::clone(&running.link.plan), running.link.mirror.features)
         }
     };
-    if let Ok(running) = service.family(family) {
+    if let Some(running) = service.families.find(family) {
         let waits = running.interventions().into_iter().chain(running.alarm_wait(&status::family(&running)));
         warnings.extend(waits.map(|wait| wait.to_string()));
     }

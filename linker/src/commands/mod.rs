@@ -29,6 +29,7 @@ use self::cancel::Cancel;
 use self::complete::{Completion, completed_outcome, source_lost};
 use crate::family::{Running, mover_of};
 use crate::service::Service;
+use crate::supervisor::activate::Activation;
 use crate::tables::TableCommand;
 
 impl Service {
@@ -61,7 +62,8 @@ impl Service {
         self.journal.check_ownership()?;
         let mut checked =
             self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
-        let (linked, _) = self.supervisor.check_activation(&mut checked, request).await?;
+        let Activation { linked, resources, .. } =
+            self.supervisor.check_activation(&mut checked, request).await?;
         if !request.dry_run {
             self.supervisor.prepare_link(&checked, &linked).await?;
         }
@@ -76,6 +78,7 @@ impl Service {
                 }
                 result => result,
             };
+            drop(resources);
             CommandResult::of(result.map(|result| result.with(outcome)))
         });
         Ok(operation)

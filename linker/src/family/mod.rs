@@ -2,6 +2,7 @@
 //! and the measurements only read them.
 
 mod admission;
+pub(crate) mod capacity;
 pub(crate) mod locks;
 pub mod name_switch;
 pub mod next_step;
@@ -15,7 +16,6 @@ use std::sync::Arc;
 use towpath_api::{Outage, Wait};
 use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::files::ReservedFiles;
 use towpath_linker_base::state::Part;
 use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_linker_groups::survey::GroupSurvey;
@@ -56,8 +56,8 @@ pub struct Running {
     /// What the armed moves last found to block each part.
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
     pub(crate) reachability: Arc<Reachability>,
-    /// The family's share of the limit on open files.
-    pub(crate) _files: ReservedFiles,
+    /// The family's share of the limits on open files and connections.
+    pub(crate) _resources: Arc<capacity::Resources>,
     pub(crate) owning_links: OwningLinks,
     pub(crate) tasks: Tasks,
 }
@@ -65,6 +65,9 @@ pub struct Running {
 impl Running {
     /// The family's clusters that cannot be reached, and what that means for its groups.
     pub fn outages(&self) -> Vec<Outage> {
+        if self.reachability.unreachable().is_empty() {
+            return Vec::new();
+        }
         let redeployed = [(self.link.family().to_owned(), self.redeployed_groups())].into();
         self.link.journal.with(|recorded| {
             let own = recorded.families.get(self.link.family());

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_base::text::second;
+use towpath_linker_base::text::{NOT_RUNNING_YET, named, second};
 use towpath_plans::model::near_miss;
 use towpath_plans::transition::LinkState;
 
@@ -66,6 +66,11 @@ impl Families {
         self.by_name.write().remove(name)?.starting()
     }
 
+    /// As [`Families::get`], whose error about an unknown name visits every family.
+    pub fn find(&self, name: &str) -> Option<Arc<Running>> {
+        if self.contains(name) { self.get(name).ok() } else { None }
+    }
+
     /// A running family.
     ///
     /// # Errors
@@ -76,7 +81,7 @@ impl Families {
         match families.get(name) {
             Some(Family::Running(running)) => Ok(running.clone()),
             Some(Family::Starting(starting)) => Err(LinkerError::refused(
-                format!("family {name} is linked, but not running yet: {}", starting.why),
+                format!("family {name} {NOT_RUNNING_YET}: {}", starting.why),
                 "wait, or resolve the error above; `towpath status` shows when the family runs",
             )),
             None if let Some(sentence) = self.completed(name) => Err(LinkerError::refused(
@@ -89,7 +94,7 @@ impl Families {
             )),
             None => {
                 let linked: Vec<&str> = families.keys().map(String::as_str).collect();
-                let linked = if linked.is_empty() { "none".to_owned() } else { linked.join(", ") };
+                let linked = if linked.is_empty() { "none".to_owned() } else { named(&linked) };
                 // Ended families too: their evidence can still be read.
                 let near = self.journal.with(|recorded| {
                     let known: Vec<&str> = recorded.families.keys().map(String::as_str).collect();
@@ -118,7 +123,7 @@ impl Families {
 
     /// Whether the family still runs under the same plan as `running`.
     pub fn is_current(&self, running: &Arc<Running>) -> bool {
-        self.get(running.link.family()).is_ok_and(|now| Arc::ptr_eq(&now, running))
+        self.find(running.link.family()).is_some_and(|now| Arc::ptr_eq(&now, running))
     }
 
     /// A command calls this after it has waited for the family's lock.

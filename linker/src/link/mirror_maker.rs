@@ -28,6 +28,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 use towpath_wire::client::{Capability, Client, TopicPartition};
 
+use super::other_topics::Listings;
 use crate::sampling::records_of;
 
 /// This many offsets are read at each end of a partition. Active topics have their keys at the tail, and
@@ -181,33 +182,48 @@ struct Observation {
 
 /// What must be unchanged for an observation to apply. Each link creates topics on the target, so only its
 /// offsets topics count.
-#[derive(PartialEq)]
 struct Scope {
     clusters: [String; 2],
-    source_topics: PartitionCounts,
-    target_offsets: Vec<String>,
+    source_topics: Arc<PartitionCounts>,
+    target_topics: Arc<PartitionCounts>,
+}
+
+impl Scope {
+    /// Visits no topic if both scopes share their listings.
+    fn is_same(&self, other: &Scope) -> bool {
+        self.clusters == other.clusters
+            && self.source_topics == other.source_topics
+            && (self.target_topics == other.target_topics || self.target_offsets().eq(other.target_offsets()))
+    }
+
+    fn target_offsets(&self) -> impl Iterator<Item = &String> {
+        self.target_topics.keys().filter(|name| is_named_like_offsets(name))
+    }
 }
 
 impl RecentMirrorMakers {
-    /// As [`MirrorMakers::observe`], for the clusters of `plan`.
-    pub async fn observe(&self, plan: &Plan, source: Listed<'_>, target: Listed<'_>) -> Arc<MirrorMakers> {
+    /// As [`MirrorMakers::observe`].
+    pub async fn observe(
+        &self,
+        source: &Cluster,
+        target: &Cluster,
+        listings: &Listings,
+    ) -> Arc<MirrorMakers> {
         let now = source.client.env().elapsed();
         let scope = Scope {
-            clusters: [plan.source.clone(), plan.target.clone()],
-            source_topics: source.topics.clone(),
-            target_offsets: target
-                .topics
-                .keys()
-                .filter(|name| is_named_like_offsets(name))
-                .cloned()
-                .collect(),
+            clusters: [source.name.clone(), target.name.clone()],
+            source_topics: listings.source.partition_counts.clone(),
+            target_topics: listings.target.partition_counts.clone(),
         };
-        if let Some(latest) = &*self.0.lock()
-            && latest.scope == scope
+        if let Some(latest) = &mut *self.0.lock()
+            && latest.scope.is_same(&scope)
             && now < latest.at + SHARED_MAX
         {
+            latest.scope = scope;
             return latest.flows.clone();
         }
+        let source = Listed { client: &source.client, topics: &listings.source.partition_counts };
+        let target = Listed { client: &target.client, topics: &listings.target.partition_counts };
         let flows = Arc::new(MirrorMakers::observe(source, target).await);
         // The user may grant a missing permission, and repeat the command at once.
         if flows.unreadable.is_empty() && !flows.target_read_failed && !flows.target_hides_topics {

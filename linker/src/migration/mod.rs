@@ -125,11 +125,10 @@ impl Migrations {
     fn armed_already(&self, new: &Armed) -> Result<Option<Arc<Operation>>, LinkerError> {
         let overlaps = |old: &&Armed| {
             let share_producers = old.scope == Scope::Producers && new.scope == Scope::Producers;
-            old.family == new.family
-                && old.migration.is_none()
-                && (share_producers || !old.pending.is_disjoint(&new.pending))
+            old.migration.is_none() && (share_producers || !old.pending.is_disjoint(&new.pending))
         };
-        let Some(old) = self.journal.with(|recorded| recorded.armed.values().find(overlaps).cloned()) else {
+        let Some(old) = self.journal.with(|recorded| recorded.armed_in(&new.family).find(overlaps).cloned())
+        else {
             return Ok(None);
         };
         let options =

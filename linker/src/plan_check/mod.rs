@@ -2,6 +2,7 @@
 //! changed.
 
 mod group_ids;
+mod listings;
 mod planned_groups;
 mod readiness;
 mod redeploy;
@@ -49,7 +50,7 @@ use crate::link::admission::{Admission, usage};
 use crate::link::adopt::{Content, content, is_replaceable};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
 use crate::link::lost_store::LostCutover;
-use crate::link::mirror_maker::{Listed, RecentMirrorMakers, hidden_flows, is_mirrored_to};
+use crate::link::mirror_maker::{RecentMirrorMakers, hidden_flows, is_mirrored_to};
 use crate::link::offsets::forecast::{Forecast, can_fill};
 use crate::link::other_topics::Listings;
 use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
@@ -163,7 +164,7 @@ impl PlanChecker {
             )));
         }
         all(Box::pin(self.check_regions(&file, &source, &target)).await?)?;
-        let listings = Listings::of(&source, &target, &self.surveys.topics, Duration::ZERO).await?;
+        let listings = listings::for_plan(plan, &source, &target, &self.surveys.topics).boxed().await?;
         let (on_source, on_target) = (&listings.source.metadata, &listings.target.metadata);
         let topics = self.check_topics(&file, &source, on_source).await?;
         self.check_other_plans(&file, &beside, on_source)?;
@@ -332,14 +333,7 @@ impl PlanChecker {
         listings: &Listings,
     ) -> Result<Vec<String>, LinkerError> {
         let ListedClusters { source, target, .. } = listed;
-        let flows = self
-            .mirror_makers
-            .observe(
-                &file.plan,
-                Listed { client: &source.client, topics: &listings.source.partition_counts },
-                Listed { client: &target.client, topics: &listings.target.partition_counts },
-            )
-            .await;
+        let flows = self.mirror_makers.observe(source, target, listings).await;
         let is_mirrored = |topic: &str| {
             beside.iter().chain([file]).any(|it| it.plan.target == file.plan.target && it.plan.mirrors(topic))
                 || self.journal.with(|recorded| is_mirrored_to(target, topic, recorded))
@@ -604,8 +598,14 @@ impl PlanChecker {
         });
         let own: BTreeSet<String> =
             topics.iter().filter(|it| it.contains(['.', '_'])).map(|it| it.replace('.', "_")).collect();
-        let similar = held.topics.keys().filter(|it| !own.is_empty() && own.contains(&it.replace('.', "_")));
-        taken.extend(similar.cloned(), "which exists on the target");
+        // Names that collide are equal up to their first '.' or '_'.
+        let prefixes: BTreeSet<&str> = own.iter().filter_map(|name| name.split('_').next()).collect();
+        for prefix in prefixes {
+            let later = held.topics.range(prefix.to_owned()..).map(|(name, _)| name);
+            let similar = later.take_while(|name| name.starts_with(prefix));
+            let similar = similar.filter(|name| own.contains(&name.replace('.', "_")));
+            taken.extend(similar.cloned(), "which exists on the target");
+        }
         taken.extend(topics.iter().cloned(), &format!("also a topic of {}", source.name));
         let colliding = topics.iter().filter_map(|topic| {
             let (other, whose) = taken.colliding_with(topic)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use towpath_api::{Request, exit};
 use towpath_env::Problem;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
@@ -17,18 +18,26 @@ use towpath_plans::transition::{GroupState, LinkState};
 use super::Supervisor;
 use super::hold::{TargetGroups, UnheldMembers};
 use crate::family::Running;
+use crate::family::capacity::Resources;
 use crate::moves::Reservation;
 use crate::plan_check::Checked;
 use crate::plan_check::start::check_same_start;
 
+/// A plan that the service can activate now.
+pub(crate) struct Activation {
+    pub linked: Linked,
+    pub members_at_target: Vec<UnheldMembers>,
+    /// The reservation of a new family. The caller keeps it until the family has started.
+    pub resources: Option<Arc<Resources>>,
+}
+
 impl Supervisor {
-    /// The checks of `link` and `migrate` that depend on what the service runs now. Adds their warnings, and
-    /// returns the journal's entry and the members on the target.
+    /// The checks of `link` and `migrate` that depend on what the service runs now. Adds their warnings.
     pub(crate) async fn check_activation(
         &self,
         checked: &mut Checked,
         request: &Request,
-    ) -> Result<(Linked, Vec<UnheldMembers>), LinkerError> {
+    ) -> Result<Activation, LinkerError> {
         let linked = Linked {
             plan_hash: checked.file.plan.hash(),
             source_cluster_id: checked.source.id.clone(),
@@ -43,13 +52,15 @@ impl Supervisor {
             plan: checked.file.plan.clone(),
         };
         self.check_replaced(&linked)?;
+        let mut resources = None;
         if !self.families.contains(&linked.plan.family) {
-            // Only checked here: the files are reserved when the family starts.
-            drop(self.files.for_family(&checked.source.client, &checked.target.client)?);
+            let reserved = self.capacity.reserve(&linked.plan.family, &checked.source, &checked.target)?;
+            reserved.check_connections(&checked.source, &checked.target).boxed().await?;
+            resources = Some(reserved);
         }
         let members = self.members_at_target(checked).await?;
         checked.warnings.extend(members.iter().filter_map(|group| group.warning(&checked.target.name)));
-        Ok((linked, members))
+        Ok(Activation { linked, members_at_target: members, resources })
     }
 
     /// The members on the target of the groups that are to be held there.
@@ -99,7 +110,7 @@ impl Supervisor {
         operation: &Operation,
     ) -> Result<CommandResult<()>, LinkerError> {
         if request.dry_run {
-            if let Ok(running) = self.families.get(&linked.plan.family) {
+            if let Some(running) = self.families.find(&linked.plan.family) {
                 for name in running.dropped_by(&linked.plan).await? {
                     operation
                         .step(Some(name), "no longer in the plan: its route on the target would be deleted");
@@ -175,7 +186,7 @@ impl Supervisor {
             check_same_start(&active.linked.plan, &linked.plan)?;
             linked.omitted = active.linked.omitted;
         }
-        let before = self.families.get(&family).ok();
+        let before = self.families.find(&family);
         let pins = |plan: &towpath_plans::Plan| {
             let limits =
                 [plan.link.pins_bandwidth_max, plan.link.pins_fetch_max, plan.diff.pins_bandwidth_max];

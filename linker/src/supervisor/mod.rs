@@ -34,6 +34,7 @@ use self::sheets::SheetWriter;
 use crate::claims::Claims;
 use crate::evidence::Evidence;
 use crate::family::Families;
+use crate::family::capacity::Capacity;
 use crate::family::locks::FamilyLocks;
 use crate::handles::Handles;
 use crate::link::other_topics::TopicSurveys;
@@ -60,7 +61,7 @@ pub(crate) struct Supervisor {
     tables: Arc<Tables>,
     owning_links: OwningLinks,
     reachability: Arc<Reachability>,
-    files: FileBudget,
+    capacity: Capacity,
     readers: Readers,
     budgets: Arc<Budgets>,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
@@ -94,7 +95,7 @@ impl Supervisor {
             owning_links: OwningLinks::default(),
             reachability,
             readers: Readers::new(files.clone()),
-            files,
+            capacity: Capacity::new(files),
             budgets,
             metrics: Mutex::default(),
         })

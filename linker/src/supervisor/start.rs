@@ -11,7 +11,6 @@ use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::files::ReservedFiles;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_linker_mirror::diff::Diff;
 use towpath_linker_mirror::maps::Maps;
@@ -25,6 +24,7 @@ use towpath_plans::{Plan, Side};
 use super::hold::TargetGroups;
 use super::{Supervisor, adopt, watch};
 use crate::connectors::Connectors;
+use crate::family::capacity::Resources;
 use crate::family::{Running, Starting};
 use crate::link::access::{Access, Sides};
 use crate::link::admission::AdmissionWatch;
@@ -120,7 +120,7 @@ impl Supervisor {
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Arc<Running>, LinkerError> {
-        let Assembled { link, at_target, access, files, mirror_guard } =
+        let Assembled { link, at_target, access, resources, mirror_guard } =
             self.assemble(record, creator).await?;
         let link = Arc::new(link);
         adopt::record_activation(&link, record).await?;
@@ -182,7 +182,7 @@ impl Supervisor {
             access,
             admission_watch,
             reachability: self.reachability.clone(),
-            _files: files,
+            _resources: resources,
             owning_links: self.owning_links.clone(),
             tasks,
         });
@@ -222,17 +222,20 @@ impl Supervisor {
         let linked = &record.linked;
         let plan = Arc::new(linked.plan.clone());
         for name in [&plan.source, &plan.target] {
-            super::pins::pin_cluster(&self.config, &self.journal, name);
+            // Pinning visits every family, and the watch of each cluster keeps an existing pin current.
+            if self.config.clusters.get(name).is_some_and(|cluster| !cluster.pin.is_set()) {
+                super::pins::pin_cluster(&self.config, &self.journal, name);
+            }
         }
         let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         check_identity(linked, &source, &target)?;
         Box::pin(self.claims.claim(linked, &target)).await?;
-        let files = self.files.for_family(&source.client, &target.client)?;
+        let resources = self.capacity.reserve(&plan.family, &source, &target)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
         let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
-        let maps = maps.owned_by(&self.journal, &plan.family);
+        let maps = maps.owned_by(&self.journal);
         if !features.keeps_offsets || record.producers.is_some() {
             maps.claim(&self.journal).await?;
         }
@@ -356,7 +359,7 @@ impl Supervisor {
             ledger,
             schemas,
         };
-        Ok(Assembled { link, at_target, access, files, mirror_guard })
+        Ok(Assembled { link, at_target, access, resources, mirror_guard })
     }
 }
 
@@ -365,7 +368,7 @@ struct Assembled {
     link: Link,
     at_target: TargetGroups,
     access: Option<Arc<Access>>,
-    files: ReservedFiles,
+    resources: Arc<Resources>,
     mirror_guard: MirrorGuard,
 }
 

@@ -123,6 +123,7 @@ const FROM_FILE: &[ConfigDef] = &[
     .default("6000")
     .read_only(),
     ConfigDef::new("listeners", ConfigType::String, "The address that this broker listens on.").read_only(),
+    ConfigDef::new("max.connections", ConfigType::Int, "Maximum number of client connections.").read_only(),
     ConfigDef::new("node.id", ConfigType::Int, "The node id.").read_only(),
     ConfigDef::new("num.partitions", ConfigType::Int, "Partitions of a new topic if no count is given.")
         .default("1")

@@ -1,17 +1,23 @@
 //! Commands on several families at once: selects the families, and combines their results.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 use serde_json::{Value, json};
 use towpath_api::{CommandBody, Names, exit};
+use towpath_linker_base::text::named;
+use towpath_plans::model::PlanSet;
 
 use super::completion;
+use super::warnings::Warnings;
 use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, Left};
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
+use crate::rendered::sanitized;
 use crate::service::{Api, of_family};
 use crate::show;
 
@@ -91,11 +97,16 @@ pub async fn run(api: &Api, verb: &str, asked: Asked, body: &CommandBody, output
     parts.show(output)
 }
 
+/// The number of errors that a summary shows in full.
+pub(super) const ERRORS_MAX: usize = 3;
+
 /// What became of several families.
 pub struct Parts {
     verb: String,
     all: Vec<(String, Result<Left, Failure>)>,
     detached: bool,
+    /// Shows a summary instead of the steps and the result of each family.
+    is_brief: bool,
     /// The command that follows for all of them.
     next: Option<String>,
 }
@@ -113,7 +124,16 @@ struct Document {
 impl Parts {
     /// None yet.
     pub fn new(verb: &str) -> Parts {
-        Parts { verb: verb.to_owned(), all: Vec::new(), detached: false, next: None }
+        Parts { verb: verb.to_owned(), all: Vec::new(), detached: false, is_brief: false, next: None }
+    }
+
+    /// For `link` or `migrate` of this many families.
+    pub fn of_plans(verb: &str, count: usize) -> Parts {
+        Parts { is_brief: count > PlanSet::FEW, ..Parts::new(verb) }
+    }
+
+    pub fn count(&self) -> usize {
+        self.all.len()
     }
 
     /// Whether the person has detached: what was begun goes on, and nothing else is begun.
@@ -125,6 +145,7 @@ impl Parts {
     pub async fn add(&mut self, api: &Api, family: String, begun: Result<ReceivedOperation, Failure>) {
         let left = match begun {
             Ok(begun) if self.detached => Ok(follow::detach(api, begun).await),
+            Ok(begun) if self.is_brief => follow::follow_quietly(api, begun).await,
             Ok(begun) => {
                 note(&format!("{} of {family}", self.verb));
                 follow::follow(api, begun).await
@@ -137,6 +158,12 @@ impl Parts {
     /// Whether all have succeeded so far.
     pub fn are_done(&self) -> bool {
         self.all.iter().all(|(_, left)| exit_code(left) == exit::DONE)
+    }
+
+    /// Whether each family has succeeded so far, or is linked and still starting.
+    pub fn may_continue(&self) -> bool {
+        !self.detached
+            && self.all.iter().all(|(_, left)| matches!(exit_code(left), exit::DONE | exit::RUNNING))
     }
 
     /// Ends the text with this command.
@@ -167,7 +194,10 @@ impl Parts {
 
     fn text(&self, output: &Output) -> String {
         let verb = &self.verb;
-        let ended = |left| show::outcome::ended(verb, Some(exit_code(left)));
+        let ended = |left: &Result<Left, Failure>| match left {
+            Err(failure) if failure.exit_code == exit::RUNNING => "not started",
+            _ => show::outcome::ended(verb, Some(exit_code(left))),
+        };
         let other: Vec<String> = self
             .all
             .iter()
@@ -178,6 +208,18 @@ impl Parts {
         let is_dry_run = self.all.iter().any(|(_, left)| left.as_ref().is_ok_and(Left::is_dry_run));
         let done = if is_dry_run { "ready" } else { "done" };
         let families = show::counted(count as u64, "family");
+        if self.is_brief {
+            let mut by_result: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            for (family, left) in self.all.iter().filter(|(_, left)| exit_code(left) != exit::DONE) {
+                by_result.entry(ended(left)).or_default().push(family);
+            }
+            let verdict = if other.is_empty() { done.to_owned() } else { format!("{ready} {done}") };
+            let dry = if is_dry_run { " (dry run: nothing was changed)" } else { "" };
+            let mut lines = vec![format!("{verb} of {families}: {verdict}{dry}")];
+            lines.extend(by_result.iter().map(|(result, names)| format!("{}: {result}", named(names))));
+            let next = self.next.clone().unwrap_or_else(|| "towpath status".into());
+            return [vec![lines.join("\n")], self.first_problems(), vec![next]].concat().join("\n\n");
+        }
         let mut parts = Vec::new();
         if !other.is_empty() {
             parts.push(format!("{verb} of {families}: {ready} {done}\n{}", other.join("\n")));
@@ -190,6 +232,28 @@ impl Parts {
         }));
         parts.extend(self.next.clone());
         parts.join("\n\n")
+    }
+
+    /// The first errors and the most common warnings, as paragraphs.
+    fn first_problems(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        let mut warnings = Warnings::default();
+        for (family, left) in &self.all {
+            errors.extend(failure(left).map(|failure| (family, failure)));
+            if let Ok(left) = left {
+                warnings.add(family, left.warnings());
+            }
+        }
+        errors.sort_by_key(|(_, failure)| failure.exit_code == exit::RUNNING);
+        let shown = errors.iter().take(ERRORS_MAX);
+        let mut paragraphs =
+            Vec::from_iter(shown.map(|(family, failure)| sanitized(&format!("{family}: {failure}"))));
+        if errors.len() > ERRORS_MAX {
+            paragraphs.push(format!("and {} more; --json lists all errors", errors.len() - ERRORS_MAX));
+        }
+        paragraphs.push(warnings.summary("--json").join("\n"));
+        paragraphs.retain(|paragraph| !paragraph.is_empty());
+        paragraphs
     }
 }
 
@@ -236,6 +300,19 @@ mod tests {
             "exit_code": exit_code, "problem": problem, "outcome": null,
         });
         (family.to_owned(), Ok(Left::ended(serde_json::from_value(view).unwrap())))
+    }
+
+    #[test]
+    fn a_starting_family_stops_no_other_and_a_large_result_fits_a_screen() {
+        let mut parts = Parts::of_plans("link", 2_000);
+        parts.all.extend((0..1_000).map(|n| ended(&format!("done-{n}"), exit::DONE, None)));
+        parts.all.extend((0..999).map(|n| ended(&format!("slow-{n}"), exit::RUNNING, Some("it starts"))));
+        assert!(parts.may_continue());
+        parts.all.push(ended("last", exit::FAILED, Some("too few files")));
+        assert!(!parts.may_continue());
+        let text = parts.text(&Output::new("link", true));
+        assert!(text.lines().count() <= 24, "{text}");
+        assert!(text.contains("and 994 more: active") && text.contains("last: too few files"), "{text}");
     }
 
     #[test]

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use towpath_api::{LinkBody, PlanText, RequestOptions, ServiceStatus, exit};
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::text::named;
 use towpath_plans::model::{
     GroupPlan, Plan, PlanError, PlanFile, PlanSet, TopicSelector, decode, link_order,
 };
 
 use super::families::Parts;
 use crate::failure::{ExitResult, Failure};
-use crate::follow;
+use crate::follow::{self, FamilyCount};
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
 use crate::service::{Api, Asked, Talk};
@@ -50,14 +51,21 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         return follow::to_the_end(&api, begun, &output).await;
     }
     let plans = read_all(&texts)?;
-    let mut parts = Parts::new("link");
+    let mut parts = Parts::of_plans("link", plans.len());
     let set = plan_set(&api, &plans).await?;
+    let mut progress = FamilyCount::new("plans processed", plans.len());
+    let mut skipped = Vec::new();
     for batch in set.batches(link_order(&plans)) {
         if parts.is_detached() {
-            batch.iter().for_each(|index| note(&format!("{} was not linked", plans[*index].file)));
+            skipped.extend(batch.iter().map(|index| plans[*index].file.as_str()));
         } else {
             link_batch(&api, &set, &texts, &batch, &request, &mut parts).await;
+            progress.set(parts.count());
         }
+    }
+    drop(progress);
+    if !skipped.is_empty() {
+        note(&format!("{} {} not linked", named(&skipped), if skipped.len() == 1 { "was" } else { "were" }));
     }
     parts.show(&output)
 }

@@ -10,23 +10,27 @@ use futures::future::join_all;
 use serde_json::json;
 use towpath_api::{MigrateBody, Names, Outcome, PlanText, exit};
 use towpath_env::Env;
+use towpath_linker_base::text::{NOT_RUNNING_YET, named};
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
-use super::families::Parts;
+use super::families::{ERRORS_MAX, Parts};
 use super::link::{link_batch, plan_set, read_all, text_of};
+use super::warnings::Warnings;
 use crate::failure::{ExitResult, Failure};
-use crate::follow::{self, Left};
+use crate::follow::{self, FamilyCount, Left};
 use crate::output::{Output, note};
 use crate::received::{ReceivedOperation, outcome_of};
-use crate::rendered::sanitized;
 use crate::service::{Api, Asked, Talk, of_family};
 use crate::sheets;
 
 /// How long a service that has just been started may take to listen.
 const START_MAX: Duration = Duration::from_secs(15);
 const START_AGAIN: Duration = Duration::from_millis(200);
+/// How long the command waits for linked families that are still starting.
+const FAMILY_START_MAX: Duration = Duration::from_secs(30);
+const FAMILY_START_AGAIN: Duration = Duration::from_secs(1);
 
 /// Arguments of `towpath migrate`.
 #[derive(Args)]
@@ -89,26 +93,24 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         }
         // All plans are linked before any migration starts, so that each family knows the shared groups that
         // read its topics.
-        let mut links = Parts::new("link");
+        let mut links = Parts::of_plans("link", selected.len());
+        let mut progress = FamilyCount::new("plans linked", unlinked.len());
         for batch in set.batches(unlinked) {
             link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;
             // Later plans may depend on the one that has failed.
-            if !links.are_done() {
+            if !links.may_continue() {
+                drop(progress);
                 note("no migration was started; repeat the command to continue");
                 return links.show(&output);
             }
+            progress.set(links.count());
         }
     }
-    let mut begun = Vec::new();
-    for batch in selected.chunks(batch_size) {
-        let requests = Vec::from_iter(batch.iter().map(|one| (of_family(&one.family, "migrate"), &body)));
-        let operations = api.post_all::<ReceivedOperation>(&requests).await;
-        begun.extend(batch.iter().map(|one| one.family.clone()).zip(operations));
-    }
+    let begun = start_migrations(&api, &selected, batch_size, &body).await;
     if arguments.detach || body.paused.is_some() {
         return acknowledge(&begun, body.paused, &output);
     }
-    let mut parts = Parts::new("migrate");
+    let mut parts = Parts::of_plans("migrate", begun.len());
     if begun.len() > PlanSet::FEW {
         for (family, left) in follow::poll_migrations(&api, begun).await? {
             parts.push(family, left);
@@ -130,6 +132,53 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     parts.show(&output)
 }
 
+/// A family that is still starting is retried after the others, so that it does not delay them.
+async fn start_migrations(
+    api: &Api,
+    selected: &[Selected],
+    batch_size: usize,
+    body: &MigrateBody,
+) -> Vec<(String, Result<ReceivedOperation, Failure>)> {
+    let env = Env::real();
+    let mut results = BTreeMap::new();
+    let mut pending = Vec::from_iter(selected.iter().map(|one| one.family.as_str()));
+    let mut deadline = None;
+    loop {
+        for batch in pending.chunks(batch_size) {
+            let requests = Vec::from_iter(batch.iter().map(|family| (of_family(family, "migrate"), body)));
+            results.extend(batch.iter().copied().zip(api.post_all::<ReceivedOperation>(&requests).await));
+        }
+        pending.retain(|family| results[family].as_ref().is_err_and(is_starting));
+        if pending.is_empty() || body.paused.is_some() {
+            break;
+        }
+        if deadline.is_none() {
+            note(&format!("waiting up to {} s for {} to start", FAMILY_START_MAX.as_secs(), named(&pending)));
+        }
+        if env.elapsed() >= *deadline.get_or_insert(env.elapsed() + FAMILY_START_MAX) {
+            note(&format!(
+                "! no migration was started for {}; fix: see the cause in `towpath status`, then repeat the command",
+                named(&pending)
+            ));
+            for family in &pending {
+                if let Some(Err(failure)) = results.get_mut(family) {
+                    failure.exit_code = exit::RUNNING;
+                }
+            }
+            break;
+        }
+        env.sleep(FAMILY_START_AGAIN).await;
+    }
+    selected
+        .iter()
+        .filter_map(|one| Some((one.family.clone(), results.remove(one.family.as_str())?)))
+        .collect()
+}
+
+fn is_starting(failure: &Failure) -> bool {
+    failure.problem.message.contains(NOT_RUNNING_YET)
+}
+
 /// The families that have not been completed, with those first that others depend on.
 async fn select(api: &Api, plans: &[PlanFile], names: Vec<&PathBuf>) -> Result<Vec<Selected>, Failure> {
     let known = families_once_started(api).await?.families;
@@ -148,13 +197,15 @@ async fn select(api: &Api, plans: &[PlanFile], names: Vec<&PathBuf>) -> Result<V
             selected.push(Selected { family, plan: None });
         }
     }
-    selected.retain(|one| {
-        let is_completed = states.get(&one.family).is_some_and(|state| state == "completed");
-        if is_completed {
-            note(&format!("{} is already completed", one.family));
-        }
-        !is_completed
-    });
+    let (completed, selected): (Vec<_>, Vec<_>) = selected
+        .into_iter()
+        .partition(|one| states.get(&one.family).is_some_and(|state| state == "completed"));
+    let completed = Vec::from_iter(completed.iter().map(|one| one.family.as_str()));
+    if completed.len() > PlanSet::FEW {
+        note(&format!("{} are already completed", named(&completed)));
+    } else {
+        completed.iter().for_each(|family| note(&format!("{family} is already completed")));
+    }
     Ok(selected)
 }
 
@@ -192,34 +243,36 @@ async fn check(
         dry_run
     };
     let mut results = Vec::new();
+    let mut progress = FamilyCount::new("families checked", selected.len());
     for batch in selected.chunks(batch_size) {
         let requests =
             Vec::from_iter(batch.iter().map(|one| (of_family(&one.family, "migrate"), dry_run(one))));
         results.extend(api.post_all::<ReceivedOperation>(&requests).await);
-        if batch_size > 1 {
-            note(&format!("checked {} of {} families", results.len(), selected.len()));
-        }
+        progress.set(results.len());
     }
-    let (mut checks, mut unlinked) = (Parts::new("migrate"), Vec::new());
-    // A warning about a cluster is the same for every family.
-    let mut warned: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    drop(progress);
+    let mut checks = Parts::of_plans("migrate", selected.len());
+    let mut unlinked = Vec::new();
+    let mut warnings = Warnings::default();
     for (one, checked) in selected.iter().zip(results) {
         match checked.as_ref().map(outcome_of) {
             Ok(Ok(Some(Outcome::Migration(outcome)))) => {
                 if !outcome.is_linked {
                     unlinked.extend(one.plan);
                 }
-                for warning in outcome.warnings.iter().filter(|_| !body.request.dry_run) {
-                    warned.entry(sanitized(warning)).or_default().push(&one.family);
+                if !body.request.dry_run {
+                    warnings.add(&one.family, &outcome.warnings);
                 }
             }
+            // This plan is active already, and the service keeps trying to start its family.
+            Err(failure) if is_starting(failure) && !body.request.dry_run => continue,
             _ => unlinked.extend(one.plan),
         }
         checks.push(one.family.clone(), checked.map(Left::ended));
     }
-    for (warning, families) in warned {
-        note(&format!("! {}: {warning}", families.join(", ")));
-    }
+    let lines =
+        if selected.len() > PlanSet::FEW { warnings.summary("--dry-run --json") } else { warnings.lines() };
+    lines.iter().for_each(|line| note(line));
     (checks, unlinked)
 }
 
@@ -238,7 +291,9 @@ fn acknowledge(
     for (family, operation) in begun {
         match operation {
             Ok(operation) => {
-                lines.push(format!("{family}: {} {state}", operation.id));
+                if begun.len() <= PlanSet::FEW {
+                    lines.push(format!("{family}: {} {state}", operation.id));
+                }
                 families.push(json!(operation));
             }
             Err(failure) => {
@@ -249,6 +304,17 @@ fn acknowledge(
                 );
             }
         }
+    }
+    if begun.len() > PlanSet::FEW {
+        let failed = lines.len();
+        if failed > ERRORS_MAX {
+            lines.truncate(ERRORS_MAX);
+            lines.push(format!("and {} more; --json lists all errors", failed - ERRORS_MAX));
+        }
+        lines.insert(
+            0,
+            format!("the migration of {} of {} families {state}", begun.len() - failed, begun.len()),
+        );
     }
     if paused != Some(true) && begun.iter().any(|(_, operation)| operation.is_ok()) {
         lines.push("\nThe service saves the recovery sheets under recovery/ in its data folder.".into());
@@ -264,6 +330,9 @@ fn acknowledge(
 }
 
 fn for_real(arguments: &Arguments) -> String {
+    if arguments.plans.len() > PlanSet::FEW {
+        return "To migrate, repeat the command without --dry-run.".into();
+    }
     let mut words = vec!["towpath migrate".to_owned()];
     words.extend(arguments.plans.iter().map(|plan| shell_word(&plan.display().to_string())));
     words.extend(arguments.until.map(|until| shell_option("--until", until.as_str())));

@@ -26,6 +26,7 @@ pub mod serve;
 pub mod status;
 pub mod strays;
 pub mod table;
+mod warnings;
 pub mod watch;
 
 /// Stack of each thread that runs the linking service: without optimization a move needs more than the usual

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use towpath_api::OperationState;
 use towpath_env::Env;
 
-use super::{AWAY_MAX, Left, OperationProgress, lost};
+use super::{AWAY_MAX, FamilyCount, Left, OperationProgress, lost};
 use crate::failure::Failure;
 use crate::output::note;
 use crate::received::ReceivedOperation;
@@ -46,8 +46,9 @@ pub async fn poll_migrations(
     begun: Vec<(String, Result<ReceivedOperation, Failure>)>,
 ) -> Result<Vec<(String, Result<Left, Failure>)>, Failure> {
     note(&format!("{} operations (Ctrl-C detaches; they continue in the service)", begun.len()));
+    note("`towpath status` shows what each migration waits for, and whether it has paused itself");
     let mut all = Vec::from_iter(begun.into_iter().map(|(family, latest)| Followed {
-        progress: OperationProgress { prefix: format!("[{family}] "), ..OperationProgress::new() },
+        progress: OperationProgress::quiet(),
         sheets: MigrationSheets::default(),
         family,
         latest,
@@ -64,6 +65,7 @@ pub async fn poll_migrations(
 async fn poll_until_ended(api: &Api, all: &mut [Followed]) {
     let env = Env::real();
     let mut away_since = None;
+    let mut ended = FamilyCount::new("migrations ended", all.len());
     for round in 0.. {
         match poll(api, all, round).await {
             Ok(()) => away_since = None,
@@ -81,6 +83,7 @@ async fn poll_until_ended(api: &Api, all: &mut [Followed]) {
         if all.iter().all(|one| one.running().is_none()) {
             return;
         }
+        ended.set(all.iter().filter(|one| one.running().is_none()).count());
         env.sleep(POLL_INTERVAL).await;
     }
 }

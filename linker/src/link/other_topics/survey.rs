@@ -26,6 +26,8 @@ use crate::link::mirror_maker::MirrorMakers;
 
 /// Listing a large cluster is expensive, so even a preflight accepts an earlier listing.
 const LARGE_AGE_MAX: Duration = Duration::from_secs(30);
+/// A reservation visits every topic, so on a large cluster it waits this long for further links.
+const LARGE_LINGER: Duration = Duration::from_secs(1);
 
 /// By the cluster IDs of source and target.
 #[derive(Default)]
@@ -123,6 +125,7 @@ impl TopicSurvey {
         let listing = match recent {
             Some(recent) if recent.plans_revision >= plans_revision => return Ok(recent.clone()),
             Some(recent) if is_large => {
+                link.env.sleep(LARGE_LINGER).await;
                 // The check of the new plan has just listed both clusters.
                 let listings = Listings::of(source, target, &self.listers, age_max).await?;
                 let mut listing = Box::pin(reserve(source, target, &listings, &link.journal, None)).await?;

@@ -147,7 +147,7 @@ impl Observer<'_> {
         let mut unread = unread(&partitions, &group.positions);
         // A rollback needs no record of a topic that the members no longer subscribe to.
         unread.retain(|id, _| !group.unread.contains(&id.topic));
-        let unobservable = Mutex::default();
+        let unobservable = Mutex::new(Vec::new());
         let (transactions, permissions, clock_skew, evidence, way_back, logs, application, access) = tokio::join!(
             self.seen(
                 "open transactions",
@@ -211,7 +211,13 @@ impl Observer<'_> {
             group_size_max: group_settings.and_then(|settings| settings.size_max),
             seats: group.seats.clone(),
             target_seats: group.target_seats.clone(),
-            open_files: Some(self.now(files::observed())),
+            open_files: match files::observed() {
+                Ok(open) => Some(self.now(open)),
+                Err(cause) => {
+                    unobservable.lock().push(cause);
+                    None
+                }
+            },
             lag: self.lag(&drained, &self.topics.placed_of(&drained)),
             diff: Some(self.now(self.compared(&drained))),
             transactions,
