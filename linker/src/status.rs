@@ -137,6 +137,7 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .chain(link.filling_alarms())
         .chain(link.halt.alarm())
         .chain(running.producers.transaction_alarms())
+        .chain(running.producers.evidence_alarm())
         .chain(running.connectors.alarms())
         .chain(link.schemas.iter().flat_map(|schemas| schemas.alarms()))
         .chain(on_source.filter_map(|(group, _)| running.survey.unsupported(group)))

@@ -12,6 +12,7 @@ mod capacity;
 mod deny;
 mod direct;
 mod end;
+mod evidence;
 mod forwarded;
 pub mod joint;
 mod observe;
@@ -30,7 +31,6 @@ use towpath_api::outcome::{MoveResult, ProducersReport};
 use towpath_api::{ProducerRedeploy, Request, ThrottledClient, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
-use towpath_plans::evidence::Body;
 use towpath_plans::gates::{
     GateName, GateReport, Permission, ProducersObserved, Risk, Verdict, evaluate_permissions,
     evaluate_producers,
@@ -58,8 +58,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long gates that may pass soon are evaluated again.
 const GATE_RETRY_MAX: Duration = Duration::from_secs(10);
 const POLL_BACKOFF: Duration = Duration::from_millis(200);
-/// How long the store may take to accept the evidence of a move.
-const EVIDENCE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The producers of one family.
 pub struct Producers {
@@ -75,6 +73,7 @@ pub struct Producers {
     transaction_alarms: parking_lot::Mutex<Vec<String>>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
+    unwritten: evidence::Unwritten,
 }
 
 /// No command on the producers can start while this guard exists.
@@ -123,6 +122,7 @@ impl Producers {
             follows_name,
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
+            unwritten: Default::default(),
             link,
             command_lock: tokio::sync::Mutex::default(),
             remaining_writes: Default::default(),
@@ -523,50 +523,6 @@ impl Producers {
                 .dry_run
                 .then(|| producers_steps(&self.link.plan, verb, !features.forwards_producers)),
             target_kind: features.kind,
-        }
-    }
-
-    /// The evidence is lost if the store fails now. The journal still records the decision.
-    async fn record_evidence(
-        &self,
-        verb: MoveKind,
-        request: &Request,
-        ended: &Ended,
-        report: &GateReport,
-        operation: &Operation,
-    ) {
-        let record = self.record();
-        let because = match (ended.result, ended.because.as_str()) {
-            (MoveResult::Moved, _) => String::new(),
-            (result, "") => result.to_string(),
-            (_, because) => because.to_owned(),
-        };
-        let body = Body::ProducersChanged {
-            attempt: record.attempt,
-            verb,
-            side: record.side(),
-            because,
-            ends: ended.ends.clone(),
-            pause_ms: ended.pause.map(|pause| pause.as_millis() as u64),
-            gates: report.records(),
-        };
-        let mut delays = RetryPolicy::within(EVIDENCE_WITHIN).delays(&self.link.env);
-        while let Err(error) =
-            self.link.ledger.record_signed(Some(request.actor.clone()), vec![body.clone()]).await
-        {
-            tracing::info!(
-                family = self.link.family(),
-                error = error.one_line(),
-                "cannot write evidence yet; waiting for the object store"
-            );
-            let Some(delay) = delays.next_delay() else {
-                let warning =
-                    format!("warning: the evidence lacks this {verb} of the producers: {}", error.one_line());
-                tracing::warn!(family = self.link.family(), "{warning}");
-                operation.step(None, warning);
-                return;
-            };
-            self.link.env.sleep(delay).await;
         }
     }
 }

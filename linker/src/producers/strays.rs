@@ -143,7 +143,8 @@ impl Producers {
     }
 
     fn may_write(&self) -> bool {
-        !self.link.is_paused() && self.link.journal.check_ownership().is_ok()
+        let link = &self.link;
+        !link.is_paused() && link.journal.check_ownership().is_ok() && !link.mirror.maps.may_have_rival()
     }
 
     pub(super) fn copies_continuously(&self) -> bool {
@@ -162,6 +163,7 @@ impl Producers {
             self.keep_recording_copies(),
             self.keep_recording_order(),
             self.keep_reporting(),
+            self.keep_recording_moves().boxed(),
             self.watch_redeploy(),
             self.watch_transactions(),
             Box::pin(self.forwarded.keep_saved())

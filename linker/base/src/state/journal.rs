@@ -206,7 +206,7 @@ impl Journal {
 
     /// The alarm while [`Journal::check_superseded`] gets no response from the store, or only errors.
     pub fn store_alarm(&self) -> Option<String> {
-        self.inner.store_health.alarm()
+        self.inner.store_health.alarm(self.may_be_superseded())
     }
 
     /// As [`Journal::check_superseded`], without waiting for an append that is in progress.

@@ -58,12 +58,17 @@ impl StoreHealth {
     }
 
     /// The alarm, during an outage.
-    pub(super) fn alarm(&self) -> Option<String> {
+    pub(super) fn alarm(&self, may_be_superseded: bool) -> Option<String> {
         let unanswered = self.unanswered.lock();
         let outage = unanswered.as_ref().filter(|first| self.env.elapsed() - first.since >= OUTAGE_AFTER)?;
+        let paused = if may_be_superseded {
+            "; mirroring to a Kafka target and the write-back are paused, because the standby may have taken over"
+        } else {
+            ""
+        };
         Some(format!(
             "the object store has been unavailable since {} ({}): no group can move, and neither the journal nor the evidence \
-             can be written; fix: restore the store that `store:` names in the service configuration",
+             can be written{paused}; fix: restore the store that `store:` names in the service configuration",
             second(outage.since_ms),
             outage.last_error.as_deref().unwrap_or("no response")
         ))

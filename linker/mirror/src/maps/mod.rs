@@ -20,6 +20,7 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use towpath_env::Env;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::journal::Journal;
 use towpath_offset_map::{Incarnation, PartitionMap, SourceOffset, TopicId};
 use towpath_shared_log::{Appended, SharedLog};
@@ -53,8 +54,8 @@ pub struct Maps {
     next: tokio::sync::Mutex<u64>,
     wanted: Notify,
     saves: watch::Sender<()>,
-    /// The journal of the service that writes the maps, and the family's name.
-    owner: Option<(Journal, String)>,
+    /// The journal of the service that writes the maps.
+    owner: Option<Journal>,
 }
 
 /// An entry of the log, or a checkpoint.
@@ -153,16 +154,14 @@ impl Maps {
         self.wanted.notify_one();
     }
 
-    pub fn owned_by(self, journal: &Journal, family: &str) -> Maps {
-        Maps { owner: Some((journal.clone(), family.to_owned())), ..self }
+    pub fn owned_by(self, journal: &Journal) -> Maps {
+        Maps { owner: Some(journal.clone()), ..self }
     }
 
-    /// Whether another service may be writing in the opposite direction, which is possible once the producers
-    /// have moved. This service would take those records for new ones, and mirror them back.
+    /// Whether a successor may have moved the producers, and may be writing in the opposite direction. This
+    /// service would take those records for new ones, and mirror them back.
     pub fn may_have_rival(&self) -> bool {
-        let Some((journal, family)) = &self.owner else { return false };
-        journal.may_be_superseded()
-            && journal.with(|recorded| recorded.families.get(family).is_some_and(|it| it.producers.is_some()))
+        self.owner.as_ref().is_some_and(Journal::may_be_superseded) && Safeguard::MirrorPaused.is_on()
     }
 
     /// Changes with each save.

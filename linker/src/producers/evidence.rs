@@ -1,0 +1,114 @@
+//! The evidence of producer moves. A move does not wait for the end of a store outage, so its entry is kept in
+//! memory, with an alarm, until the store accepts it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use towpath_api::Request;
+use towpath_api::outcome::MoveResult;
+use towpath_env::retry::RetryPolicy;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::Operation;
+use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::gates::GateReport;
+use towpath_plans::transition::MoveKind;
+
+use super::{Ended, Producers};
+
+/// How long a command waits for the store to accept its evidence.
+const EVIDENCE_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Unwritten {
+    /// Oldest first. The queue stays short, because no move begins during a store outage.
+    moves: parking_lot::Mutex<VecDeque<(Actor, Body)>>,
+    /// Prevents a command and the retries from writing the same entry.
+    writing: tokio::sync::Mutex<()>,
+}
+
+impl Producers {
+    pub(super) async fn record_evidence(
+        &self,
+        verb: MoveKind,
+        request: &Request,
+        ended: &Ended,
+        report: &GateReport,
+        operation: &Operation,
+    ) {
+        let record = self.record();
+        let because = match (ended.result, ended.because.as_str()) {
+            (MoveResult::Moved, _) => String::new(),
+            (result, "") => result.to_string(),
+            (_, because) => because.to_owned(),
+        };
+        let body = Body::ProducersChanged {
+            attempt: record.attempt,
+            verb,
+            side: record.side(),
+            because,
+            ends: ended.ends.clone(),
+            pause_ms: ended.pause.map(|pause| pause.as_millis() as u64),
+            gates: report.records(),
+        };
+        let mut delays = RetryPolicy::within(EVIDENCE_WITHIN).delays(&self.link.env);
+        while let Err(error) = self.record_in_order(&request.actor, &body).await {
+            let error = error.one_line();
+            if let Some(delay) = delays.next_delay() {
+                tracing::info!(
+                    family = self.link.family(),
+                    error,
+                    "cannot write evidence yet; waiting for the object store"
+                );
+                self.link.env.sleep(delay).await;
+                continue;
+            }
+            let mut warning = format!("warning: the evidence lacks this {verb} of the producers: {error}");
+            // A dry run or a blocked move has changed nothing.
+            if matches!(ended.result, MoveResult::Moved | MoveResult::Undone) {
+                self.unwritten.moves.lock().push_back((request.actor.clone(), body));
+                warning.push_str("; the service keeps retrying");
+            }
+            tracing::warn!(family = self.link.family(), "{warning}");
+            operation.step(None, warning);
+            return;
+        }
+    }
+
+    async fn record_in_order(&self, actor: &Actor, body: &Body) -> Result<(), LinkerError> {
+        self.record_unwritten().await?;
+        self.link.ledger.record_signed(Some(actor.clone()), vec![body.clone()]).await
+    }
+
+    async fn record_unwritten(&self) -> Result<(), LinkerError> {
+        let _writing = self.unwritten.writing.lock().await;
+        loop {
+            let oldest = self.unwritten.moves.lock().front().cloned();
+            let Some((actor, body)) = oldest else { return Ok(()) };
+            self.link.ledger.record_signed(Some(actor), vec![body]).await?;
+            self.unwritten.moves.lock().pop_front();
+        }
+    }
+
+    pub(super) async fn keep_recording_moves(&self) {
+        loop {
+            self.link.env.sleep(RETRY_INTERVAL).await;
+            if let Err(error) = self.record_unwritten().await {
+                tracing::info!(
+                    family = self.link.family(),
+                    error = error.one_line(),
+                    "cannot write the evidence of a producer move; retrying"
+                );
+            }
+        }
+    }
+
+    pub fn evidence_alarm(&self) -> Option<String> {
+        if self.unwritten.moves.lock().is_empty() {
+            return None;
+        }
+        let alarm = "the evidence lacks a move of the producers; fix: restore the object store, and keep the \
+                     service running until it has written the entry";
+        Some(alarm.to_owned())
+    }
+}
