@@ -54,7 +54,7 @@ pub async fn check() {
 }
 
 /// Waits until the side has every acknowledged record.
-async fn complete_log(side: Side, topic: &str) -> Log {
+pub async fn complete_log(side: Side, topic: &str) -> Log {
     let mut client = Client::new(side, "checker");
     let mut next: Offsets = (0..ESTATE.partitions).map(|partition| (partition, 0)).collect();
     let mut log = Log::new();
@@ -115,7 +115,7 @@ async fn check_diff(committed: u64) {
     assert!(is_right, "the diff reports {} records instead of {committed}: {report:?}", report.records);
 }
 
-async fn evidence() -> Vec<Body> {
+pub async fn evidence() -> Vec<Body> {
     let exported = call(|service| {
         async move {
             let bundle = service.evidence_bundle(FAMILY).await.unwrap();
@@ -201,21 +201,20 @@ fn check_one_side_commits(group: &Group, reported: &Reported) {
     assert_eq!(last.side, Side::Target, "the group does not consume where the status says");
 }
 
+/// For each record that the group has processed again, when that tenure began.
+pub fn repeats(group: &Group, with_uncommitted: bool) -> Vec<u64> {
+    let mut seen = BTreeSet::new();
+    let mut repeats = Vec::new();
+    for tenure in LEDGER.lock().tenures.iter().filter(|it| it.group == group.name) {
+        let counted =
+            if with_uncommitted && !tenure.has_own_fault { tenure.delivered.len() } else { tenure.committed };
+        let again = tenure.delivered[..counted].iter().filter(|id| !seen.insert(**id));
+        repeats.extend(again.map(|_| tenure.began_at));
+    }
+    repeats
+}
+
 fn check_redeliveries(group: &Group, reported: &Reported) {
-    let repeats = |with_uncommitted: bool| {
-        let mut seen = BTreeSet::new();
-        let mut repeats = Vec::new();
-        for tenure in LEDGER.lock().tenures.iter().filter(|it| it.group == group.name) {
-            let counted = if with_uncommitted && !tenure.has_own_fault {
-                tenure.delivered.len()
-            } else {
-                tenure.committed
-            };
-            let again = tenure.delivered[..counted].iter().filter(|id| !seen.insert(**id));
-            repeats.extend(again.map(|_| tenure.began_at));
-        }
-        repeats
-    };
     let check = |what: &str, repeats: Vec<u64>, limit: u64| {
         let (count, times) = (repeats.len() as u64, BTreeSet::from_iter(repeats));
         assert!(
@@ -224,10 +223,10 @@ fn check_redeliveries(group: &Group, reported: &Reported) {
             group.name
         );
     };
-    check("committed", repeats(false), reported.repeated);
+    check("committed", repeats(group, false), reported.repeated);
     if group.kind == Kind::Held && !faults::have_struck() {
-        check("without a fault, delivered", repeats(true), reported.repeated);
+        check("without a fault, delivered", repeats(group, true), reported.repeated);
     } else if !reported.has_uncounted_removal {
-        check("delivered", repeats(true), reported.repeated + reported.uncommitted);
+        check("delivered", repeats(group, true), reported.repeated + reported.uncommitted);
     }
 }

@@ -87,6 +87,13 @@ impl Deployments {
         self.producer = Some((side, Instance { stop, task }));
     }
 
+    /// Producers change to the bundled broker before their cutover, and to a Kafka target after it.
+    pub async fn deploy_producer_for_cutover(&mut self) {
+        if ESTATE.target == Target::Bundled {
+            self.deploy_producer(Side::Target).await;
+        }
+    }
+
     pub async fn stop_producer(&mut self) {
         if let Some((_, instance)) = self.producer.take() {
             instance.stop().await;

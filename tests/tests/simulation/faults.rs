@@ -63,6 +63,13 @@ struct Trap {
     subject: String,
 }
 
+/// A fault of a [`crate::cases::Case`].
+struct Planted {
+    point: &'static str,
+    strike: fn(Host),
+}
+
+static PLANTED: Mutex<Option<Planted>> = Mutex::new(None);
 /// Only the last trap is active, so the one before it strikes during the recovery.
 static TRAPS: Mutex<Vec<Trap>> = Mutex::new(Vec::new());
 static LAST_END: AtomicU64 = AtomicU64::new(0);
@@ -111,6 +118,19 @@ pub fn arm(fault: Fault, subject: &str, failpoints: u64) {
     TRAPS.lock().push(Trap { fault, cluster, duration_ms, point, points_to_pass, subject: subject.into() });
 }
 
+/// Calls `strike` once, with the host of the active service, when that service reaches `point`.
+pub fn plant(point: &'static str, strike: fn(Host)) {
+    *PLANTED.lock() = Some(Planted { point, strike });
+}
+
+pub fn is_planted() -> bool {
+    PLANTED.lock().is_some()
+}
+
+pub fn mark_struck() {
+    LAST_END.fetch_max(now(), Relaxed);
+}
+
 pub fn disarm() {
     TRAPS.lock().clear();
 }
@@ -144,6 +164,10 @@ pub fn reach(point: Point, name: &str) {
         return;
     }
     tracing::debug!(name);
+    if let Some(planted) = PLANTED.lock().take_if(|it| it.point == name) {
+        history::note(format_args!("the planted fault strikes at {name}"));
+        (planted.strike)(service);
+    }
     let mut traps = TRAPS.lock();
     let Some(trap) = traps.last_mut() else { return };
     if !trap.is_due(point, name) {
@@ -173,7 +197,7 @@ impl Trap {
             network::disturb(other, one, disturbance, duration_ms);
         };
         if fault != Fault::Nothing {
-            LAST_END.fetch_max(now(), Relaxed);
+            mark_struck();
         }
         match fault {
             Fault::Nothing => return,
@@ -190,9 +214,7 @@ impl Trap {
             Fault::LossyNetwork => both_ways(service, cluster, Disturbance::Lossy),
             Fault::SlowNetwork => both_ways(service, cluster, Disturbance::Slow),
             Fault::LossyForwarding => both_ways(Host::Target, Host::Source, Disturbance::Lossy),
-            Fault::StoreOutage => {
-                storage::disturb(service, Faults { refusals: 1_000, ..Faults::NONE }, duration_ms)
-            }
+            Fault::StoreOutage => storage::deny(service, duration_ms),
             Fault::StoreStorm => storage::disturb(service, Faults::STORMY, duration_ms),
         }
         history::note(format_args!("the fault lasts {duration_ms} ms (cluster, if any: {cluster:?})"));

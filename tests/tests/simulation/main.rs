@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout)]
 
 mod assignor;
+mod cases;
 mod checker;
 mod client;
 mod commands;
@@ -26,6 +27,7 @@ mod storage;
 mod threads;
 mod world;
 
+use cases::Case;
 use runner::Runner;
 use towpath_linker::moves::failpoint;
 use towpath_plans::transition::MoveKind;
@@ -50,6 +52,16 @@ fn migrations_to_the_bundled_broker_keep_the_guarantees() {
 #[test]
 fn migrations_to_a_kafka_cluster_keep_the_guarantees() {
     Runner::new("Kafka", "").assert_pass(10..20);
+}
+
+#[test]
+fn the_bundled_broker_gets_no_duplicates_from_a_replaced_service() {
+    Runner::new(&Case::SuccessorMovesProducers.choices("Bundled,Standby"), "").assert_pass(0..1);
+}
+
+#[test]
+fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
+    Runner::new(&Case::OutageBeforeEvidence.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
 }
 
 /// Each of these schedules has broken a guarantee.

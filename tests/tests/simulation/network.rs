@@ -49,6 +49,8 @@ pub enum Disturbance {
     Lossy,
     /// Every frame takes a few hundred milliseconds.
     Slow,
+    /// Only Fetch responses are blocked.
+    LateFetches,
 }
 
 struct End {
@@ -57,6 +59,8 @@ struct End {
     reader: Option<Waker>,
     is_accepted: bool,
     is_closed: bool,
+    /// Whether the client's last request was a Fetch request.
+    is_fetching: bool,
     last_arrival: u64,
 }
 
@@ -78,6 +82,9 @@ impl Network {
             Some((Disturbance::Lossy, _)) if frame.is_some() && noise(10) == 0 => return self.close(from),
             Some((Disturbance::Lossy, until)) if noise(10) == 0 => arrival += noise(until - now()),
             Some((Disturbance::Slow, _)) => arrival += noise(400),
+            Some((Disturbance::LateFetches, until)) if self.ends[from ^ 1].is_fetching => {
+                arrival = arrival.max(until)
+            }
             _ => {}
         }
         arrival = arrival.max(self.ends[from ^ 1].last_arrival);
@@ -151,6 +158,7 @@ pub fn connect(to: &str) -> io::Result<Box<dyn Stream>> {
         reader: None,
         is_accepted: host == client,
         is_closed: false,
+        is_fetching: false,
         last_arrival: 0,
     }));
     Ok(Box::new(Socket { end: ends.len() - 2, written: BytesMut::new(), hides_private_apis: false }))
@@ -205,6 +213,7 @@ impl AsyncWrite for Socket {
             NETWORK.lock().send(self.end, Some(frame.clone()));
             if self.end.is_multiple_of(2) {
                 let api = ApiKey::try_from((&frame[4..]).get_i16());
+                NETWORK.lock().ends[self.end].is_fetching = api == Ok(ApiKey::Fetch);
                 let to = NETWORK.lock().ends[self.end ^ 1].host;
                 tracing::debug!(connection = self.end / 2, ?to, ?api, ?frame);
                 faults::reach_request(api.ok());

@@ -6,6 +6,7 @@ use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 use towpath_wire::client::admin::{NewTopic, create_topic};
 use towpath_wire::client::{Client, ClientConfig};
 
+use crate::cases::Case;
 use crate::commands::{self, Command, explain, is_at_rest, producers_side, status};
 use crate::deployments::Deployments;
 use crate::estate::{ESTATE, Group, Kind, Protocol, Services, Target};
@@ -42,45 +43,24 @@ enum Ending {
 }
 
 #[derive(Default)]
-struct Operator {
-    deployments: Deployments,
+pub struct Operator {
+    pub deployments: Deployments,
     /// `migrate` leaves a part that was rolled back to a person.
     has_rolled_back: bool,
 }
 
 pub async fn run() {
-    use Step::*;
     note(format_args!("{:?}", *ESTATE));
     let mut operator = Operator::default();
     operator.link().await;
     let ending = choose(&[Ending::Commands, Ending::Commands, Ending::Commands, Ending::Migrate]);
-    for _ in 0..if ending == Ending::Migrate { below(2) } else { 2 + below(3) } {
-        let step = choose(&[
-            MoveGroup,
-            MoveGroup,
-            MoveGroup,
-            MoveGroup,
-            MoveShare,
-            MoveShare,
-            MoveProducers,
-            MoveProducers,
-            MoveProducers,
-            AbortMove,
-            Redeploy,
-            PauseLink,
-            TargetLost,
-        ]);
-        Box::pin(operator.take(step)).await;
-        // Otherwise the next command meets the same fault.
-        if !one_in(4) {
-            operator.await_recovery().await;
-        }
+    match Case::named() {
+        Some(case) => Box::pin(case.run(&mut operator)).await,
+        None => operator.take_any(if ending == Ending::Migrate { below(2) } else { 2 + below(3) }).await,
     }
     operator.await_recovery().await;
     operator.deployments.start_groups(Side::Target).await;
-    if ESTATE.target == Target::Bundled {
-        operator.deployments.deploy_producer(Side::Target).await;
-    }
+    operator.deployments.deploy_producer_for_cutover().await;
     if ending == Ending::Migrate && !operator.has_rolled_back {
         migrate().await;
     } else {
@@ -118,6 +98,32 @@ impl Operator {
             self.deployments.deploy_producer(Side::Target).await;
         }
         self.await_recovery().await;
+    }
+
+    async fn take_any(&mut self, steps: u64) {
+        use Step::*;
+        for _ in 0..steps {
+            let step = choose(&[
+                MoveGroup,
+                MoveGroup,
+                MoveGroup,
+                MoveGroup,
+                MoveShare,
+                MoveShare,
+                MoveProducers,
+                MoveProducers,
+                MoveProducers,
+                AbortMove,
+                Redeploy,
+                PauseLink,
+                TargetLost,
+            ]);
+            Box::pin(self.take(step)).await;
+            // Otherwise the next command meets the same fault.
+            if !one_in(4) {
+                self.await_recovery().await;
+            }
+        }
     }
 
     async fn take(&mut self, step: Step) {
@@ -196,6 +202,10 @@ impl Operator {
         Command::RollbackWithoutTarget.repeat_until_done().await;
         await_progress().await;
         cover(format_args!("rollback without the target ({subject})"));
+        self.restore_target().await;
+    }
+
+    pub async fn restore_target(&mut self) {
         world::restart(Host::Target, 0);
         until("the target is not updated", |it| {
             it.groups.iter().all(|it| it.record.state == GroupState::OnSource)
@@ -206,7 +216,7 @@ impl Operator {
     }
 
     /// Once the faults have ended, every move must end and every application must work, without a command.
-    async fn await_recovery(&mut self) {
+    pub async fn await_recovery(&mut self) {
         until("a move does not end", is_at_rest).await;
         faults::disarm();
         let status = until("a move does not end", is_at_rest).await;
@@ -220,7 +230,7 @@ impl Operator {
     }
 }
 
-async fn cut_over_the_rest() {
+pub async fn cut_over_the_rest() {
     let status = status().await;
     for group in ESTATE.groups.iter().filter(|group| group.kind != Kind::ExactlyOnce) {
         if !has_moved(record_of(&status, group)) {

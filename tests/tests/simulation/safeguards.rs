@@ -2,13 +2,23 @@
 
 use towpath_linker_base::safeguard::Safeguard::{self, *};
 
+use crate::cases::Case::{self, *};
 use crate::runner::Runner;
 
 const SEEDS_MAX: u64 = 40;
 
-/// Each safeguard with the choices that make it necessary; see [`crate::seed::ONLY`].
-///
-/// No schedule is known for `Drain`, `EqualEnds`, `FenceConfirmed`, `MapSavedFirst` and `SourceOpened`.
+/// The safeguards that need a directed case, with its estate and the violation that their absence causes.
+#[rustfmt::skip]
+const CAUGHT_BY_CASE: &[(Safeguard, Case, &str, &str)] = &[
+    (MirrorPaused, SuccessorMovesProducers, "Kafka,Standby,Idempotent", "written twice"),
+    (Drain, GroupAheadOfMirror, "Kafka,Single,Idempotent", "OffsetOutOfRange"),
+    (EqualEnds, ProducersAheadOfMirror, "Bundled,Single,Idempotent", "OutOfOrderSequenceNumber"),
+    (FenceConfirmed, FenceExpiresBeforeSwitch, "Bundled,ShortHolds,Idempotent", "committed twice"),
+    (MapSavedFirst, CrashWithUnsavedMap, "Kafka,Single,Transactional", "of events"),
+    (SourceOpened, RestartWithoutTarget, "Bundled,Single,Idempotent", "stays held"),
+];
+
+/// Each other safeguard with the choices that make it necessary; see [`crate::seed::ONLY`].
 #[rustfmt::skip]
 const CAUGHT_BY: &[(Safeguard, &str)] = &[
     (UndoAfterCrash, "Bundled,Held,Eager,MoveGroup,CrashService,cutover:after:await_drain"),
@@ -35,6 +45,17 @@ const CAUGHT_BY: &[(Safeguard, &str)] = &[
     (OwnBatches, "Kafka,Held,CrashService,request:Produce"),
     (DirectWritesCopied, "Kafka,Held,MoveProducers,Nothing"),
 ];
+
+#[test]
+fn each_case_passes_only_with_its_safeguard() {
+    for (safeguard, case, estate, expected) in CAUGHT_BY_CASE {
+        let mut runner = Runner::new(&case.choices(estate), "");
+        runner.assert_pass(0..1);
+        runner.without = format!("{safeguard:?}");
+        let violation = runner.run(0).violation.unwrap_or_default();
+        assert!(violation.contains(expected), "without {safeguard:?}, the violation is {violation:?}");
+    }
+}
 
 #[test]
 #[ignore = "takes minutes"]

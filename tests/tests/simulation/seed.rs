@@ -38,9 +38,12 @@ pub fn noise(limit: u64) -> u64 {
     NOISE.random_u64() % limit
 }
 
+pub fn is_named<T: Debug>(option: &T) -> bool {
+    ONLY.split(',').any(|name| name == format!("{option:?}"))
+}
+
 /// Chooses among the options that [`ONLY`] names, or among all if it names none of them.
 pub fn choose<T: Copy + Debug>(options: &[T]) -> T {
-    let is_named = |option: &T| ONLY.split(',').any(|name| name == format!("{option:?}"));
     let named: Vec<T> = options.iter().copied().filter(is_named).collect();
     let options = if named.is_empty() { options } else { &named };
     options[below(options.len() as u64) as usize]

@@ -43,6 +43,14 @@ pub fn disturb(host: Host, faults: Faults, for_ms: u64) {
     FAULTS.lock().insert(host, (faults, now() + for_ms));
 }
 
+pub fn deny(host: Host, for_ms: u64) {
+    disturb(host, Faults { refusals: 1_000, ..Faults::NONE }, for_ms);
+}
+
+pub fn restore(host: Host) {
+    FAULTS.lock().remove(&host);
+}
+
 #[derive(Debug)]
 struct ServiceStore(Arc<FaultyStore>);
 

@@ -1,0 +1,166 @@
+//! Interleavings that random faults rarely or never produce. If [`crate::seed::ONLY`] names a case, the case
+//! replaces the operator's random steps.
+
+use towpath_api::FamilyStatus;
+use towpath_plans::Side;
+use towpath_plans::evidence::Body;
+use towpath_plans::transition::MoveKind;
+
+use crate::commands::{Command, status};
+use crate::daemons::active_host;
+use crate::estate::{ESTATE, INPUT, SHORT_HOLD_MS};
+use crate::ledger::LEDGER;
+use crate::network::{self, Disturbance};
+use crate::operator::{Operator, cut_over_the_rest, until};
+use crate::world::{self, Host, NEVER, sleep};
+use crate::{checker, faults, producer, seed, storage};
+
+const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Case {
+    /// A service loses only its store and keeps running, while its successor does the first producer cutover.
+    SuccessorMovesProducers,
+    /// After the gates have passed, the group commits records that the mirror has not seen.
+    GroupAheadOfMirror,
+    /// After the gates have passed, the source appends forwarded records that the mirror has not seen.
+    ProducersAheadOfMirror,
+    /// The fence expires between the final offsets and the switch, and the group advances on the source.
+    FenceExpiresBeforeSwitch,
+    /// The mirror skips markers during a store outage, and the service crashes before the store returns.
+    CrashWithUnsavedMap,
+    /// The service restarts after the target is lost. No task of the group runs then, which would otherwise
+    /// remove the holder too.
+    RestartWithoutTarget,
+    /// The store fails between the last journal entry of a producer cutover and its evidence.
+    OutageBeforeEvidence,
+}
+
+impl Case {
+    pub fn named() -> Option<Case> {
+        use Case::*;
+        let all = [
+            SuccessorMovesProducers,
+            GroupAheadOfMirror,
+            ProducersAheadOfMirror,
+            FenceExpiresBeforeSwitch,
+            CrashWithUnsavedMap,
+            RestartWithoutTarget,
+            OutageBeforeEvidence,
+        ];
+        all.into_iter().find(seed::is_named)
+    }
+
+    /// The value of [`crate::seed::ONLY`] for this case. `estate` names what the case needs.
+    pub fn choices(self, estate: &str) -> String {
+        format!("{self:?},{estate},Held,Eager,Commands,Nothing")
+    }
+
+    pub async fn run(self, operator: &mut Operator) {
+        faults::mark_struck();
+        // Every partition gets a saved offset map, and the service learns of its standby.
+        produce_for(6).await;
+        match self {
+            Case::SuccessorMovesProducers => successor_moves_producers(operator).await,
+            Case::GroupAheadOfMirror => {
+                run_with_fault(group_cutover(), "cutover:before:journal:fencing", delay_mirror).await;
+            }
+            Case::ProducersAheadOfMirror => {
+                operator.deployments.deploy_producer(Side::Target).await;
+                run_with_fault(PRODUCER_CUTOVER, "producers:cutover:begun", delay_mirror).await;
+            }
+            Case::FenceExpiresBeforeSwitch => fence_expires_before_switch().await,
+            Case::CrashWithUnsavedMap => {
+                storage::deny(active_host(), 12_500);
+                produce_for(12).await;
+                world::restart(active_host(), 1_000);
+                produce_for(5).await;
+                // The diff would only block the cutover.
+                checker::complete_log(Side::Target, INPUT).await;
+            }
+            Case::RestartWithoutTarget => restart_without_target(operator).await,
+            Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
+        }
+    }
+}
+
+async fn successor_moves_producers(operator: &mut Operator) {
+    operator.deployments.deploy_producer_for_cutover().await;
+    let replaced = active_host();
+    storage::deny(replaced, NEVER);
+    until("the standby does not take over", |_| active_host() != replaced).await;
+    cut_over_the_rest().await;
+    operator.await_recovery().await;
+    produce_for(5).await;
+    storage::restore(replaced);
+}
+
+async fn fence_expires_before_switch() {
+    let suspend = |service| world::pause(service, SHORT_HOLD_MS + 20_000);
+    run_with_fault(group_cutover(), "cutover:before:journal:recorded", suspend).await;
+    produce_for(8).await;
+    // The checker permits what an expired hold reports, but this expiry was detectable before the switch.
+    let repeats = checker::repeats(&ESTATE.groups[0], false).len();
+    assert!(repeats == 0, "committed twice: {repeats} records from before the switch");
+}
+
+async fn restart_without_target(operator: &mut Operator) {
+    group_cutover().repeat_until_done().await;
+    operator.deployments.deploy_producer(Side::Source).await;
+    operator.await_recovery().await;
+    world::restart(Host::Target, NEVER);
+    operator.deployments.kill_consumers(Side::Target);
+    world::restart(active_host(), 1_000);
+    Command::RollbackWithoutTarget.repeat_until_done().await;
+    let since = LEDGER.lock().records.len();
+    produce_for(10).await;
+    let has_resumed = LEDGER.lock().has_progressed(ESTATE.groups[0].name, 0, since);
+    assert!(has_resumed, "the group stays held on the source");
+    operator.restore_target().await;
+}
+
+async fn outage_before_evidence(operator: &mut Operator) {
+    operator.deployments.deploy_producer_for_cutover().await;
+    run_with_fault(PRODUCER_CUTOVER, "producers:cutover:ended", |service| storage::deny(service, NEVER))
+        .await;
+    let has_alarm = |it: &FamilyStatus| it.alarms.iter().any(|alarm| alarm.contains("the evidence lacks"));
+    assert!(has_alarm(&status().await), "no alarm reports the missing evidence");
+    storage::restore(active_host());
+    until("the alarm does not end", |it| !has_alarm(it)).await;
+    let evidence = checker::evidence().await;
+    let cutovers =
+        evidence.iter().filter(|it| matches!(it, Body::ProducersChanged { side: Side::Target, .. }));
+    assert_eq!(cutovers.count(), 1, "the evidence does not have the producer cutover once");
+}
+
+fn group_cutover() -> Command {
+    Command::Move { verb: MoveKind::Cutover, group: ESTATE.groups[0].name, partitions: None }
+}
+
+/// The applications advance while the service is suspended. The mirror receives their records still later,
+/// but within `pause_max`.
+fn delay_mirror(service: Host) {
+    world::pause(service, 3_000);
+    network::disturb(Host::Source, service, Disturbance::LateFetches, 6_500);
+}
+
+/// Repeats the command until it reaches `point`. That attempt must succeed despite the fault.
+async fn run_with_fault(command: Command, point: &'static str, strike: fn(Host)) {
+    faults::plant(point, strike);
+    for _ in 0..10 {
+        let has_succeeded = command.run().await.is_some();
+        if !faults::is_planted() {
+            assert!(has_succeeded, "{command:?} fails after the fault at {point}");
+            return;
+        }
+        sleep(5_000).await;
+    }
+    panic!("{command:?} does not reach {point}");
+}
+
+async fn produce_for(seconds: u64) {
+    for _ in 0..seconds {
+        producer::keep_busy();
+        sleep(1_000).await;
+    }
+}
