@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -24,7 +23,7 @@ use super::metrics::DiffMetrics;
 use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
-use super::stored::{Exceptions, Remainder};
+use super::stored::{Distance, Exceptions, Remainder};
 
 /// Digests that may wait to be paired.
 const DIGESTS_QUEUED_MAX: usize = 1_024;
@@ -104,8 +103,7 @@ pub struct Comparison {
     pub(super) source: Reader,
     pub(super) target: Reader,
     pub(super) exceptions: Arc<Mutex<Exceptions>>,
-    /// The round trip to the source, as of the last fetch of stored batches.
-    pub(super) source_round_trip: Mutex<Duration>,
+    pub(super) distance: Mutex<Distance>,
 }
 
 impl Comparison {
@@ -136,7 +134,7 @@ impl Comparison {
             source,
             target,
             exceptions: Arc::default(),
-            source_round_trip: Mutex::default(),
+            distance: Mutex::default(),
         })
     }
 

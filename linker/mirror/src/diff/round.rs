@@ -107,7 +107,7 @@ impl Diff {
                 took,
                 is_deferred,
                 is_at_limit: bytes as f64 > AT_LIMIT * terms.bytes_per_s as f64 * took.as_secs_f64(),
-                round_trip: *self.comparison.source_round_trip.lock(),
+                round_trip: self.comparison.distance.lock().source_round_trip,
             };
             self.delays.lock().add(timing.bottleneck(), took);
             self.save()?;

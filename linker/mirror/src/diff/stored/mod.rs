@@ -5,6 +5,7 @@
 //! equal ranges. From the first range that is not shown to be equal, a partition is left to the comparison of
 //! decoded records.
 
+mod distance;
 mod fetch_size;
 #[cfg(test)]
 mod fetch_tests;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use towpath_wire::client::TopicPartition;
 
+pub(super) use self::distance::Distance;
 use self::fetch_size::FetchSize;
 pub(super) use self::log::StoredBatch;
 use towpath_linker_base::error::{LinkerError, Side};
@@ -102,8 +104,8 @@ struct Responses {
 }
 
 impl Comparison {
-    /// Reports the equal prefix of each range. The end of the first range is always left, as librdkafka's
-    /// sample.
+    /// Reports the equal prefix of each range. The end of the first range is left to librdkafka if a sample
+    /// is due.
     pub(super) async fn compare_stored(
         &self,
         ranges: &[PartitionRange],
@@ -118,7 +120,8 @@ impl Comparison {
         let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
         let mut throttle = Throttle::new(terms.bytes_per_s);
         let mut wait = Duration::ZERO;
-        let mut size = FetchSize::default();
+        let mut size = self.distance.lock().fetch_size;
+        let has_sample = self.distance.lock().take_sample(now);
         loop {
             while open.len() < open_max
                 && let Some(index) = unopened.next()
@@ -129,10 +132,12 @@ impl Comparison {
                 if self.exceptions.lock().skipped_until.contains_key(&ranges[index].id) {
                     remainder.ranges.insert(index, ranges[index].clone());
                 } else {
-                    open.push(self.open_range(index, &ranges[index]));
+                    let sample_offsets = if has_sample && index == 0 { SAMPLE_OFFSETS } else { 0 };
+                    open.push(self.open_range(index, &ranges[index], sample_offsets));
                 }
             }
             if open.is_empty() {
+                self.distance.lock().fetch_size = size;
                 return Ok(remainder);
             }
             let is_draining = open.iter().map(OpenRange::all_waiting_bytes).sum::<u64>() > WAITING_BYTES_MAX;
@@ -155,7 +160,7 @@ impl Comparison {
             let (fetched, compared) = tokio::join!(fetching, self.run_matchers(open, report));
             let (source, target) = fetched?;
             if !source.ranges.is_empty() {
-                *self.source_round_trip.lock() = source.round_trip;
+                self.distance.lock().source_round_trip = source.round_trip;
             }
             open = Vec::new();
             for range in compared? {
@@ -180,13 +185,13 @@ impl Comparison {
         }
     }
 
-    fn open_range(&self, index: usize, range: &PartitionRange) -> OpenRange {
+    fn open_range(&self, index: usize, range: &PartitionRange, sample_offsets: i64) -> OpenRange {
         let rules = Rules {
             range_offsets: self.spec.range_offsets,
             reads_committed: self.reads_committed,
             ignores_timestamp_type: self.numbering.is_produced(),
         };
-        let sample_from = if index == 0 { range.to - SAMPLE_OFFSETS } else { range.to };
+        let sample_from = range.to - sample_offsets;
         OpenRange {
             index,
             rest: range.clone(),
