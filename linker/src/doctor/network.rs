@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::MetadataRequest;
 use towpath_api::doctor::Check;
 use towpath_wire::client::admin::{ConfigResource, describe_configs};
-use towpath_wire::client::{Client, DISTANT_ROUND_TRIP, To};
+use towpath_wire::client::{Client, To};
 
 use super::Subject;
 
@@ -15,6 +16,7 @@ const KAFKA_DEFAULT_BYTES: i64 = 102_400;
 const KERNEL_BYTES_MAX: i64 = 212_992;
 /// A buffer that allows this rate on one connection is large enough.
 const ENOUGH_MB_PER_S: f64 = 25.0;
+const PROBES: usize = 5;
 const FIX: &str = "set socket.send.buffer.bytes=-1 and socket.receive.buffer.bytes=-1 on the brokers, or run the service \
                    closer to this cluster";
 
@@ -23,10 +25,7 @@ pub(super) async fn check(subject: &Subject, client: &Client) -> Option<Check> {
     let broker = client.brokers().first()?.id;
     let resource = ConfigResource::Broker(broker);
     let described = describe_configs(client, std::slice::from_ref(&resource)).await;
-    let round_trip = client.round_trip(&To::Broker(broker)).await.ok()?;
-    if round_trip < DISTANT_ROUND_TRIP {
-        return None;
-    }
+    let round_trip = round_trip_if_distant(client, broker).await?;
     let Some(Ok(configs)) = described.ok().and_then(|mut all| all.remove(&resource)) else {
         let limit = limit_of(KAFKA_DEFAULT_BYTES, round_trip)?;
         let message = format!("the brokers' socket buffers cannot be read; with Kafka's default, {limit}");
@@ -37,6 +36,19 @@ pub(super) async fn check(subject: &Subject, client: &Client) -> Option<Check> {
         let limit = limit_of(bytes, round_trip)?;
         Some(subject.warn("network", format!("broker {broker} has {name}={bytes}, so {limit}"), FIX))
     })
+}
+
+/// A near broker can respond slowly to the first requests of a connection, so it gets several more.
+async fn round_trip_if_distant(client: &Client, broker: i32) -> Option<Duration> {
+    let connection = client.connection(To::Broker(broker)).await.ok()?;
+    let no_topics = MetadataRequest::default().with_topics(Some(Vec::new()));
+    for _ in 0..PROBES {
+        connection.send(no_topics.clone()).await.ok()?;
+        if !connection.is_distant() {
+            return None;
+        }
+    }
+    Some(connection.round_trip())
 }
 
 /// `None` if the buffer is large enough, or is left to the kernel (-1).
