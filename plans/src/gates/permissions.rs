@@ -14,6 +14,7 @@ use super::Permission;
 use crate::Side;
 use crate::discovery::is_hidden;
 use crate::model::{GroupPlan, Offsets, Plan, Security, TopicSelector};
+use crate::start::Start;
 
 /// The resource of a permission.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -241,7 +242,11 @@ fn source_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     // Kafka omits the committed offsets and the KIP-848 subscriptions of topics that the caller may not
     // describe.
     for all in [Resource::Topic(WILDCARD.into()), Resource::Group(WILDCARD.into())] {
-        let purpose = "find groups outside the plan (optional with `complete --accept unlisted`)";
+        let purpose = if plan.start == Start::Needed {
+            "find the committed offsets of all groups (required by `start: needed`)"
+        } else {
+            "find groups outside the plan (optional with `complete --accept unlisted`)"
+        };
         rights.push(Right::new(Stage::Link, all, &[Describe], purpose).when(Condition::UnplannedGroups));
     }
     if !is_kafka {
