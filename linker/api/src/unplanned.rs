@@ -42,7 +42,7 @@ pub struct UnplannedGroup {
     pub quiet_ms: u64,
 }
 
-/// Whether a group consumes a family's topics now. Every value except `idle` blocks `complete`.
+/// Whether a group consumes a family's topics now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Activity {

@@ -60,7 +60,7 @@ pub fn decompress(codec: Codec, data: &[u8], bytes_max: usize) -> Result<Bytes, 
     }
 }
 
-/// Reuses the thread's context, because creating one costs a fifth as much as decompressing a small batch.
+/// Reuses the thread's context, because creating one is costly compared with decompressing a small batch.
 fn decompress_zstd(data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
     /// This covers the window of zstd's default level.
     const KEPT_BYTES_MAX: usize = 4 << 20;
