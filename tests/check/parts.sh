@@ -23,12 +23,16 @@ select_parts() {
     done
 }
 
-# part NAME: runs a part. Records its duration, and the command that repeats what failed.
+# cpu_seconds PID: prints the processor time of the child processes that this process has waited for.
+cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$1/stat" 2>/dev/null || echo 0; }
+
+# part NAME: runs a part. Records its duration, its processor time, and the command that repeats what failed.
 part() {
-    local start=$SECONDS failed_before=$failed failed_names=() again=(tests/run)
+    local start=$SECONDS failed_before=$failed failed_names=() again=(tests/run) lane=$BASHPID cpu_before
     say "$1"
+    cpu_before=$(cpu_seconds "$lane")
     "run_$1"
-    printf '%5d s  %s\n' $((SECONDS - start)) "$1" >>"$scratch/parts"
+    printf '%5d s %5d s of CPU  %s\n' $((SECONDS - start)) $(($(cpu_seconds "$lane") - cpu_before)) "$1" >>"$scratch/parts"
     [ "$failed" -gt "$failed_before" ] || return 0
     [ "$tier" = fast ] || again+=("--$tier")
     again+=(${debug:+--debug} --only "$1")

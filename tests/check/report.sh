@@ -4,7 +4,7 @@
 reset_results() {
     passed=0 failed=0
     : >"$scratch/times"    # lines of `SECONDS NAME`
-    : >"$scratch/parts"    # lines of `SECONDS s NAME`
+    : >"$scratch/parts"    # lines of `SECONDS s SECONDS s of CPU NAME`
     : >"$scratch/skipped"  # lines of `NAME (REASON)`
     : >"$scratch/failures" # lines of `NAME`
     : >"$scratch/reruns"   # commands

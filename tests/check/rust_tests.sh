@@ -5,6 +5,8 @@
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
 fast_test_limit_s=120
+# These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
+second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
 
 # part_of BINARY: prints the part that runs this test binary.
 part_of() {
@@ -64,6 +66,7 @@ run_test_binary() {
     includes_full || limit=15m watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
+    [[ $tier != full || $1 != kafka ]] || options+=("${second_version_tests[@]/#/--skip=}")
     case $1 in
     kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) ;;
     tidy) reason=$(skip_reason git) ;;

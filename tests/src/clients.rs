@@ -92,7 +92,7 @@ impl ClientKind {
                 let jars = cache::kafka_jars(version).await?;
                 let classes = cache::java_client(&jars, version).await?;
                 let mut program = Program::new("java");
-                program.args(crate::kafka::quick_jvm("-Xmx256m"));
+                program.args(crate::kafka::quick_jvm("-Xmx256m")).args(crate::kafka::jvm_options_of_run());
                 if let Some(archive) = archive_of(&jars) {
                     program.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
                 }

@@ -51,6 +51,7 @@ impl Program {
         let classes = classes.await?;
         let mut java = Command::new("java");
         java.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+        java.args(crate::kafka::jvm_options_of_run());
         java.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
         java.arg(format!("-Djava.io.tmpdir={}", folder.display()));
         java.arg("-cp").arg(std::env::join_paths([jars, classes])?).arg(self.class);

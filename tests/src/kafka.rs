@@ -46,6 +46,12 @@ pub(crate) fn quick_jvm(option: &str) -> [&str; 4] {
     [option, QUICK_START[0], QUICK_START[1], "-XX:-UsePerfData"]
 }
 
+/// Further options of every JVM. `tests/run` sets the variable, and benchmarks leave it unset.
+pub(crate) fn jvm_options_of_run() -> Vec<String> {
+    let options = std::env::var("TOWPATH_TEST_JVM_OPTIONS").unwrap_or_default();
+    options.split_whitespace().map(str::to_owned).collect()
+}
+
 /// What to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaOptions {
@@ -91,6 +97,11 @@ impl KafkaOptions {
 
     fn has_acls(&self) -> bool {
         self.properties.iter().any(|(key, _)| key == "authorizer.class.name")
+    }
+
+    /// Whether only the version was chosen, as in most tests.
+    fn is_default(&self) -> bool {
+        *self == KafkaOptions::new(&self.version)
     }
 
     /// Whether it runs on ZooKeeper; from 3.x on it runs on KRaft.

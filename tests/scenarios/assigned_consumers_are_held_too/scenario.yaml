@@ -1,6 +1,7 @@
 claim: A consumer that uses assign() and a group's committed offsets is held at the target until the switch, then resumes at the exact record.
 tier: full
-matrix: { client: [rdkafka, java] }
+matrix: { client: [java] }
+matrix_all: { client: [rdkafka, java] }
 timeout_s: 180
 nodes:
   legacy: { kafka: { version: "3.9.1" } }

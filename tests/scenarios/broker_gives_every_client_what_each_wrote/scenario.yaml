@@ -1,6 +1,6 @@
 claim: Every client reads what any other wrote, in every codec and uncompressed, with the same keys, values, headers and timestamps, in order.
 tier: full
-matrix: { client: [rdkafka, java] }
+matrix: { client: [java] }
 matrix_all: { client: [rdkafka, kafka-python, java, java-3.9.1] }
 nodes:
   target: { broker: {} }

@@ -3,7 +3,6 @@ tier: full
 matrix:
   "libraries producer restarts":
     - java-4.4.0-range,confluent-kafka-2.16.2-range,kafkajs java 0
-    - franz-go-1.22.4-range,kafka-python-3.0.13-range kafkajs 1
 matrix_all:
   "libraries producer restarts":
     - java-4.4.0-range,confluent-kafka-2.16.2-range,kafkajs java 0

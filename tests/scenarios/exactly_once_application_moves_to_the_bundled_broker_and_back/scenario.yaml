@@ -1,6 +1,6 @@
 claim: An exactly-once application moves to the bundled broker and back under load; every result is exact, no state is restored, and no instance restarts.
 tier: full
-matrix: { "kind key version": [streams streams 3.9.1, loop name 3.9.1], moves: ["1"] }
+matrix: { "kind key version": [streams streams 3.9.1], moves: ["1"] }
 matrix_all: { "kind key version": [streams streams 3.9.1, loop name 3.9.1, loop-848 name 4.1.1], moves: ["2"] }
 timeout_s: 1800
 nodes:

@@ -1,6 +1,6 @@
 claim: A family leaves an old Apache Kafka, from discovery to the evidence; its applications keep that release's Java client, see no error, and lose or repeat no record.
 tier: full
-matrix: { "source protocol": ["0.11.0.3 0.11.0", "2.3.1 2.3"] }
+matrix: { "source protocol": ["0.11.0.3 0.11.0"] }
 matrix_all: { "source protocol": ["0.11.0.3 0.11.0", "1.1.1 1.1", "2.0.1 2.0", "2.3.1 2.3", "2.6.3 2.6", "2.6.3 1.0"] }
 timeout_s: 400
 nodes:

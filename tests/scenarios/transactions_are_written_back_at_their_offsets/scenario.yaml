@@ -1,6 +1,6 @@
 claim: After the producer cutover, the source gets every committed record of interleaved transactions at its offset on the target, also through a kill of the service, and the producers can return.
 tier: full
-matrix: { source: [towpath, "4.1.1"] }
+matrix: { source: ["4.1.1"] }
 matrix_all: { source: [towpath, "2.8.2", "3.9.1", "4.1.1", "4.2.0"] }
 timeout_s: 240
 nodes:

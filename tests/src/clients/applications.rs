@@ -139,7 +139,7 @@ impl Library {
             Runtime::Java => {
                 let folder = java_application(self.version).await?;
                 let mut program = Command::new("java");
-                program.args(crate::kafka::quick_jvm("-Xmx256m"));
+                program.args(crate::kafka::quick_jvm("-Xmx256m")).args(crate::kafka::jvm_options_of_run());
                 program.arg("-cp").arg(format!("{0}/*:{0}", folder.display())).arg("Application");
                 program
             }

@@ -42,16 +42,26 @@ impl Pool {
         Kafka::start_with(options).await
     }
 
-    /// Keeps a cluster for the next test with its options. Better dropped is one that ended badly, or has
-    /// ACLs: the next test would be denied what this one denied. On ZooKeeper a deleted topic's name is still
-    /// taken when Metadata no longer lists it.
+    /// Keeps a cluster for the next test with the same options, or stops it.
     pub fn give_back(&self, kafka: Kafka) {
-        if !kafka.options.has_acls() && !kafka.options.has_zookeeper() {
-            let mut idle = self.idle.lock();
-            idle.push(kafka);
-            if idle.len() > IDLE_MAX {
-                idle.remove(0);
-            }
+        let options = &kafka.options;
+        // ACLs would deny access to the next test. On ZooKeeper, a deleted topic's name is still taken when
+        // Metadata no longer lists it.
+        if options.has_acls() || options.has_zookeeper() {
+            return;
+        }
+        // No other test has the ports of these listeners, and each idle broker takes processor time.
+        if !options.listeners.is_empty() || options.brokers > 1 {
+            return;
+        }
+        let mut idle = self.idle.lock();
+        // Few tests share other options than the defaults, so only the latest such cluster is kept.
+        if !options.is_default() {
+            idle.retain(|other| other.options.is_default());
+        }
+        idle.push(kafka);
+        if idle.len() > IDLE_MAX {
+            idle.remove(0);
         }
     }
 

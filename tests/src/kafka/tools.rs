@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::classes::archive_of;
-use super::{Release, quick_jvm};
+use super::{Release, jvm_options_of_run, quick_jvm};
 use crate::cache;
 use crate::process::output_of;
 
@@ -186,6 +186,7 @@ impl Tools {
 /// A JVM with the jars on its class path and the logging files of the folder `logging`.
 pub(super) fn java(program: &Path, jars: &Path, logging: &Path, jvm: &[String]) -> Command {
     let mut command = Command::new(program);
+    command.args(jvm_options_of_run());
     if let Some(archive) = archive_of(jars) {
         command.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
     }

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use towpath_env::Env;
 
 use super::model::{AwaitAcked, Finish, Produce, TransactionEnd};
+use super::nodes::RunningNode;
 use super::records::{Messages, messages};
 use super::world::World;
 use crate::clients::protocol::{Action, Command, Event, ProduceSettings, Settings};
@@ -75,6 +76,8 @@ struct Feeder {
     stop: watch::Receiver<bool>,
     transactions: Option<(u64, Vec<TransactionEnd>)>,
     rate: Option<f64>,
+    /// The time between two bursts of a slow load.
+    slow_burst_ms: u64,
     env: Env,
 }
 
@@ -168,7 +171,7 @@ impl Feeder {
     /// fetches and a commit.
     fn burst_every_ms(&self) -> u64 {
         match self.rate {
-            Some(..=300.0) => 100,
+            Some(..=300.0) => self.slow_burst_ms,
             Some(..1_000.0) => 50,
             _ => 5,
         }
@@ -236,6 +239,7 @@ impl World<'_> {
             stop: stopped,
             transactions: step.transactions.as_ref().map(|all| (all.size.max(1), all.ends.clone())),
             rate: step.rate,
+            slow_burst_ms: self.slow_burst_ms(step)?,
             env: Env::real(),
         };
         let task = Some(tokio::spawn(feeder.run()));
@@ -245,6 +249,18 @@ impl World<'_> {
         }
         let finish = Finish { load: step.name.clone(), failed_max: 0, within_s: u64::MAX / 2_000 };
         self.finish_by(&finish, false).await
+    }
+
+    /// Apache Kafka spends its processor time on requests, so `tests/run` sends it fewer and larger bursts. A
+    /// load on the bundled broker keeps frequent bursts, which must coincide with moves of producers.
+    fn slow_burst_ms(&self, step: &Produce) -> Result<u64> {
+        if let Some(RunningNode::Kafka(_)) = self.nodes.get(&step.on)
+            && step.transactions.is_none()
+            && let Ok(ms) = std::env::var("TOWPATH_TEST_KAFKA_BURST_MS")
+        {
+            return ms.parse().context("TOWPATH_TEST_KAFKA_BURST_MS");
+        }
+        Ok(100)
     }
 
     /// Waits for more acknowledgements.

@@ -26,15 +26,15 @@ pub(super) fn messages(
     topic: &str,
     records: &Records,
 ) -> Result<(Messages, Option<&'static str>)> {
+    let count = records.count.unwrap_or(u64::MAX) as usize;
     let (contents, note): (Box<dyn Iterator<Item = Contents> + Send>, _) = match records.values {
         Values::Events => (events(records), None),
         Values::Orders => match orders_file() {
-            Some(path) => (orders(&path)?, Some("real orders")),
+            Some(path) => (orders(&path, count)?, Some("real orders")),
             None => (events(records), Some("generated events for want of real orders")),
         },
     };
     let (load, topic, records) = (load.to_owned(), topic.to_owned(), records.clone());
-    let count = records.count.unwrap_or(u64::MAX) as usize;
     let messages = contents
         .take(count)
         .enumerate()
@@ -71,10 +71,10 @@ struct Order {
     customer: Option<serde_json::Value>,
 }
 
-fn orders(path: &PathBuf) -> Result<Box<dyn Iterator<Item = Contents> + Send>> {
+fn orders(path: &PathBuf, count: usize) -> Result<Box<dyn Iterator<Item = Contents> + Send>> {
     let file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
-    let lines = BufReader::new(zstd::Decoder::new(file)?).lines();
-    // Read whole: a line that is no order must fail the load at its start.
+    let lines = BufReader::new(zstd::Decoder::new(file)?).lines().take(count);
+    // Read in advance: a line that is no order must fail the load at its start.
     let orders: Result<Vec<Contents>> = lines
         .map(|line| {
             let value = line?;
