@@ -1,5 +1,7 @@
 //! Catching up on what applications write: small compressed batches, under the conditions of each [`Case`].
 
+use std::collections::HashMap;
+
 use anyhow::{Context, Result};
 use towpath_tests::kafka::{Kafka, empty};
 use towpath_tests::mirroring::connect;
@@ -54,17 +56,30 @@ pub async fn measure(options: &Options) -> Result<Measured> {
         let written = events::write(&bootstrap, cases[0].content, options.mb).await?;
         commit_group(&bootstrap).await?;
         let stored_mb = stored_mb(&clusters.source.kafka)?;
+        let mut maker_rounds = HashMap::new();
         for case in cases {
-            let figures = clusters.rounds(case, &written, options).await.context(case.name.clone())?;
-            cells.push([vec![case.name.clone(), figure(stored_mb)], figures].concat());
+            // The other conditions of a case apply only to Towpath.
+            let maker = maker_rounds.entry((case.has_tls, case.is_distant, case.cores)).or_default();
+            let figures = clusters.rounds(case, &written, options, maker).await.context(case.name.clone())?;
+            let row = [vec![case.name.clone(), figure(stored_mb)], figures].concat();
+            if !options.json {
+                println!("| {} |", row.join(" | "));
+            }
+            cells.push(row);
         }
     }
     Ok(("Catching up on application traffic", method(options), cells))
 }
 
 impl Clusters {
-    /// Returns the measured cells of the case's row.
-    async fn rounds(&mut self, case: &Case, written: &Written, options: &Options) -> Result<Vec<String>> {
+    /// Returns the measured cells of the case's row. MirrorMaker 2 runs unless `maker` has its rounds already.
+    async fn rounds(
+        &mut self,
+        case: &Case,
+        written: &Written,
+        options: &Options,
+        maker: &mut Vec<Figures>,
+    ) -> Result<Vec<String>> {
         if case.is_distant {
             self.source.check_distance(TOPIC).await?;
         }
@@ -72,15 +87,15 @@ impl Clusters {
             self.round(Tool::Towpath, case, written).await?;
         }
         let mut tools = vec![Tool::Towpath];
-        if !options.no_mirror_maker {
+        if !options.no_mirror_maker && maker.is_empty() {
             tools.push(Tool::MirrorMaker);
         }
-        let (mut towpath, mut maker) = (Vec::new(), Vec::new());
+        let mut towpath = Vec::new();
         for round in 1..=options.rounds {
             for &tool in &tools {
                 let (name, all) = match tool {
                     Tool::Towpath => ("Towpath", &mut towpath),
-                    Tool::MirrorMaker => ("MirrorMaker 2", &mut maker),
+                    Tool::MirrorMaker => ("MirrorMaker 2", &mut *maker),
                 };
                 let figures = self.round(tool, case, written).await.context(name)?;
                 if !options.json {
@@ -90,7 +105,7 @@ impl Clusters {
             }
             tools.reverse();
         }
-        Ok(cells(&towpath, &maker))
+        Ok(cells(&towpath, maker))
     }
 
     async fn round(&mut self, tool: Tool, case: &Case, written: &Written) -> Result<Figures> {
@@ -199,7 +214,7 @@ fn method(options: &Options) -> String {
          begins with its records and their codec. `orders` are {orders}. `clicks` are generated events of about 200 bytes. Towpath \
          links the plan that `discover` writes, with the default bandwidth limits, to the bundled broker. MirrorMaker 2 (MM2) writes \
          the same codec to one Apache Kafka broker, is tuned for throughput, and compares nothing.\n\n\
-         - `kafka`: Towpath also writes to that Apache Kafka broker.\n\
+         - `kafka`: Towpath also writes to that Apache Kafka broker. The rounds of MM2 are those of the case without this word.\n\
          - `tls`: each tool connects to both clusters with TLS.\n\
          - `distant`: a proxy adds {round_trip_ms} ms to each round trip to the source. It does not simulate TCP windows or packet loss.\n\
          - `unlimited`: Towpath's bandwidth limits are lifted. In the other cases, they may cap its rates.\n\
