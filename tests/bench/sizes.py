@@ -51,7 +51,7 @@ REST_S = 5
 # An estate rests longer, because its surveys run only twice a minute.
 ESTATE_REST_S = 30
 TOPICS_PER_REQUEST = 100
-QUEUED_RECORDS_MAX = 100_000
+TOPICS_PER_PRODUCER = 100
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 VERBS = ("cutover", "rollback")
 ESTATE_COMMANDS = ("discover", "migrate", "status", "evidence report")
@@ -84,6 +84,7 @@ SIZES = [
     Size("families-70", 70, 1, 20, large=True),
     Size("estate-20", 20, 1, 25, discovered=True),
     Size("estate-200", 200, 1, 25, large=True, discovered=True),
+    Size("estate-1000", 1000, 1, 25, large=True, discovered=True),
     Size("estate-2000", 2000, 1, 25, large=True, discovered=True),
 ]
 
@@ -181,13 +182,13 @@ class Estate:
         for first in range(0, len(topics), TOPICS_PER_REQUEST):
             for created in admin.create_topics(topics[first : first + TOPICS_PER_REQUEST], request_timeout=60).values():
                 created.result()
-        producer = Producer({**here, "linger.ms": 50, "queue.buffering.max.messages": 1_000_000})
-        for topic in topics:
-            for n in range(max(1000, size.partitions)):
-                producer.produce(topic.topic, b"x" * 100, partition=n % size.partitions)
-            if len(producer) > QUEUED_RECORDS_MAX:
-                assert producer.flush(120) == 0
-        assert producer.flush(120) == 0
+        # librdkafka visits every partition that it has written to, so a single producer would take minutes.
+        for first in range(0, len(topics), TOPICS_PER_PRODUCER):
+            producer = Producer({**here, "linger.ms": 50, "queue.buffering.max.messages": 1_000_000})
+            for topic in topics[first : first + TOPICS_PER_PRODUCER]:
+                for n in range(max(1000, size.partitions)):
+                    producer.produce(topic.topic, b"x" * 100, partition=n % size.partitions)
+            assert producer.flush(120) == 0
         committed = []
         for n, topic in enumerate(topics):
             at_one = [TopicPartition(topic.topic, partition, 1) for partition in range(size.partitions)]
