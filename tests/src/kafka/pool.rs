@@ -3,10 +3,12 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use towpath_wire::client::Client;
-use towpath_wire::client::admin::{delete_groups, delete_topics, describe_groups, leave_group, list_groups};
+use towpath_wire::client::admin::{
+    delete_groups, delete_topics, describe_client_quotas, describe_groups, leave_group, list_groups,
+};
 
 use super::{Kafka, KafkaOptions};
 use crate::{mirroring, wait};
@@ -28,14 +30,14 @@ impl Pool {
         SHARED.get_or_init(Pool::default)
     }
 
-    /// A running cluster with these options and without topics and groups.
+    /// A running cluster with these options and without topics, groups and quotas.
     ///
     /// # Errors
     /// As [`Kafka::start_with`].
     pub async fn lease(&self, options: KafkaOptions) -> Result<Kafka> {
         while let Some(mut kafka) = self.idle(&options) {
-            // One that can't be emptied is stopped.
-            if kafka.start_again().await.is_ok() && empty(&kafka.bootstrap()).await.is_ok() {
+            // Any other cluster is stopped.
+            if prepare_for_reuse(&mut kafka).await.is_ok() {
                 return Ok(kafka);
             }
         }
@@ -70,6 +72,13 @@ impl Pool {
         let at = idle.iter().rposition(|kafka| kafka.options == *options)?;
         Some(idle.remove(at))
     }
+}
+
+async fn prepare_for_reuse(kafka: &mut Kafka) -> Result<()> {
+    kafka.start_again().await?;
+    let client = mirroring::connect(&kafka.bootstrap()).await?;
+    ensure!(describe_client_quotas(&client).await?.is_empty(), "its quotas would throttle the next test");
+    empty(&kafka.bootstrap()).await
 }
 
 /// Deletes all groups and topics, and waits until they are gone.
