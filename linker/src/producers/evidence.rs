@@ -25,6 +25,24 @@ pub(super) struct Unwritten {
     moves: parking_lot::Mutex<VecDeque<(Actor, Body)>>,
     /// Prevents a command and the retries from writing the same entry.
     writing: tokio::sync::Mutex<()>,
+    added: tokio::sync::Notify,
+}
+
+impl Unwritten {
+    fn push(&self, actor: Actor, body: Body) {
+        self.moves.lock().push_back((actor, body));
+        self.added.notify_one();
+    }
+
+    fn is_empty(&self) -> bool {
+        self.moves.lock().is_empty()
+    }
+
+    async fn wait_for_entry(&self) {
+        while self.is_empty() {
+            self.added.notified().await;
+        }
+    }
 }
 
 impl Producers {
@@ -66,7 +84,7 @@ impl Producers {
             let mut warning = format!("warning: the evidence lacks this {verb} of the producers: {error}");
             // A dry run or a blocked move has changed nothing.
             if matches!(ended.result, MoveResult::Moved | MoveResult::Undone) {
-                self.unwritten.moves.lock().push_back((request.actor.clone(), body));
+                self.unwritten.push(request.actor.clone(), body);
                 warning.push_str("; the service keeps retrying");
             }
             tracing::warn!(family = self.link.family(), "{warning}");
@@ -92,6 +110,7 @@ impl Producers {
 
     pub(super) async fn keep_recording_moves(&self) {
         loop {
+            self.unwritten.wait_for_entry().await;
             self.link.env.sleep(RETRY_INTERVAL).await;
             if let Err(error) = self.record_unwritten().await {
                 tracing::info!(
@@ -104,11 +123,34 @@ impl Producers {
     }
 
     pub fn evidence_alarm(&self) -> Option<String> {
-        if self.unwritten.moves.lock().is_empty() {
+        if self.unwritten.is_empty() {
             return None;
         }
         let alarm = "the evidence lacks a move of the producers; fix: restore the object store, and keep the \
                      service running until it has written the entry";
         Some(alarm.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_retries_run_only_while_an_entry_is_unwritten() {
+        let unwritten = Unwritten::default();
+        let mut waiting = Box::pin(unwritten.wait_for_entry());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        let actor = json!({ "name": "lead", "authenticated": true, "role": "operator" });
+        let body = Body::Alarm { sentence: String::new(), since_ms: 0, until_ms: None };
+        unwritten.push(serde_json::from_value(actor).unwrap(), body);
+        assert!(waiting.now_or_never().is_some());
+        // A failed write is retried without a new entry.
+        assert!(unwritten.wait_for_entry().now_or_never().is_some());
+        unwritten.moves.lock().clear();
+        assert!(unwritten.wait_for_entry().now_or_never().is_none());
     }
 }
