@@ -17,6 +17,11 @@ use crate::family::Running;
 
 const OPERATOR: &str = "an operator";
 
+/// Splits an alarm, which the API has as one string. The fix is empty if the alarm has none.
+pub fn cause_and_fix(alarm: &str) -> (&str, &str) {
+    alarm.split_once("; fix: ").unwrap_or((alarm, ""))
+}
+
 impl Running {
     /// Reads only the service's memory.
     pub(crate) fn next_step(&self, status: &FamilyStatus) -> NextStep {
@@ -161,7 +166,7 @@ impl Running {
             .alarms
             .iter()
             .find(|alarm| !ended_by_cutover.contains(*alarm) && !ignored.contains(alarm))?;
-        let (cause, fix) = alarm.split_once("; fix: ").unwrap_or((alarm, ""));
+        let (cause, fix) = cause_and_fix(alarm);
         let mut fix = fix.to_owned();
         let is_incident = self.movers.iter().any(|(group, mover)| {
             alarm.strip_prefix(&format!("{group}: ")).is_some_and(|text| mover.has_incident(text))
@@ -392,4 +397,15 @@ pub(crate) fn describe(stage: &Stage) -> String {
 
 fn listed(names: &[String]) -> String {
     named(&Vec::from_iter(names.iter().map(String::as_str)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_is_split_at_its_first_fix() {
+        assert_eq!(cause_and_fix("a; b; fix: c; fix: d"), ("a; b", "c; fix: d"));
+        assert_eq!(cause_and_fix("a; b"), ("a; b", ""));
+    }
 }

@@ -13,6 +13,7 @@ use std::fmt;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use towpath_api::Problem;
+use towpath_linker::family::next_step::cause_and_fix;
 
 pub use chart::Chart;
 pub use figures::{age, count, counted, duration, moment, size};
@@ -206,7 +207,7 @@ impl Notice {
 
     /// An alarm of the status, which ends with its fix.
     pub fn alarm(tone: Tone, sentence: &str) -> Notice {
-        let (message, fix) = sentence.split_once("; fix: ").unwrap_or((sentence, ""));
+        let (message, fix) = cause_and_fix(sentence);
         Notice::new(tone, message).fix(fix)
     }
 

@@ -98,7 +98,18 @@ pub async fn run(api: &Api, verb: &str, asked: Asked, body: &CommandBody, output
 }
 
 /// The number of errors that a summary shows in full.
-pub(super) const ERRORS_MAX: usize = 3;
+const ERRORS_MAX: usize = 3;
+
+/// The first errors of these families, and how many more there are. Families that are only waiting come last.
+pub(super) fn first_errors(mut errors: Vec<(&str, Failure)>) -> Vec<String> {
+    errors.sort_by_key(|(_, failure)| failure.exit_code == exit::RUNNING);
+    let shown = errors.iter().take(ERRORS_MAX);
+    let mut texts = Vec::from_iter(shown.map(|(family, failure)| sanitized(&format!("{family}: {failure}"))));
+    if errors.len() > ERRORS_MAX {
+        texts.push(format!("and {} more; --json lists all errors", errors.len() - ERRORS_MAX));
+    }
+    texts
+}
 
 /// What became of several families.
 pub struct Parts {
@@ -239,18 +250,12 @@ impl Parts {
         let mut errors = Vec::new();
         let mut warnings = Warnings::default();
         for (family, left) in &self.all {
-            errors.extend(failure(left).map(|failure| (family, failure)));
+            errors.extend(failure(left).map(|failure| (family.as_str(), failure)));
             if let Ok(left) = left {
                 warnings.add(family, left.warnings());
             }
         }
-        errors.sort_by_key(|(_, failure)| failure.exit_code == exit::RUNNING);
-        let shown = errors.iter().take(ERRORS_MAX);
-        let mut paragraphs =
-            Vec::from_iter(shown.map(|(family, failure)| sanitized(&format!("{family}: {failure}"))));
-        if errors.len() > ERRORS_MAX {
-            paragraphs.push(format!("and {} more; --json lists all errors", errors.len() - ERRORS_MAX));
-        }
+        let mut paragraphs = first_errors(errors);
         paragraphs.push(warnings.summary("--json").join("\n"));
         paragraphs.retain(|paragraph| !paragraph.is_empty());
         paragraphs
@@ -330,5 +335,16 @@ mod tests {
         assert_eq!(documents[0]["family"], "orders");
         assert_eq!(documents[2]["error"]["fix"], "did you mean carts?");
         assert_eq!(most_severe([exit::DONE; 2].into_iter()), exit::DONE);
+    }
+
+    #[test]
+    fn a_summary_shows_failures_before_waits_and_counts_the_rest() {
+        let mut waiting = Failure::caller("it starts", "wait");
+        waiting.exit_code = exit::RUNNING;
+        let mut errors = vec![("slow", waiting); 4];
+        errors.push(("last", Failure::caller("too few files", "raise the limit")));
+        let texts = first_errors(errors);
+        assert!(texts[0].starts_with("last: "), "{texts:?}");
+        assert_eq!(texts[ERRORS_MAX..], ["and 2 more; --json lists all errors"]);
     }
 }

@@ -15,7 +15,7 @@ use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
-use super::families::{ERRORS_MAX, Parts};
+use super::families::{Parts, first_errors};
 use super::link::{link_batch, plan_set, read_all, text_of};
 use super::warnings::Warnings;
 use crate::failure::{ExitResult, Failure};
@@ -288,17 +288,17 @@ fn acknowledge(
         None => "continues in the service",
     };
     let (mut lines, mut families, mut exit_code) = (Vec::new(), Vec::new(), exit::DONE);
+    let mut errors = Vec::new();
     for (family, operation) in begun {
         match operation {
             Ok(operation) => {
-                if begun.len() <= PlanSet::FEW {
-                    lines.push(format!("{family}: {} {state}", operation.id));
-                }
+                lines.push(format!("{family}: {} {state}", operation.id));
                 families.push(json!(operation));
             }
             Err(failure) => {
                 exit_code = exit_code.max(failure.exit_code);
                 lines.push(format!("{family}: {failure}"));
+                errors.push((family.as_str(), failure.clone()));
                 families.push(
                     json!({ "family": family, "error": failure.document(), "exit_code": failure.exit_code }),
                 );
@@ -306,15 +306,9 @@ fn acknowledge(
         }
     }
     if begun.len() > PlanSet::FEW {
-        let failed = lines.len();
-        if failed > ERRORS_MAX {
-            lines.truncate(ERRORS_MAX);
-            lines.push(format!("and {} more; --json lists all errors", failed - ERRORS_MAX));
-        }
-        lines.insert(
-            0,
-            format!("the migration of {} of {} families {state}", begun.len() - failed, begun.len()),
-        );
+        let accepted = begun.len() - errors.len();
+        lines = vec![format!("the migration of {accepted} of {} families {state}", begun.len())];
+        lines.extend(first_errors(errors));
     }
     if paused != Some(true) && begun.iter().any(|(_, operation)| operation.is_ok()) {
         lines.push("\nThe service saves the recovery sheets under recovery/ in its data folder.".into());

@@ -6,6 +6,7 @@ use towpath_api::{
     Difference, ExtraAcl, FamilyStatus, GroupStatus, NextStep, PartitionStatus, ServiceStatus, TopicStatus,
     UnplannedGroups,
 };
+use towpath_linker::family::next_step::cause_and_fix;
 use towpath_linker_base::outage;
 use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
@@ -112,7 +113,8 @@ fn next_steps(families: &[FamilyStatus]) -> String {
 
 /// What is wrong, and in a line of its own what to do.
 pub(super) fn alarm(text: &str) -> String {
-    format!("! {}", text.replacen("; fix: ", "\n  fix: ", 1))
+    let (cause, fix) = cause_and_fix(text);
+    if fix.is_empty() { format!("! {cause}") } else { format!("! {cause}\n  fix: {fix}") }
 }
 
 /// Given up or ended: the journal's words are all there is.
