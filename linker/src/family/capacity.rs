@@ -19,6 +19,9 @@ const FEW_CONNECTIONS: u64 = 48;
 /// The rest of a broker's limit is left for the applications, the diff and the moves.
 const LIMIT_PERCENT: u64 = 75;
 
+/// `max.connections` by broker ID; `None` if the broker does not report it.
+type Limits = BTreeMap<i32, Option<u64>>;
+
 pub(crate) struct Capacity {
     files: FileBudget,
     /// The reserved connections, by cluster ID.
@@ -80,35 +83,52 @@ impl Capacity {
 
 impl Resources {
     /// A broker at its limit closes new connections without a reason, including those of the applications.
-    pub async fn check_connections(&self, source: &Cluster, target: &Cluster) -> Result<(), LinkerError> {
-        self.source.check(source).await?;
-        self.target.check(target).await
+    /// Returns a warning for each cluster in which a broker's limit is unknown.
+    pub async fn check_connections(
+        &self,
+        source: &Cluster,
+        target: &Cluster,
+    ) -> Result<Vec<String>, LinkerError> {
+        let mut warnings = Vec::new();
+        warnings.extend(self.source.check(source).await?);
+        warnings.extend(self.target.check(target).await?);
+        Ok(warnings)
     }
 }
 
 impl ReservedConnections {
-    async fn check(&self, cluster: &Cluster) -> Result<(), LinkerError> {
-        if self.cumulative > FEW_CONNECTIONS
-            && let Some(limit) = connections_max(cluster).await
-        {
-            return self.check_within(limit, &cluster.name);
+    async fn check(&self, cluster: &Cluster) -> Result<Option<String>, LinkerError> {
+        if self.cumulative <= FEW_CONNECTIONS {
+            return Ok(None);
         }
-        Ok(())
+        self.check_within(&connection_limits(cluster).await, &cluster.name)
     }
 
-    fn check_within(&self, limit: u64, cluster: &str) -> Result<(), LinkerError> {
-        if self.cumulative * 100 <= limit.saturating_mul(LIMIT_PERCENT) {
-            return Ok(());
+    /// Any broker can become the leader of a partition of every family, so the lowest limit decides.
+    fn check_within(&self, limits: &Limits, cluster: &str) -> Result<Option<String>, LinkerError> {
+        let lowest = limits.iter().filter_map(|(&broker, &limit)| Some((limit?, broker))).min();
+        if let Some((limit, broker)) = lowest
+            && self.cumulative * 100 > limit.saturating_mul(LIMIT_PERCENT)
+        {
+            return Err(LinkerError::refused(
+                format!(
+                    "the families could use more than {LIMIT_PERCENT}% of the {limit} connections that broker \
+                     {broker} of {cluster} accepts; each family needs at least {}",
+                    self.count
+                ),
+                "raise max.connections on the brokers (on the bundled broker, limits.connections_max and the \
+                 limit of open files), or complete other families first",
+            ));
         }
-        Err(LinkerError::refused(
-            format!(
-                "the families would use more than {LIMIT_PERCENT}% of the {limit} connections that {cluster} accepts; \
-                 each family needs at least {}",
-                self.count
-            ),
-            "raise max.connections on its brokers (on the bundled broker, limits.connections_max and the limit of \
-             open files), or complete other families first",
-        ))
+        if !limits.is_empty() && limits.values().all(Option::is_some) {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "not every broker of {cluster} reports max.connections, so the families may exceed a limit; fix: \
+             allow DescribeConfigs on the cluster, or check that each broker accepts {} more connections for \
+             each family",
+            self.count
+        )))
     }
 }
 
@@ -118,17 +138,15 @@ impl Drop for ReservedConnections {
     }
 }
 
-/// The sum over all brokers; `None` unless each of them reports its limit.
-async fn connections_max(cluster: &Cluster) -> Option<u64> {
+async fn connection_limits(cluster: &Cluster) -> Limits {
     let brokers = cluster.client.brokers();
-    let brokers: Vec<_> = brokers.iter().map(|broker| ConfigResource::Broker(broker.id)).collect();
-    let described = describe_configs(&cluster.client, &brokers).await.ok()?;
-    let mut sum: u64 = 0;
-    for configs in described.values() {
-        let limit = configs.as_ref().ok()?.get("max.connections")?.value.as_ref()?;
-        sum = sum.saturating_add(limit.parse().ok()?);
-    }
-    (sum > 0).then_some(sum)
+    let resources: Vec<_> = brokers.iter().map(|broker| ConfigResource::Broker(broker.id)).collect();
+    let described = describe_configs(&cluster.client, &resources).await.unwrap_or_default();
+    let limit_of = |id: i32| -> Option<u64> {
+        let configs = described.get(&ConfigResource::Broker(id))?.as_ref().ok()?;
+        configs.get("max.connections")?.value.as_ref()?.parse().ok()
+    };
+    brokers.iter().map(|broker| (broker.id, limit_of(broker.id))).collect()
 }
 
 #[cfg(test)]
@@ -138,11 +156,26 @@ mod tests {
     #[test]
     fn of_concurrent_links_only_those_beyond_the_limit_are_rejected() {
         let capacity = Capacity::new(FileBudget::default());
-        let fits = |reserved: &ReservedConnections| reserved.check_within(8, "towpath").is_ok();
+        let limits = Limits::from([(1, Some(8))]);
+        let fits = |reserved: &ReservedConnections| reserved.check_within(&limits, "towpath").is_ok();
         let batch = [(); 3].map(|()| capacity.reserve_connections("one", 3));
         assert_eq!(batch.each_ref().map(fits), [true, true, false]);
         assert!(fits(&capacity.reserve_connections("another", 3)));
         drop(batch);
         assert!(fits(&capacity.reserve_connections("one", 3)));
+    }
+
+    #[test]
+    fn the_lowest_limit_decides_and_an_unknown_limit_is_a_warning() {
+        let reserved = Capacity::new(FileBudget::default()).reserve_connections("one", 75);
+        let check = |first, second| reserved.check_within(&Limits::from([(1, first), (2, second)]), "legacy");
+        assert_eq!(check(Some(100), Some(100)).unwrap(), None);
+        for first in [Some(1_000), None] {
+            let error = check(first, Some(99)).unwrap_err().one_line();
+            assert!(error.contains("99 connections that broker 2 of legacy"), "{error}");
+        }
+        for first in [Some(100), None] {
+            assert!(check(first, None).unwrap().unwrap().starts_with("not every broker of legacy"));
+        }
     }
 }

@@ -47,6 +47,11 @@ impl Families {
         self.by_name.read().contains_key(name)
     }
 
+    /// The number of families that are running or starting.
+    pub fn count(&self) -> usize {
+        self.by_name.read().len()
+    }
+
     pub fn start_attempt(&self, name: &str) -> Option<Starting> {
         self.by_name.read().get(name)?.starting()
     }

@@ -15,6 +15,7 @@ pub fn status(service: &Service) -> ServiceStatus {
     sources.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));
     sources.dedup_by(|left, right| left.link.source.name == right.link.source.name);
     let switches = sources.iter().flat_map(|running| running.source_switch_alarms());
+    let own = service.journal().store_alarm().into_iter().chain(service.supervisor.overload.alarm());
     ServiceStatus {
         service: service.config().name.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -28,7 +29,7 @@ pub fn status(service: &Service) -> ServiceStatus {
             .filter(|it| it.state != TableState::Removed)
             .collect(),
         outages: service.outages(),
-        alarms: service.journal().store_alarm().into_iter().chain(switches).chain(unclaimed).collect(),
+        alarms: own.chain(switches).chain(unclaimed).collect(),
         under_way: service
             .operations()
             .views(Some(OperationState::Running))

@@ -55,7 +55,9 @@ impl Supervisor {
         let mut resources = None;
         if !self.families.contains(&linked.plan.family) {
             let reserved = self.capacity.reserve(&linked.plan.family, &checked.source, &checked.target)?;
-            reserved.check_connections(&checked.source, &checked.target).boxed().await?;
+            let warnings = reserved.check_connections(&checked.source, &checked.target).boxed().await?;
+            checked.warnings.extend(warnings);
+            checked.warnings.extend(self.overload.alarm());
             resources = Some(reserved);
         }
         let members = self.members_at_target(checked).await?;

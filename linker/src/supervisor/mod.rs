@@ -8,6 +8,7 @@ mod end;
 pub(crate) mod hold;
 mod imports;
 pub(crate) mod outages;
+mod overload;
 pub(crate) mod pins;
 mod sheets;
 mod start;
@@ -30,6 +31,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::diff::Readers;
 
+use self::overload::Overload;
 use self::sheets::SheetWriter;
 use crate::claims::Claims;
 use crate::evidence::Evidence;
@@ -62,6 +64,7 @@ pub(crate) struct Supervisor {
     owning_links: OwningLinks,
     reachability: Arc<Reachability>,
     capacity: Capacity,
+    pub overload: Overload,
     readers: Readers,
     budgets: Arc<Budgets>,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
@@ -96,6 +99,7 @@ impl Supervisor {
             reachability,
             readers: Readers::new(files.clone()),
             capacity: Capacity::new(files),
+            overload: Overload::default(),
             budgets,
             metrics: Mutex::default(),
         })
@@ -111,6 +115,11 @@ impl Supervisor {
         let stop = self.tasks.stop().clone();
         self.tasks.spawn(async move {
             stop.run_until_cancelled(sheets.run()).await;
+        });
+        let supervisor = self.clone();
+        self.tasks.spawn(async move {
+            let watching = supervisor.overload.watch(&supervisor.env, &supervisor.families);
+            supervisor.tasks.stop().run_until_cancelled(watching).await;
         });
     }
 
