@@ -134,6 +134,7 @@ fn operating_alarms(running: &Running) -> Vec<String> {
         .chain(link.other_topics.alarms())
         .chain(running.rights.forwarding_alarm())
         .chain(link.mirror.padding_alarm())
+        .chain(link.mirror.rival_alarms())
         .chain(link.filling_alarms())
         .chain(link.halt.alarm())
         .chain(running.producers.transaction_alarms())

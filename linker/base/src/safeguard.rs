@@ -52,7 +52,7 @@ pub enum Safeguard {
     Takeover,
     /// A service stops when another one has written to the journal.
     JournalOwnership,
-    /// A service with a standby stops producing while it cannot read the journal.
+    /// A service that cannot read the journal stops producing if it has a standby, or detects a successor.
     MirrorPaused,
 }
 

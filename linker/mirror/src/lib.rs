@@ -36,6 +36,7 @@ pub mod positions;
 mod producer;
 mod recompression;
 pub mod replicator;
+mod rival;
 mod session;
 mod source_topic;
 pub mod strays;
@@ -161,6 +162,7 @@ pub struct Mirror {
     tails_checked_ms: AtomicI64,
     padding_denied: Mutex<padding::Denials>,
     direct_writes: strays::DirectWrites,
+    opposite_write: Mutex<Option<rival::OppositeWrite>>,
     /// Write-locked while the target may already forward producers, although the mirror has not changed its
     /// direction yet.
     pub switching: tokio::sync::RwLock<()>,
@@ -214,6 +216,7 @@ impl Mirror {
             tails_checked_ms: AtomicI64::new(0),
             padding_denied: Mutex::default(),
             direct_writes: strays::DirectWrites::default(),
+            opposite_write: Mutex::default(),
             switching: tokio::sync::RwLock::default(),
             strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),

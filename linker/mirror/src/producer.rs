@@ -34,6 +34,7 @@ use crate::padding::Method;
 use crate::pieces::{Merging, Piece, SizeLimit, committed, to_mirror};
 use crate::recompression::Recompression;
 use crate::replicator::{Acknowledgement, Replicator};
+use crate::rival::OUTAGE_DELAY;
 use crate::{Mirror, padding};
 
 /// The limit per broker. Kafka deduplicates only the last five batches of a producer.
@@ -145,6 +146,7 @@ struct Waiting {
     generation: u64,
     /// The revision of the map that must be saved first.
     write_ahead: u64,
+    queued_at: Duration,
     /// The chunk's bytes count as in flight until all of its batches have a response.
     _permit: Arc<OwnedSemaphorePermit>,
 }
@@ -208,7 +210,7 @@ impl Writer<'_> {
                     None => return Ok(()),
                 },
                 _ = saves.changed() => {}
-                // A partition may be waiting for a response from its previous leader.
+                // A partition may be waiting for a response from its previous leader, or for `OUTAGE_DELAY`.
                 () = self.mirror.env.sleep(KNOWN_FOR), if !self.turns.is_empty() => {}
             }
         }
@@ -224,19 +226,24 @@ impl Writer<'_> {
         }
         let end = mapping.end();
         let limit = self.lanes.get(&replicator.id).map(|lane| lane.size_limit).unwrap_or_default();
-        let pieces =
-            match to_mirror(committed(records, aborted), range.from..range.to, origin, limit, &mut mapping) {
-                Ok(pieces) => pieces,
-                Err((offset, error)) => {
-                    let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
-                    return halt(
-                        self.mirror,
-                        &replicator,
-                        format!("the batch at offset {offset} of the {origin} is corrupt: {error}"),
-                        &fix,
-                    );
-                }
-            };
+        let batches: Vec<_> = committed(records, aborted).collect();
+        for batch in &batches {
+            if mapping.is_opposite_write(origin, batch.producer_id(), batch.base_offset()) {
+                self.mirror.note_opposite_write(&replicator.id, origin, batch.base_offset());
+            }
+        }
+        let pieces = match to_mirror(batches.into_iter(), range.from..range.to, origin, limit, &mut mapping) {
+            Ok(pieces) => pieces,
+            Err((offset, error)) => {
+                let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
+                return halt(
+                    self.mirror,
+                    &replicator,
+                    format!("the batch at offset {offset} of the {origin} is corrupt: {error}"),
+                    &fix,
+                );
+            }
+        };
         if mapping.end() != end {
             replicator.sync_with_mapping(&mapping);
             self.mirror.progressed();
@@ -261,10 +268,12 @@ impl Writer<'_> {
             self.turns.push_back(replicator.id.clone());
         }
         let (generation, write_ahead, permit) = (range.generation, mapping.write_ahead(), Arc::new(permit));
+        let queued_at = self.mirror.env.elapsed();
         lane.waiting.extend(pieces.into_iter().map(|piece| Waiting {
             piece,
             generation,
             write_ahead,
+            queued_at,
             _permit: permit.clone(),
         }));
         if !mapping.is_saved(write_ahead) {
@@ -499,6 +508,11 @@ impl Lane {
         }
         let (method, mut next_offset) = (mirror.padding_method(), self.waiting.front()?.piece.offsets.start);
         let side = origin.other();
+        let is_unconfirmed = mirror.maps.is_owner_unconfirmed();
+        // After a successor's producer move, these apparent direct writes are the records that wait here.
+        if is_unconfirmed && mapping.strays(side).is_some() {
+            return None;
+        }
         let pads_every_gap = if mirror.identical_offsets {
             mapping.pads_every_gap(side)
         } else {
@@ -528,6 +542,7 @@ impl Lane {
                 std::mem::replace(&mut next_offset, next.piece.offsets.end) == next.piece.offsets.start;
             (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
                 && (is_adjacent || !pads_every_gap)
+                && (!is_unconfirmed || mirror.env.elapsed() >= next.queued_at + OUTAGE_DELAY)
         });
         let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit, merging)?;
         let made_of = self.waiting.drain(..count).collect();

@@ -206,6 +206,12 @@ impl Mirror {
             self.record_loss(replicator, &mut mapping, side, end);
             return Ok(());
         }
+        // If the map includes all that this service has sent, another service uses the link's producer ID.
+        if batches.iter().any(|batch| batch.sequence.is_some())
+            && replicator.sent_to() <= mapping.end()[side.other()]
+        {
+            self.maps.note_rival();
+        }
         if let Err(at) = mapping.take_tail(side, &batches, end) {
             self.halt_damaged(
                 replicator,

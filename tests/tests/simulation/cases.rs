@@ -21,6 +21,10 @@ const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 pub enum Case {
     /// A service loses only its store and keeps running, while its successor does the first producer cutover.
     SuccessorMovesProducers,
+    /// The same without a standby, so the service keeps mirroring until an operator starts the successor.
+    LoneServiceReplaced,
+    /// As `LoneServiceReplaced`, but no record reveals the successor before the producer cutover.
+    IdleServiceReplaced,
     /// After the gates have passed, the group commits records that the mirror has not seen.
     GroupAheadOfMirror,
     /// After the gates have passed, the source appends forwarded records that the mirror has not seen.
@@ -41,6 +45,8 @@ impl Case {
         use Case::*;
         let all = [
             SuccessorMovesProducers,
+            LoneServiceReplaced,
+            IdleServiceReplaced,
             GroupAheadOfMirror,
             ProducersAheadOfMirror,
             FenceExpiresBeforeSwitch,
@@ -62,6 +68,16 @@ impl Case {
         produce_for(6).await;
         match self {
             Case::SuccessorMovesProducers => successor_moves_producers(operator).await,
+            Case::LoneServiceReplaced => {
+                mirror_without_store(operator).await;
+                replace_lone_service(operator).await;
+            }
+            Case::IdleServiceReplaced => {
+                mirror_without_store(operator).await;
+                operator.deployments.stop_producer().await;
+                checker::complete_log(Side::Target, INPUT).await;
+                replace_lone_service(operator).await;
+            }
             Case::GroupAheadOfMirror => {
                 run_with_fault(group_cutover(), "cutover:before:journal:fencing", delay_mirror).await;
             }
@@ -93,6 +109,29 @@ async fn successor_moves_producers(operator: &mut Operator) {
     operator.await_recovery().await;
     produce_for(5).await;
     storage::restore(replaced);
+}
+
+async fn mirror_without_store(operator: &mut Operator) {
+    group_cutover().repeat_until_done().await;
+    operator.await_recovery().await;
+    storage::deny(Host::ServiceA, NEVER);
+    produce_for(8).await;
+    // The group is on the target, so it receives new records only through the mirror.
+    operator.await_recovery().await;
+}
+
+async fn replace_lone_service(operator: &mut Operator) {
+    world::restart(Host::ServiceB, 0);
+    until("the successor does not take over", |_| active_host() == Host::ServiceB).await;
+    cut_over_the_rest().await;
+    // The successor first copies direct writes, and then writes back.
+    for side in [Side::Source, Side::Target] {
+        operator.deployments.deploy_producer(side).await;
+        produce_for(5).await;
+    }
+    // A restarted process would take the journal over again.
+    world::restart(Host::ServiceA, NEVER);
+    checker::complete_log(Side::Target, INPUT).await;
 }
 
 async fn fence_expires_before_switch() {

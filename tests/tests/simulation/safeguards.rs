@@ -11,6 +11,8 @@ const SEEDS_MAX: u64 = 40;
 #[rustfmt::skip]
 const CAUGHT_BY_CASE: &[(Safeguard, Case, &str, &str)] = &[
     (MirrorPaused, SuccessorMovesProducers, "Kafka,Standby,Idempotent", "written twice"),
+    (MirrorPaused, LoneServiceReplaced, "Kafka,Single,Idempotent", "written twice"),
+    (MirrorPaused, IdleServiceReplaced, "Kafka,Single,Idempotent", "written twice"),
     (Drain, GroupAheadOfMirror, "Kafka,Single,Idempotent", "OffsetOutOfRange"),
     (EqualEnds, ProducersAheadOfMirror, "Bundled,Single,Idempotent", "OutOfOrderSequenceNumber"),
     (FenceConfirmed, FenceExpiresBeforeSwitch, "Bundled,ShortHolds,Idempotent", "committed twice"),

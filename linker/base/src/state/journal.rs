@@ -222,7 +222,12 @@ impl Journal {
     /// Whether a standby may have taken over unnoticed, because this service has not been able to read the
     /// journal. The standby may still reach the store, and both services may reach the clusters.
     pub fn may_be_superseded(&self) -> bool {
-        self.inner.ownership.has_standby() && self.inner.store_health.unconfirmed_for() > TAKEOVER_MIN
+        self.inner.ownership.has_standby() && self.is_unconfirmed()
+    }
+
+    /// Whether no recent read of the journal has confirmed that this service still owns the journal.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.inner.store_health.unconfirmed_for() > TAKEOVER_MIN
     }
 
     fn check_own(&self, stamped: &Stamped) -> Result<(), LinkerError> {

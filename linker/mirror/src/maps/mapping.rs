@@ -434,6 +434,12 @@ impl OffsetMapping {
         [self.author(side), self.copier(side)].iter().flatten().any(|own| own.id == producer_id)
     }
 
+    /// Whether another service has mirrored this batch to `origin`. This service changes its direction only
+    /// when the map includes all batches that it has sent.
+    pub fn is_opposite_write(&self, origin: Side, producer_id: i64, offset: i64) -> bool {
+        offset >= self.end()[origin] && self.author(origin).is_some_and(|author| author.id == producer_id)
+    }
+
     /// The offsets that `side` had acknowledged, and then lacked. The map is wrong from there on.
     pub fn lost(&self, side: Side) -> Option<Range<i64>> {
         self.notes.sides[side].lost.clone()

@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -56,6 +57,8 @@ pub struct Maps {
     saves: watch::Sender<()>,
     /// The journal of the service that writes the maps.
     owner: Option<Journal>,
+    /// Whether a cluster has shown another service's batch during the current store outage.
+    rival_seen: AtomicBool,
 }
 
 /// An entry of the log, or a checkpoint.
@@ -91,6 +94,7 @@ impl Maps {
             wanted,
             saves,
             owner: None,
+            rival_seen: AtomicBool::new(false),
         };
         let mut next = maps.next.lock().await;
         if let Some((upto, body)) = maps.log.latest_checkpoint().await? {
@@ -161,7 +165,22 @@ impl Maps {
     /// Whether a successor may have moved the producers, and may be writing in the opposite direction. This
     /// service would take those records for new ones, and mirror them back.
     pub fn may_have_rival(&self) -> bool {
-        self.owner.as_ref().is_some_and(Journal::may_be_superseded) && Safeguard::MirrorPaused.is_on()
+        let may_be_superseded = self.owner.as_ref().is_some_and(Journal::may_be_superseded);
+        (may_be_superseded && Safeguard::MirrorPaused.is_on()) || self.has_seen_rival()
+    }
+
+    /// Whether only the clusters can reveal a successor now.
+    pub(crate) fn is_owner_unconfirmed(&self) -> bool {
+        self.owner.as_ref().is_some_and(Journal::is_unconfirmed) && Safeguard::MirrorPaused.is_on()
+    }
+
+    /// Records another service's batch. Outside a store outage, that service is a predecessor.
+    pub(crate) fn note_rival(&self) {
+        self.rival_seen.store(self.is_owner_unconfirmed(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_seen_rival(&self) -> bool {
+        self.rival_seen.load(Ordering::Relaxed) && self.is_owner_unconfirmed()
     }
 
     /// Changes with each save.
@@ -175,6 +194,9 @@ impl Maps {
             tokio::select! {
                 () = self.wanted.notified() => {}
                 () = self.env.sleep(SAVED_EVERY) => {}
+            }
+            if !self.is_owner_unconfirmed() {
+                self.rival_seen.store(false, Ordering::Relaxed);
             }
             if let Err(error) = self.save().await {
                 tracing::info!(

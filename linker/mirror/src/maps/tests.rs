@@ -31,6 +31,17 @@ fn ours(offsets: std::ops::Range<i64>, after: i64) -> TailBatch {
 }
 
 #[test]
+fn only_a_mirrored_batch_beyond_the_map_is_an_opposite_write() {
+    let mut mapping = mapping();
+    mirror(&mut mapping, 3, 0);
+    mapping.set_copier_of(Source, Author { id: 8, ..AUTHOR });
+    assert!(mapping.is_opposite_write(Target, AUTHOR.id, 3));
+    assert!(!mapping.is_opposite_write(Target, AUTHOR.id, 2));
+    assert!(!mapping.is_opposite_write(Target, 8, 3));
+    assert!(!mapping.is_opposite_write(Source, AUTHOR.id, 3));
+}
+
+#[test]
 fn records_are_sent_only_in_order_and_under_sequence_numbers_without_a_gap() {
     let mut mapping = mapping();
     mapping.skip(Source, 3..5);
