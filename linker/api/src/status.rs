@@ -29,7 +29,7 @@ pub struct ServiceStatus {
     /// Unreachable clusters, with the affected families and groups.
     #[serde(default)]
     pub outages: Vec<Outage>,
-    /// Conditions of the whole service that need an operator. Each is also an alarm of every running family.
+    /// Conditions of the whole service that need an operator.
     #[serde(default)]
     pub alarms: Vec<String>,
     /// Operations in progress, oldest first.
