@@ -130,11 +130,9 @@ func withKafkaGo(m member) error {
 		ErrorLogger:    log.New(log.Writer(), m.name+" ", log.Lmicroseconds),
 	})
 	for running.Err() == nil {
-		// ReadMessage does the same, but drops a record that it has committed if its context ends in between.
+		// ReadMessage commits first, and drops the record if the commit returns an error. If only the response was
+		// lost, the broker has stored the offset and never redelivers the record. So process first, and then commit.
 		message, err := reader.FetchMessage(running)
-		if err == nil {
-			err = reader.CommitMessages(context.Background(), message)
-		}
 		if err != nil {
 			m.reportError(err)
 			continue
@@ -142,6 +140,7 @@ func withKafkaGo(m member) error {
 		for _, header := range message.Headers {
 			m.reportHeader(header.Key, header.Value)
 		}
+		m.reportError(reader.CommitMessages(context.Background(), message))
 	}
 	return reader.Close()
 }
