@@ -96,6 +96,16 @@ class Catalogs(Lake):
                 self.expect_same(name, scan(table), expected)
                 self.towpath(f"table remove shop.{name}")
 
+        # The erasure precedes the large records, which an unoptimized build searches too slowly.
+        self.apply("small", format="raw")
+        keys = ["warehouse/shop/small/data/day=1/interrupted.parquet", "warehouse/shop/smaller/data/other.parquet"]
+        self.boto(f"for key in {keys}: client('s3').create_multipart_upload(Bucket='lake', Key=key)")
+        erasure = json.loads(self.towpath("table erase shop.small --key nobody-4711 --now --json"))["outcome"]
+        left = self.boto("for it in client('s3').list_multipart_uploads(Bucket='lake')['Uploads']: print(it['Key'])")
+        self.assertEqual(left.split(), keys[1:])
+        self.assertEqual(erasure["erasure"]["unchecked"], ["noncurrent versions in the bucket"])
+        self.towpath("table remove shop.small")
+
         # A file of this size is uploaded in parts.
         self.producer.begin_transaction()
         for _ in range(80):
@@ -103,13 +113,6 @@ class Catalogs(Lake):
         self.producer.commit_transaction(WAIT_MAX_S)
         self.apply("large", format="raw")
         self.assertEqual(self.diff("large")["compared"], len(self.committed) + 80)
-
-        keys = ["warehouse/shop/large/data/day=1/interrupted.parquet", "warehouse/shop/larger/data/other.parquet"]
-        self.boto(f"for key in {keys}: client('s3').create_multipart_upload(Bucket='lake', Key=key)")
-        erasure = json.loads(self.towpath("table erase shop.large --key nobody-4711 --now --json"))["outcome"]
-        left = self.boto("for it in client('s3').list_multipart_uploads(Bucket='lake')['Uploads']: print(it['Key'])")
-        self.assertEqual(left.split(), keys[1:])
-        self.assertEqual(erasure["erasure"]["unchecked"], ["noncurrent versions in the bucket"])
 
     def boto(self, statements: str) -> str:
         """Runs in the environment of SeaweedFS, which has boto3."""
