@@ -17,13 +17,15 @@ part_of() {
     esac
 }
 
-run_simulation() { run_test_binaries simulation; }
 run_links() { run_test_binaries links; }
 run_kafka() { RUST_TEST_THREADS=${TOWPATH_TEST_JVM_JOBS:-$RUST_TEST_THREADS} run_test_binaries kafka; }
 run_stores() { run_test_binaries stores; }
 run_readiness() { run_test_binaries readiness; }
-# These tests hardly wait, so more threads than cores would only starve the other lanes.
-run_unit() { RUST_TEST_THREADS=$((RUST_TEST_THREADS < $(nproc) ? RUST_TEST_THREADS : $(nproc))) run_test_binaries unit; }
+run_simulation() { run_one_test_per_core simulation; }
+run_unit() { run_one_test_per_core unit; }
+
+# For tests that hardly wait: more threads would only starve the other lanes, and bring each test closer to its time limit.
+run_one_test_per_core() { RUST_TEST_THREADS=$((RUST_TEST_THREADS < $(nproc) ? RUST_TEST_THREADS : $(nproc))) run_test_binaries "$1"; }
 
 # run_test_binaries PART
 run_test_binaries() {
