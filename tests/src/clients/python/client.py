@@ -97,7 +97,14 @@ def assignor(name):
         from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor as chosen
     else:
         from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor as chosen
-    return chosen
+
+    class StaticMembersFirst(chosen):
+        # 3.0.12 groups static and dynamic members without sorting them. If the coordinator lists one kind on both
+        # sides of the other, the earlier members get no partitions.
+        def assign(self, cluster, members):
+            return super().assign(cluster, sorted(members, key=lambda member: member.group_instance_id is None))
+
+    return StaticMembersFirst
 
 
 def consume(settings):
