@@ -30,5 +30,5 @@ steps:
   - topic: { on: target, name: carts, partitions: 1 }
   - towpath: { run: "cutover views" }
   - produce: { on: target, topic: views, as: denied, background: true, idempotent: false, login: { user: ranker }, records: { count: 1, seed: 3 } }
-  - towpath: { run: "status views --json", within_s: 30, says: ["rejected requests of client denied at /127.0.0.1 as User:ranker to views"] }
+  - towpath: { run: "status views --json", within_s: 30, says: ["denies client denied at /127.0.0.1 as User:ranker access to views"] }
   - finish: { load: denied, failed_max: 1 }

@@ -8,6 +8,7 @@ nodes:
   service: { serve: { target: target } }
 declared:
   - { contains: 'resource="towpath-link-diff"', why: the permission to look up this group is optional }
+  - { contains: "operation=DescribeConfigs resource_type=Cluster", why: the permission to read broker configs and quotas is optional }
   - { contains: "lacks Read on group ranker", why: the scenario revokes this permission }
   - { contains: "mirror halted", why: the scenario deletes the topic }
   - { contains: "redeployed instances stall", why: the service stops at the end }
