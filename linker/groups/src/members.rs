@@ -240,3 +240,8 @@ fn is_gone(code: Option<ResponseError>) -> bool {
     use ResponseError as E;
     matches!(code, Some(E::UnknownMemberId | E::FencedInstanceId | E::GroupIdNotFound))
 }
+
+/// Whether the member has kafka-go's default client ID. Kafka does not report a member's library.
+pub fn is_kafka_go(member: &GroupMember) -> bool {
+    member.client_id.contains("segmentio/kafka-go")
+}

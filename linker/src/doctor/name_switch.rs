@@ -12,6 +12,7 @@ use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::text::named;
+use towpath_linker_groups::members::is_kafka_go;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::Plan;
 use towpath_plans::model::{Offsets, format_count};
@@ -267,21 +268,33 @@ impl Switch<'_> {
     }
 
     /// Kafka does not report a member's library, so finding none of these clients is no pass.
-    async fn check_libraries(&self) -> Result<Option<Check>, LinkerError> {
+    async fn check_libraries(&self) -> Result<Vec<Check>, LinkerError> {
         let planned = self.plans.iter().flat_map(|plan| &plan.groups);
         let groups: Vec<&str> = planned.map(|group| group.name.as_str()).collect();
         let described = describe_groups(&self.source.client, &groups).await;
-        let mut affected = Vec::new();
+        let (mut need_restart, mut with_kafka_go) = (Vec::new(), Vec::new());
         for (name, group) in described.map_err(LinkerError::cluster(Side::Source, "describe groups"))? {
             let members = group.map(|group| group.members).unwrap_or_default();
             if members.iter().any(|it| NEEDS_RESTART.iter().any(|prefix| it.client_id.starts_with(prefix))) {
-                affected.push(name);
+                need_restart.push(name.clone());
+            }
+            if members.iter().any(is_kafka_go) {
+                with_kafka_go.push(name);
             }
         }
-        Ok(describe(&[], &affected).map(|groups| {
+        let restarts = describe(&[], &need_restart).map(|groups| {
             let message = format!("franz-go and kafka-python stop at a switch, and seem to run in {groups}");
             self.subject.warn("restarts", message, "restart these applications right after the switch")
-        }))
+        });
+        // `ReadMessage` discards its record if the commit's response is lost, although the offset is stored.
+        let commits = describe(&[], &with_kafka_go).map(|groups| {
+            self.subject.warn(
+                "commits",
+                format!("kafka-go runs in {groups}, and its `ReadMessage` can lose a record when you block a cluster"),
+                "check that these applications call `FetchMessage`, and `CommitMessages` after processing",
+            )
+        });
+        Ok(restarts.into_iter().chain(commits).collect())
     }
 
     /// Each Kafka cluster allocates producer IDs from 0, and a running producer takes its ID along. The

@@ -289,6 +289,10 @@ async fn doctor_finds_what_is_not_linked_and_a_producer_id_that_both_clusters_ha
     ];
     estate.expect_doctor(IDENTICAL, &expected).await;
     member.stop().await;
+    let client_id = "ranker@host (github.com/segmentio/kafka-go)";
+    let member = Member::join(&estate.source, client_id, "range", &["views"]).await;
+    estate.expect_doctor(IDENTICAL, &[("commits", Warn, "kafka-go runs in the group ranker")]).await;
+    member.stop().await;
     let whole = format!("{IDENTICAL}\nignored_topics: [carts]");
     estate.expect_doctor(&whole, &[("linked", Warn, "the group ranker yet")]).await;
     assert_done(&try_link(&service, &whole).await);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::holder::opaque_assignor;
-use towpath_linker_groups::members::Members;
+use towpath_linker_groups::members::{Members, is_kafka_go};
 use towpath_linker_groups::positions::ends;
 use towpath_plans::evidence::{Redelivery, RedeliveryBasis};
 use towpath_plans::model::GroupPlan;
@@ -161,7 +161,7 @@ pub(super) fn committing_assignments(members: &Members) -> Vec<Vec<TopicPartitio
 fn commits_on_revocation(members: &Members) -> bool {
     !matches!(members.protocol.as_str(), "" | "cooperative-sticky")
         && opaque_assignor(members).is_none()
-        && !members.live.iter().any(|member| member.client_id.contains("segmentio/kafka-go"))
+        && !members.live.iter().any(is_kafka_go)
 }
 
 /// The partitions whose committed offsets have advanced since the gates passed.
