@@ -76,8 +76,16 @@ pub(super) fn folded(bytes: &[u8]) -> Vec<u8> {
     }
     let mut all = Vec::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        let letters = chunk.valid().chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase);
-        all.extend(letters.collect::<String>().bytes().chain(chunk.invalid().iter().copied()));
+        for letter in chunk.valid().chars() {
+            if letter.is_ascii() {
+                all.push(letter.to_ascii_lowercase() as u8);
+                continue;
+            }
+            for lower in letter.to_uppercase().flat_map(char::to_lowercase) {
+                all.extend_from_slice(lower.encode_utf8(&mut [0; 4]).as_bytes());
+            }
+        }
+        all.extend_from_slice(chunk.invalid());
     }
     all
 }
@@ -132,4 +140,15 @@ fn percent_decoded(mut rest: &[u8]) -> Vec<u8> {
         rest = if is_escape { &after[2..] } else { after };
     }
     plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folding_ignores_case_and_keeps_bytes_that_are_not_utf8() {
+        let mixed = ["Straße".as_bytes(), b"\xff\xc3", "ÖLς".as_bytes()].concat();
+        assert_eq!(folded(&mixed), [b"strasse\xff\xc3", "ölσ".as_bytes()].concat());
+    }
 }
