@@ -9,6 +9,7 @@ use towpath_dashboards::report::{
     Account, Alarm, Chain, Cluster, Group, Key, Note, Partition, PlanInForce, ReportModel, Request, Sample,
     Tone, Topic, Uncompared,
 };
+use towpath_plans::Side;
 use towpath_plans::diff::{DifferenceCounts, OffsetClasses};
 use towpath_plans::evidence::{
     Accounts, Actor, Body, ClusterIdentity, DifferenceSample, Entry, Line, PartitionCompared, RangeCompared,
@@ -51,6 +52,7 @@ pub struct ReportBuilder {
     begun: bool,
     /// When `complete` read the end offsets for the last comparison.
     ended_at: Option<At>,
+    producers: Option<(Side, At)>,
     /// The row of each alarm that has not ended, by its beginning and its text.
     open_alarms: BTreeMap<(i64, String), usize>,
     accepted: BTreeSet<String>,
@@ -146,6 +148,10 @@ impl ReportBuilder {
             Body::Table(event) => {
                 self.model.is_table = true;
                 self.table.take(event);
+                self.note(entry, at);
+            }
+            Body::ProducersChanged { side, because, .. } if because.is_empty() => {
+                self.producers = Some((*side, at));
                 self.note(entry, at);
             }
             Body::AccessCopied { .. }
@@ -341,6 +347,7 @@ impl ReportBuilder {
             accounts: &self.accounts,
             omitted: self.omitted.values().copied().fold(0, i64::saturating_add_unsigned),
             ended_at: self.ended_at,
+            producers: self.producers,
             open_alarms: self.open_alarms.len(),
             accepted: &self.accepted,
         };

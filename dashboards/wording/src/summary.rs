@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use towpath_dashboards::quantity::{At, Count};
 use towpath_dashboards::report::{Move, ReportModel, Tile, Tone, Verdict as ReportVerdict};
+use towpath_plans::Side;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Accounts;
 use towpath_plans::gates::Verdict;
@@ -27,6 +28,8 @@ pub struct Summary<'a> {
     pub omitted: i64,
     /// When `complete` read the end offsets for the last comparison.
     pub ended_at: Option<At>,
+    /// Where the latest successful move of the producers led, and when.
+    pub producers: Option<(Side, At)>,
     /// The number of alarms without a recorded end.
     pub open_alarms: usize,
     /// The risks that operators accepted.
@@ -99,6 +102,9 @@ impl Summary<'_> {
                 "Alarms and outages, listed below: {all}, including {open} without a recorded end."
             )),
         }
+        because.extend(self.producers.map(|(side, at)| {
+            format!("The last recorded move of the producers was to the {side}, at {at}.")
+        }));
         because.extend(self.accepted.iter().map(|risk| format!("An operator accepted: {risk}.")));
         if uncompared > 0 || self.open_alarms > 0 {
             tone = tone.max(Tone::Caution);
@@ -172,7 +178,7 @@ impl Summary<'_> {
             ),
             tile(
                 Tone::Plain,
-                "Moves finished",
+                "Group moves",
                 self.moves().count().to_string(),
                 longest.map_or_else(
                     || "no pause measured".into(),

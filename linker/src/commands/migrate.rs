@@ -110,7 +110,8 @@ pub(super) async fn dry_run(
             .any(|it| matches!(it, Stage::Groups(names) | Stage::Producers(names) if !names.is_empty()));
     if is_delayed && plan.groups.iter().any(|group| !group.is_rolling()) {
         warnings.push(
-            "a group without `redeploy: rolling` stops if all its instances are redeployed before its turn"
+            "a group stops consuming if all its instances are redeployed before its turn, unless its plan \
+             sets `redeploy: rolling`"
                 .into(),
         );
     }

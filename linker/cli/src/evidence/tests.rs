@@ -347,6 +347,27 @@ fn the_report_begins_with_four_figures_and_a_stale_comparison_is_not_green() {
 }
 
 #[test]
+fn the_summary_names_the_last_successful_move_of_the_producers() {
+    let mut pen = Pen::new();
+    pen.linked();
+    let mut summary_after = |verb, side, because: &str| {
+        let (because, ends, gates) = (because.into(), Vec::new(), Vec::new());
+        pen.after(
+            60_000,
+            Body::ProducersChanged { attempt: 1, verb, side, because, ends, pause_ms: None, gates },
+        );
+        let bundle = pen.bundle();
+        towpath_wording::report::report_model(&bundle, &verify(&bundle, None).unwrap())
+            .verdict
+            .because
+            .join(" ")
+    };
+    assert!(!summary_after(MoveKind::Cutover, Side::Source, "undone").contains("producers"));
+    assert!(summary_after(MoveKind::Cutover, Side::Target, "").contains("producers was to the target"));
+    assert!(summary_after(MoveKind::Rollback, Side::Source, "").contains("producers was to the source"));
+}
+
+#[test]
 fn what_was_out_of_order_is_reported_first_and_in_red() {
     let page = page(&bad(), None);
     let verdict = between(&page, "<section class=\"verdict ", "</section>");

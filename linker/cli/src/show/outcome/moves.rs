@@ -139,7 +139,7 @@ pub(super) fn steps_table<'a>(
     let mut lines = table(&["step", "what it does", "undone by"], colours);
     for (name, description, inverse) in steps {
         let inverse = match inverse {
-            Inverse::Nothing => "changes nothing",
+            Inverse::Nothing => "nothing to undo",
             Inverse::By(how) => how,
             Inverse::Irreversible(meaning) => meaning,
         };
