@@ -109,7 +109,6 @@ impl Surveys {
                 self.env.sleep(UNUSED_INTERVAL).await;
                 continue;
             };
-            towpath_linker_base::failpoint::delay(&self.env, "survey").await;
             let denied = if surveys.is_multiple_of(SURVEYS_PER_RETRY) { Denied::Retry } else { Denied::Skip };
             self.of(cluster).refresh(&source, denied).await;
             // The connections of a family that ends meanwhile must close.

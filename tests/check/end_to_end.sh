@@ -65,9 +65,7 @@ newest_release() { basename --suffix .tar.gz "$1"/*.tar.gz | git rev-list --stdi
 open_released() {
     local tools
     tools=$(python_with confluent-kafka==2.16.2) || return
-    # The check expects fields that the status has only until the service's first survey of groups.
-    # It also expects a transfer between two restarting brokers, which optimized brokers may not need.
-    TOWPATH_FAILPOINT=survey+10000 PYTHONPATH=$PYTHONPATH:${2%/*} quietly "$tools/python" -B "$1" "${programs%/*}/debug/towpath" "$2"
+    PYTHONPATH=$PYTHONPATH:${2%/*} quietly "$tools/python" -B "$1" "$programs/towpath" "$2"
 }
 
 run_scenarios() {
