@@ -47,7 +47,7 @@ jobs:
       matrix:
         target: ["-p towpath-tests --test simulation", "-p towpath-broker --lib"]
     env:
-      CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS: "true"
+      CARGO_INCREMENTAL: "0"
       RUST_MIN_STACK: "16777216"
     steps:
       - uses: actions/checkout@v5
@@ -57,4 +57,4 @@ jobs:
           first=$((1000000 + GITHUB_RUN_NUMBER * 10000))
           export TOWPATH_SEEDS=$first..$((first + 10000))
           echo "TOWPATH_SEEDS=$TOWPATH_SEEDS"
-          cargo test --release --locked ${{ matrix.target }} many_seeds -- --ignored --nocapture
+          cargo test --profile optimized --locked ${{ matrix.target }} many_seeds -- --ignored --nocapture

@@ -1,20 +1,19 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the programs and the test binaries.
 
-# The targets that require the feature `full` in tests/Cargo.toml. CI lints them, but neither compiles nor runs them.
-full_tier_targets=(bench bench_mirror kafka readiness stores)
-artifacts=$scratch/artifacts diagnostics=$scratch/diagnostics features=() cli_features=()
+artifacts=$scratch/artifacts simulation_artifacts=$scratch/artifacts
+profile=dev features=() cli_features=()
 
-# The fast tier changes no setting, so it reuses everything that `cargo run` has compiled. The other tiers reuse the dependencies.
+# The fast tier and CI change no setting, so they reuse everything that `cargo run` has compiled.
 choose_build() {
-    [ "$tier" != fast ] || return 0
-    features=(--features towpath-tests/full)
-    if has clippy; then export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/check/rustc; fi
-    if [ "$tier" = ci ]; then export TOWPATH_LINT_ONLY=${full_tier_targets[*]}; else unset TOWPATH_LINT_ONLY; fi
+    includes_full || return 0
     if [ "$tier" = all ] && [ -z "$(missing "${feature_tools[@]}")" ]; then
         cli_features=(--features "towpath-cli/kerberos,towpath-cli/oauth-extensions")
-        features+=("${cli_features[@]}")
     fi
+    features=(--features towpath-tests/full "${cli_features[@]}")
+    [ -z "$debug" ] || return 0
+    # Optimized programs leave more of the cores to Kafka and its clients.
+    profile=optimized programs=${programs%/*}/optimized simulation_artifacts=$scratch/optimized-artifacts
 }
 
 # build NAME COMMAND: a step without which the run cannot continue.
@@ -24,27 +23,25 @@ build() {
 }
 
 build_programs() {
-    harness_programs=(scenarios towpath-client)
-    ! includes_full || harness_programs+=(apache-kafka crashes)
-    cargo build --workspace "${features[@]}" --bin towpath "${harness_programs[@]/#/--bin=}"
+    local targets=(--bin=towpath --bin=scenarios --bin=towpath-client)
+    ! includes_full || targets+=(--bin=apache-kafka --bin=crashes)
+    if [ "$profile" = dev ]; then
+        cargo build --workspace "${features[@]}" "${targets[@]}"
+        return
+    fi
+    [ -z "${selected[simulation]:-}" ] || targets+=(--test=simulation)
+    # Without the feature `full`, this build shares every crate with the documented commands for long simulations.
+    cargo build --profile optimized --workspace "${cli_features[@]}" "${targets[@]}" \
+        --message-format json-render-diagnostics >"$simulation_artifacts"
 }
 
-# Optimized daemons leave more of the cores to Kafka and its clients. The tests in process, the fast tier and CI keep their
-# debug assertions and overflow checks.
-use_optimized_towpath() {
-    local target=${programs%/*}
-    env -u RUSTC_WORKSPACE_WRAPPER cargo build --release -p towpath-cli --bin towpath "${cli_features[@]}" || return
-    programs=$target/optimized
-    export TOWPATH_BIN_DIR=$programs
-    mkdir -p "$programs" && ln -sf ../release/towpath "${harness_programs[@]/#/../debug/}" "$programs"
+needs_test_binaries() {
+    [[ " ${!selected[*]} " =~ \ (lints|unit|links|kafka|stores|readiness)\  || $profile = dev && -n ${selected[simulation]:-} ]]
 }
-
-needs_test_binaries() { [[ " ${!selected[*]} " =~ \ (lints|unit|simulation|links|kafka|stores|readiness)\  ]]; }
 
 # The compiler has a low priority, so that the parts beside it meet their deadlines.
 build_tests() {
-    nice -n 19 cargo build --workspace --all-targets "${features[@]}" --message-format json-render-diagnostics 2>&1 >"$artifacts" |
-        tee "$diagnostics"
+    nice -n 19 cargo build --workspace --all-targets "${features[@]}" --message-format json-render-diagnostics >"$artifacts"
 }
 
 # Prints `NAME<tab>PACKAGE FOLDER<tab>EXECUTABLE` for each test binary of the build.

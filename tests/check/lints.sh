@@ -3,7 +3,7 @@
 
 run_lints() {
     step_needing rustfmt -- format cargo fmt --all --check
-    step_needing clippy -- Clippy built_without_warnings
+    step_needing clippy -- Clippy quietly lint_rust
     run_test_binaries lints
     step_needing python3-venv git -- "lints of scripts" lint_scripts
     step_needing python3-venv -- "types of Python programs" check_python_types
@@ -14,8 +14,10 @@ run_lints() {
     step_needing micromamba python3 -- "the manual as a site" packaging/manual "$scratch/manual"
 }
 
-# Cargo also repeats the warnings of the crates that it did not have to compile.
-built_without_warnings() { ! grep '^warning' "$diagnostics" | grep -v 'spurious network'; }
+# The feature `full` adds the targets that only --full and --all compile.
+lint_rust() {
+    nice -n 19 cargo clippy --quiet --workspace --all-targets --features towpath-tests/full "${cli_features[@]}" -- -D warnings
+}
 
 lint_scripts() {
     local tools

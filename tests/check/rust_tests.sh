@@ -13,7 +13,7 @@ part_of() {
     case $1 in
     tidy) echo lints ;;
     simulation | links | kafka | stores | readiness) echo "$1" ;;
-    *) if includes_full || [[ " ${full_tier_targets[*]} " != *" $1 "* ]]; then echo unit; fi ;;
+    *) echo unit ;;
     esac
 }
 
@@ -21,7 +21,7 @@ run_links() { run_test_binaries links; }
 run_kafka() { RUST_TEST_THREADS=${TOWPATH_TEST_JVM_JOBS:-$RUST_TEST_THREADS} run_test_binaries kafka; }
 run_stores() { run_test_binaries stores; }
 run_readiness() { run_test_binaries readiness; }
-run_simulation() { run_one_test_per_core simulation; }
+run_simulation() { artifacts=$simulation_artifacts run_one_test_per_core simulation; }
 run_unit() { run_one_test_per_core unit; }
 
 # For tests that hardly wait: more threads would only starve the other lanes, and bring each test closer to its time limit.
