@@ -128,7 +128,8 @@ async fn serve(folder: &Path, source: &Broker, target: &Broker) -> Arc<Service> 
     let connect = format!("connect: {{ main: {{ url: \"http://{}\" }} }}", source.address());
     let text = format!(
         "clusters:\n  legacy: {{ bootstrap: \"{}\", {connect} }}\n  towpath: {{ bootstrap: \"{}\", {connect} }}\n\
-         store: \"file://{2}/journal\"\ndata: \"{2}/linker\"\nlimits: {{ fetch_wait_ms: 100 }}\n",
+         store: \"file://{2}/journal\"\ndata: \"{2}/linker\"\n\
+         limits: {{ fetch_wait_ms: 100, topic_check_ms: 1000 }}\n",
         source.address(),
         target.address(),
         folder.display(),

@@ -144,6 +144,9 @@ pub struct ClusterConfig {
     /// All of the cluster's clients share it, as they share their quotas.
     #[serde(skip)]
     pub throttle_log: ThrottleLog,
+    /// Replaces the default, so that a test does not wait that long for a cluster that is down.
+    #[serde(skip)]
+    pub request_timeout: Option<Duration>,
 }
 
 impl ClusterConfig {
@@ -423,7 +426,7 @@ impl ServiceConfig {
             bootstrap: cluster.bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
             client_id: format!("{}-link", self.name),
             security: cluster.security.clone(),
-            request_timeout: REQUEST_TIMEOUT,
+            request_timeout: cluster.request_timeout.unwrap_or(REQUEST_TIMEOUT),
             pin: cluster.pin.clone(),
             throttle_log: Some(cluster.throttle_log.clone()),
             ..ClientConfig::default()

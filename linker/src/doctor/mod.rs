@@ -33,8 +33,18 @@ use towpath_linker_base::error::LinkerError;
 
 /// Runs every check for the configuration file `path`, and checks the permissions that `plans` need.
 pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
+    examine_config(path, ServiceConfig::read(path), plans, env).await
+}
+
+/// Like [`examine`], with the result of reading `path`.
+pub async fn examine_config(
+    path: &Path,
+    config: Result<ServiceConfig, LinkerError>,
+    plans: &[Plan],
+    env: &Env,
+) -> Vec<Check> {
     let service = Subject("service".to_owned());
-    let config = match ServiceConfig::read(path) {
+    let config = match config {
         Ok(config) => config,
         Err(error) => {
             let unchecked = |name: &str| {

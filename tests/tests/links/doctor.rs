@@ -1,13 +1,24 @@
 //! The checks of `towpath doctor` against two bundled brokers, without a linking service.
 
+use std::time::Duration;
+
 use serde_json::json;
 use towpath_api::doctor::CheckResult::{self, Fail, Pass, Unknown, Warn};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::doctor::examine;
+use towpath_linker::doctor::examine_config;
+use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::model::PlanFile;
 use towpath_tests::mirroring::broker;
 use towpath_tests::ports::Port;
+
+/// A client retries an unreachable address until its request timeout.
+fn shorten_timeouts(mut config: ServiceConfig) -> ServiceConfig {
+    for (name, timeout_s) in [("down", 1), ("unverified", 1), ("hidden", 3)] {
+        config.clusters.get_mut(name).unwrap().request_timeout = Some(Duration::from_secs(timeout_s));
+    }
+    config
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_finding_has_a_fix_and_what_was_not_observed_is_unknown() {
@@ -45,7 +56,9 @@ async fn each_finding_has_a_fix_and_what_was_not_observed_is_unknown() {
     let plans =
         [plan("views", "legacy", "views"), plan("carts", "down", "carts"), plan("typo", "legasy", "t")];
     let expect = async |env: Env, expected: &[(&str, &str, CheckResult)]| {
-        let checks = examine(&path("service.yaml"), &plans, &env).await;
+        let file = path("service.yaml");
+        let config = ServiceConfig::read(&file).map(shorten_timeouts);
+        let checks = examine_config(&file, config, &plans, &env).await;
         assert!(checks.iter().all(|check| check.fix.is_none() == (check.result == Pass)), "{checks:#?}");
         for &wanted in expected {
             let found =

@@ -169,7 +169,8 @@ fn topic(configs: &[(&str, &str)]) -> NewTopic {
 async fn serve(folder: &tempfile::TempDir, source: &Cluster, target: &Cluster) -> Arc<Service> {
     let text = format!(
         "clusters:\n  legacy: {{ bootstrap: \"{}\" }}\n  cluster: {{ bootstrap: \"{}\" }}\n\
-         store: \"file://{2}/journal\"\ndata: \"{2}/linker\"\nlimits: {{ fetch_wait_ms: 100 }}\n",
+         store: \"file://{2}/journal\"\ndata: \"{2}/linker\"\n\
+         limits: {{ fetch_wait_ms: 100, topic_check_ms: 1000 }}\n",
         source.address,
         target.address,
         folder.path().display(),

@@ -77,7 +77,8 @@ impl Estate {
         let text = format!(
             "clusters:\n  legacy: {{ bootstrap: \"{bootstrap}\" }}\n  new: {{ bootstrap: \"{address}\" }}\n\
              catalogs: {{ lake: {{ warehouse: \"file://{0}/lake\" }} }}\n\
-             store: \"file://{0}/journal\"\ndata: \"{0}/linker\"\nlimits: {{ fetch_wait_ms: 100 }}\n",
+             store: \"file://{0}/journal\"\ndata: \"{0}/linker\"\n\
+             limits: {{ fetch_wait_ms: 100, topic_check_ms: 1000 }}\n",
             folder.path().display(),
         );
         let config = ServiceConfig::parse(&text, "service.yaml").unwrap();
