@@ -68,6 +68,8 @@ run_test_binary() {
     includes_full || limit=15m watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
+    # This test simulates every directed case twice, so it belongs to the seeds that the fast tier leaves to CI.
+    [[ $tier != fast || $1 != simulation ]] || options+=(--skip each_case_passes_only_with_its_safeguard)
     [[ $tier != full || $1 != kafka ]] || options+=("${second_version_tests[@]/#/--skip=}")
     case $1 in
     kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) ;;

@@ -29,6 +29,7 @@ mod world;
 
 use cases::Case;
 use runner::Runner;
+use towpath_env::simulation::sample;
 use towpath_linker::moves::failpoint;
 use towpath_plans::transition::MoveKind;
 
@@ -46,12 +47,14 @@ fn a_seed_replays_every_packet_and_object() {
 
 #[test]
 fn migrations_to_the_bundled_broker_keep_the_guarantees() {
-    Runner::new("Bundled", "").assert_pass(0..10);
+    let runner = Runner::new("Bundled", "");
+    sample(0..10).for_each(|seed| runner.assert_pass(seed..seed + 1));
 }
 
 #[test]
 fn migrations_to_a_kafka_cluster_keep_the_guarantees() {
-    Runner::new("Kafka", "").assert_pass(10..20);
+    let runner = Runner::new("Kafka", "");
+    sample(10..20).for_each(|seed| runner.assert_pass(seed..seed + 1));
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
 /// Each of these schedules has broken a guarantee.
 #[test]
 fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
-    for (seed, choices) in [
+    for (seed, choices) in sample([
         (115, ""),
         (313, "Standby,PauseService,Long,Commands,MoveGroup,MoveProducers,Held,Forwarded"),
         (
@@ -77,7 +80,7 @@ fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
         (705, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
         (707, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
         (1312, "Standby,StoreOutage,PauseService,Long,VeryLong"),
-    ] {
+    ]) {
         Runner::new(choices, "").assert_pass(seed..seed + 1);
     }
 }

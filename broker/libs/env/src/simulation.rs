@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::io;
+use std::iter::StepBy;
 use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
@@ -75,4 +76,13 @@ pub fn block_on<T>(runtime: &Handle, future: impl Future<Output = T>) -> T {
     // The simulator returns only when the future has completed.
     #[allow(clippy::expect_used)]
     output.expect("the future has completed")
+}
+
+/// The seeds that a test runs: all of them, or a sample if `TOWPATH_TEST_FEW_SEEDS` is set, as it is in the
+/// fast tier.
+pub fn sample<I: IntoIterator>(seeds: I) -> StepBy<I::IntoIter> {
+    // Tests select their variants by small remainders of the seed, and a prime step reaches each of them.
+    const STEP: usize = 7;
+    let has_few_seeds = std::env::var_os("TOWPATH_TEST_FEW_SEEDS").is_some();
+    seeds.into_iter().step_by(if has_few_seeds { STEP } else { 1 })
 }

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use towpath_env::Env;
+use towpath_env::simulation::sample;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::CommittedOffset;
@@ -56,7 +57,7 @@ fn for_each_seed(default_count: u64, run: impl Fn(u64) + Sync) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for first in 0..threads {
-            let seeds = seeds.clone().skip(first).step_by(threads);
+            let seeds = sample(seeds.clone()).skip(first).step_by(threads);
             scope.spawn(|| seeds.for_each(&run));
         }
     });

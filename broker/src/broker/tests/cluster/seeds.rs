@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
+use towpath_env::simulation::sample;
 
 use super::client::To;
 use super::faults::{SCHEDULES, Schedule};
@@ -34,7 +35,7 @@ pub struct Summary {
 #[test]
 fn no_fault_loses_or_duplicates_anything() {
     let simulator = Simulator::new();
-    for seed in (0..SCHEDULES.len() as u64).filter(|seed| Schedule::of(*seed) != Schedule::Random) {
+    for seed in sample((0..SCHEDULES.len() as u64).filter(|seed| Schedule::of(*seed) != Schedule::Random)) {
         assert_eq!(simulator.run(seed, None).err(), None, "seed {seed}");
     }
 }

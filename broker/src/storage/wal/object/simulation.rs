@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use towpath_env::Env;
+use towpath_env::simulation::sample;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 use uuid::Uuid;
 
@@ -270,7 +271,7 @@ async fn a_record_is_put_at_once_when_idle_and_records_share_slots_under_load() 
 #[tokio::test(start_paused = true)]
 async fn brokers_that_crash_and_restart_on_a_faulty_store_lose_nothing_acknowledged() {
     let mut acknowledged = 0;
-    for seed in 0..160 {
+    for seed in sample(0..160) {
         let mut world = World::new(seed);
         world.puts_per_second_max = NonZeroU32::new(2).filter(|_| seed >= 120);
         let mut checker = Checker::default();
@@ -296,12 +297,12 @@ async fn brokers_that_crash_and_restart_on_a_faulty_store_lose_nothing_acknowled
         }
         acknowledged += checker.0.len();
     }
-    assert!(acknowledged > 120 * 100, "hardly anything was acknowledged: {acknowledged}");
+    assert!(acknowledged > 75 * sample(0..160).count(), "hardly anything was acknowledged: {acknowledged}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_successor_fences_with_puts_in_flight_and_the_first_never_acknowledges_again() {
-    for seed in 0..120 {
+    for seed in sample(0..120) {
         let world = World::new(seed);
         let mut one = world.start().await;
         let faults = Faults { silences: 0, ..Faults::STORMY };
@@ -339,7 +340,7 @@ fn by(epoch: i64) -> FencedBy {
 
 #[tokio::test(start_paused = true)]
 async fn of_successors_that_start_at_once_the_newest_continues_with_every_record() {
-    for seed in 0..120 {
+    for seed in sample(0..120) {
         let world = World::new(seed);
         let mut one = world.start().await;
         for _ in 0..30 {
@@ -375,7 +376,7 @@ async fn of_successors_that_start_at_once_the_newest_continues_with_every_record
 
 #[tokio::test(start_paused = true)]
 async fn a_broker_paused_until_its_slots_were_deleted_neither_acknowledges_nor_answers() {
-    for seed in 0..60 {
+    for seed in sample(0..60) {
         let world = World::new(seed);
         let way = FaultyStore::new(world.objects.clone(), world.env.clone(), Faults::NONE);
         let mut one = world.open_on(&way, world.registrar.register()).await.unwrap();
@@ -430,7 +431,7 @@ fn world_path(epoch: i64, slot: u64) -> object_store::path::Path {
 
 #[tokio::test(start_paused = true)]
 async fn answers_end_one_lease_after_the_last_proof_and_a_successor_serves_no_sooner() {
-    for seed in 0..60 {
+    for seed in sample(0..60) {
         let world = World::new(seed);
         let mut one = world.start().await;
         world.store.set_faults(Faults { delay_max: Duration::from_millis(900), ..Faults::NONE });
