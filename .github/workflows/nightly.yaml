@@ -57,4 +57,4 @@ jobs:
           first=$((1000000 + GITHUB_RUN_NUMBER * 10000))
           export TOWPATH_SEEDS=$first..$((first + 10000))
           echo "TOWPATH_SEEDS=$TOWPATH_SEEDS"
-          cargo test --profile optimized --locked ${{ matrix.target }} many_seeds -- --ignored --nocapture
+          cargo test --config .cargo/optimized.toml --locked ${{ matrix.target }} many_seeds -- --ignored --nocapture

@@ -23,16 +23,19 @@ build() {
 }
 
 build_programs() {
-    local targets=(--bin=towpath --bin=scenarios --bin=towpath-client)
-    ! includes_full || targets+=(--bin=apache-kafka --bin=crashes)
+    local names=(towpath scenarios towpath-client) targets
+    ! includes_full || names+=(apache-kafka crashes)
+    targets=("${names[@]/#/--bin=}")
     if [ "$profile" = dev ]; then
         cargo build --workspace "${features[@]}" "${targets[@]}"
         return
     fi
     [ -z "${selected[simulation]:-}" ] || targets+=(--test=simulation)
     # Without the feature `full`, this build shares every crate with the documented commands for long simulations.
-    cargo build --profile optimized --workspace "${cli_features[@]}" "${targets[@]}" \
-        --message-format json-render-diagnostics >"$simulation_artifacts"
+    cargo build --config .cargo/optimized.toml --workspace "${cli_features[@]}" "${targets[@]}" \
+        --message-format json-render-diagnostics >"$simulation_artifacts" || return
+    # The next build without optimization replaces the programs in `debug`.
+    mkdir -p "$programs" && ln -f "${names[@]/#/${programs%/*}/debug/}" "$programs"
 }
 
 needs_test_binaries() {

@@ -27,5 +27,5 @@ use_ci_cache() {
 remove_workspace_artifacts() {
     local members
     members=$(cargo tree --quiet --locked --workspace --depth 0 --prefix none | awk 'NF { print "--package=" $1 }') || return
-    xargs cargo clean --quiet <<<"$members" && xargs cargo clean --quiet --profile optimized <<<"$members"
+    xargs cargo clean --quiet <<<"$members"
 }
