@@ -372,6 +372,10 @@ impl Partition {
         self.state.lock().waiters.reader_count()
     }
 
+    pub fn is_deleted(&self) -> bool {
+        self.state.lock().deleted
+    }
+
     /// Notifies `waiter` once when a reader at `offset` has something to read (at once if it has already, or
     /// if the topic is deleted). One waiter may wait on many partitions; a dropped one is forgotten.
     pub fn notify_past(&self, offset: i64, isolation: Isolation, waiter: &Arc<Notify>) {

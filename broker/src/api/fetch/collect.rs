@@ -210,11 +210,18 @@ impl<'a> Collector<'a> {
         for at in 0..self.slots.len() {
             let slot = &mut self.slots[at];
             let Some(partition) = slot.partition.clone() else { continue };
-            if let Some(cluster) = self.call.broker.cluster.as_ref().filter(|_| partition.is_retired()) {
-                cluster.await_transfer().await;
+            // Such a partition notifies every waiter at once, so a fetch that kept waiting for it would spin.
+            if partition.is_deleted() {
+                let error = match &self.call.broker.cluster {
+                    Some(cluster) if partition.is_retired() => {
+                        cluster.await_transfer().await;
+                        ResponseError::NotLeaderOrFollower
+                    }
+                    _ => ResponseError::UnknownTopicOrPartition,
+                };
                 // Batches that were read before are returned first.
                 if slot.bytes == 0 {
-                    slot.fetched.error_code = ResponseError::NotLeaderOrFollower.code();
+                    slot.fetched.error_code = error.code();
                 }
                 slot.partition = None;
                 continue;

@@ -3,7 +3,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest,
+    DeleteTopicsRequest, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
+    OffsetForLeaderEpochRequest,
 };
 use tokio::time::timeout;
 use towpath_wire::batch::views;
@@ -127,6 +128,24 @@ async fn a_fetch_waits_for_min_bytes() {
     // It returns fewer once the wait is over.
     let short = request(&[wanted(0, 0)]).with_max_wait_ms(1).with_min_bytes(1 << 20);
     assert_eq!(batches(found(&client.call(11, &short).await.unwrap(), 0)).len(), 3);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_fetch_that_waits_ends_when_its_topic_is_deleted() {
+    let (broker, mut client, _directory) = broker_with_orders().await;
+    let mut admin = RawClient::connect(&broker).await;
+    let waiting = request(&[wanted(0, 0)]).with_max_wait_ms(LONG_WAIT_MS);
+    let delete = async {
+        while broker.shared.metrics.request_bytes_inflight.get() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let request = DeleteTopicsRequest::default().with_topic_names(Vec::from([name("orders")]));
+        admin.call(5, &request.with_timeout_ms(10_000)).await.unwrap();
+    };
+    let (response, ()) =
+        timeout(PATIENCE, async { tokio::join!(client.call(11, &waiting), delete) }).await.unwrap();
+    assert_eq!(found(&response.unwrap(), 0).error_code, ResponseError::UnknownTopicOrPartition.code());
     broker.stop().await;
 }
 
