@@ -136,8 +136,8 @@ const LAYERS: [(&str, &str); 3] = [
     ("linker/mirror/src/", "budget maps * diff"),
     (
         "linker/src/",
-        "load rest sampling schemas link throttling producers moves connectors discovery tasks family status tables \
-         handles runner claims surveys evidence readiness plan_check supervisor migration service commands \
+        "load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
+         tables handles runner claims surveys evidence readiness plan_check supervisor migration service commands \
          http doctor",
     ),
 ];

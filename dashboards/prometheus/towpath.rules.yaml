@@ -33,9 +33,39 @@ groups:
             Instances of a group connect through the target, and its linking service exports no metrics. Without the mirror, these
             instances keep their partitions but receive no records.
           fix: Start the linking service, or redeploy the instances with the source's `bootstrap.servers`.
+      - alert: TowpathCriticalAlarm
+        # The kinds of the first list have alerts of their own, and those of the second fire TowpathGroupAlarm. An alarm of
+        # the whole service, such as that of the store, is also exported for each family.
+        expr: >-
+          towpath_linker_alarms{severity="critical", kind!~"cluster_unreachable|differences|direct_writes|group_stopped|mirror_halted",
+          kind!~"consumed_while_inactive|foreign_holder|group_recovery|hold_expired|job_on_inactive_side|move_stuck|route_mismatch"} > 0
+          unless (towpath_linker_alarms{family!=""} and on (job, instance, kind) towpath_linker_alarms{family=""})
+        for: 15s
+        labels: { severity: page }
+        annotations:
+          summary: >-
+            {{ with $labels.family }}Family {{ . }}{{ else }}The linking service{{ end }} has the critical alarm {{ $labels.kind }}
+          description: An application has stopped, or records may be lost or processed twice. The label `kind` names the alarm.
+          fix: Run `towpath status {{ $labels.family }}`, which shows the cause and the fix.
+      - alert: TowpathWarningAlarm
+        # The excluded kinds have alerts of their own.
+        expr: >-
+          towpath_linker_alarms{severity="warning", kind!~"direct_writes|keys_uncertain|open_files"} > 0
+          unless (towpath_linker_alarms{family!=""} and on (job, instance, kind) towpath_linker_alarms{family=""})
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: >-
+            {{ with $labels.family }}Family {{ . }}{{ else }}The linking service{{ end }} has the warning {{ $labels.kind }}
+          description: Applications still work, but a move or a rollback is at risk. The label `kind` names the alarm.
+          fix: Run `towpath status {{ $labels.family }}`, which shows the cause and the fix.
       - alert: TowpathClusterUnreachable
-        # The service polls each cluster every two seconds, so this alert needs no `for`.
-        expr: towpath_linker_cluster_unreachable_since_timestamp_seconds > 0
+        # The service polls each cluster every two seconds, so this alert needs no `for`. A rejected login also sets the
+        # gauge, and fires TowpathCriticalAlarm instead.
+        expr: >-
+          towpath_linker_cluster_unreachable_since_timestamp_seconds > 0
+          unless on (job, instance) (towpath_linker_alarms{kind="login_rejected"}
+          unless on (job, instance) towpath_linker_alarms{kind="cluster_unreachable"})
         labels: { severity: page }
         annotations:
           summary: >-
@@ -147,7 +177,8 @@ groups:
             rollbacks of groups.
           fix: Raise the hard limit (`LimitNOFILE=` in the systemd unit, or `ulimit -Hn`) and restart the linking service.
       - alert: TowpathMirrorHalted
-        expr: towpath_linker_halted_partitions > 0
+        # The alarm of a re-created topic replaces that of its halted partitions.
+        expr: towpath_linker_halted_partitions > 0 unless on (family) towpath_linker_alarms{kind="topic_recreated"}
         labels: { severity: page }
         annotations:
           summary: Mirroring has halted for {{ $value }} partitions of {{ $labels.family }}

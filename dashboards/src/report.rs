@@ -63,7 +63,7 @@ pub struct ReportModel {
     pub compared: Compared,
     /// Every move, in the order in which they began.
     pub moves: Vec<Move>,
-    /// What was out of order: lapses, stragglers, losses, halts.
+    /// Faults and alarms, the most severe first.
     pub alarms: Vec<Alarm>,
     /// Who asked for what.
     pub requests: Vec<Request>,

@@ -242,3 +242,91 @@ tests:
         exp_samples:
           - { labels: '{alertname="TowpathTableStopped", table="a.halted"}', value: 1 }
           - { labels: '{alertname="TowpathTableAlarm", table="a.invalid"}', value: 1 }
+  - name: A critical alarm pages after 15 seconds with its family and kind, until it ends.
+    interval: 15s
+    input_series:
+      - { series: 'towpath_linker_alarms{family="views", kind="open_transaction", severity="critical"}', values: 1x3 stale }
+    alert_rule_test:
+      - { eval_time: 0s, alertname: TowpathCriticalAlarm, exp_alerts: [] }
+      - eval_time: 15s
+        alertname: TowpathCriticalAlarm
+        exp_alerts:
+          - exp_labels: { severity: page, family: views, kind: open_transaction }
+            exp_annotations:
+              summary: Family views has the critical alarm open_transaction
+              description: An application has stopped, or records may be lost or processed twice. The label `kind` names the alarm.
+              fix: Run `towpath status views`, which shows the cause and the fix.
+      - { eval_time: 75s, alertname: TowpathCriticalAlarm, exp_alerts: [] }
+  - name: A warning opens a ticket, and a notice fires nothing.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_linker_alarms{kind="overload", severity="warning"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="views", kind="offsets_differ", severity="notice"}', values: 1x5 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TowpathWarningAlarm, exp_alerts: [] }
+      - { eval_time: 3m, alertname: TowpathCriticalAlarm, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: TowpathWarningAlarm
+        exp_alerts:
+          - exp_labels: { severity: ticket, kind: overload }
+            exp_annotations:
+              summary: The linking service has the warning overload
+              description: Applications still work, but a move or a rollback is at risk. The label `kind` names the alarm.
+              fix: Run `towpath status `, which shows the cause and the fix.
+  - name: An outage of the store pages once, and not for each family.
+    interval: 1m
+    input_series:
+      - { series: towpath_linker_active, values: 1x5 }
+      - { series: 'towpath_linker_alarms{kind="store_unavailable", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="views", kind="store_unavailable", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="carts", kind="store_unavailable", severity="critical"}', values: 1x5 }
+    promql_expr_test:
+      - expr: count by (alertname, family, kind) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{alertname="TowpathCriticalAlarm", kind="store_unavailable"}', value: 1 }]
+  - name: An outage and a rejected login each page once.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_linker_active{job="east"}', values: 1x5 }
+      - { series: 'towpath_linker_cluster_unreachable_since_timestamp_seconds{job="east", cluster="legacy"}', values: 30x5 }
+      - { series: 'towpath_linker_alarms{job="east", family="views", kind="cluster_unreachable", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_cluster_unreachable_since_timestamp_seconds{job="west", cluster="legacy"}', values: 30x5 }
+      - { series: 'towpath_linker_alarms{job="west", family="carts", kind="login_rejected", severity="critical"}', values: 1x5 }
+    promql_expr_test:
+      - expr: count by (alertname, job, kind) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="TowpathClusterUnreachable", job="east"}', value: 1 }
+          - { labels: '{alertname="TowpathCriticalAlarm", job="west", kind="login_rejected"}', value: 1 }
+  - name: An alarm that also has a gauge of its own fires one alert. Each family has one cause.
+    interval: 1m
+    input_series:
+      - { series: towpath_linker_active, values: 1x5 }
+      - { series: 'towpath_linker_halted_partitions{family="halted"}', values: 3x5 }
+      - { series: 'towpath_linker_alarms{family="halted", kind="mirror_halted", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_halted_partitions{family="recreated"}', values: 3x5 }
+      - { series: 'towpath_linker_alarms{family="recreated", kind="topic_recreated", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_stray_partitions{family="written"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="written", kind="direct_writes", severity="warning"}', values: 1x5 }
+      - { series: 'towpath_linker_stray_partitions{family="starved"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="starved", kind="direct_writes", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_group_alarms{family="expired", group="ranker"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="expired", kind="hold_expired", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="unexplained", kind="starvation", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_group_stopped{family="stopped", group="audit"}', values: 1x5 }
+      - { series: 'towpath_linker_group_alarms{family="stopped", group="audit"}', values: 1x5 }
+      - { series: 'towpath_linker_alarms{family="stopped", kind="group_stopped", severity="critical"}', values: 1x5 }
+      - { series: 'towpath_linker_diff_differences{family="different"}', values: 2x5 }
+      - { series: 'towpath_linker_alarms{family="different", kind="differences", severity="critical"}', values: 1x5 }
+    promql_expr_test:
+      - expr: count by (alertname, family) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="TowpathMirrorHalted", family="halted"}', value: 1 }
+          - { labels: '{alertname="TowpathCriticalAlarm", family="recreated"}', value: 1 }
+          - { labels: '{alertname="TowpathGroupAlarm", family="expired"}', value: 1 }
+          - { labels: '{alertname="TowpathStrays", family="written"}', value: 1 }
+          - { labels: '{alertname="TowpathStrays", family="starved"}', value: 1 }
+          - { labels: '{alertname="TowpathCriticalAlarm", family="unexplained"}', value: 1 }
+          - { labels: '{alertname="TowpathGroupStopped", family="stopped"}', value: 1 }
+          - { labels: '{alertname="TowpathDifferencesFound", family="different"}', value: 1 }

@@ -1,4 +1,5 @@
-//! Keeps the survey of each source's groups current.
+//! Runs the observations that all families share: the survey of each source's groups, and the check for
+//! starving groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use towpath_wire::client::admin::list_groups;
 use crate::family::Families;
 use crate::handles::Handles;
 use crate::link::admission::ListedAccounts;
+use crate::starvation;
 use crate::tasks::Tasks;
 
 /// A survey describes every group of the cluster, so it runs once in this many topic checks.
@@ -63,6 +65,23 @@ impl Surveys {
             self.tasks.spawn(async move {
                 surveys.tasks.stop().run_until_cancelled(surveys.survey_source(&cluster)).await;
             });
+        }
+    }
+
+    /// Checks the groups of all running families, in one task.
+    pub(crate) fn watch_starvation(self: &Arc<Self>) {
+        let surveys = self.clone();
+        self.tasks.spawn(async move {
+            surveys.tasks.stop().run_until_cancelled(surveys.check_starvation()).await;
+        });
+    }
+
+    async fn check_starvation(&self) {
+        loop {
+            self.env.sleep(Duration::from_millis(self.config.limits.topic_check_ms)).await;
+            let watches: Vec<_> =
+                self.families.running().iter().map(|running| running.starvation.clone()).collect();
+            Box::pin(starvation::check(&self.env, &watches)).await;
         }
     }
 

@@ -11,6 +11,8 @@
 //! | [`migration`]  | the order in which `migrate` moves groups, connectors and producers                      |
 //! | [`waves`]      | which groups of a family move at the same time, and how long these soak                  |
 //! | [`rollout`]    | when a group is ready to follow its redeployed members, and when it has stopped          |
+//! | [`alarms`]     | the kinds of alarms, what each stops, and the list that people see                       |
+//! | [`starvation`] | which records a group cannot receive on its side, and for how long                       |
 //! | [`acls`]       | what ACLs allow, which of them move with a family, whom the target would deny            |
 //! | [`diff`]       | record and range digests, comparison and classification, bisecting, compacted topics      |
 //! | [`evidence`]   | hash-chained, signed entries; bundles and their offline verification; pseudonyms          |
@@ -31,6 +33,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acls;
+pub mod alarms;
 pub mod cost;
 pub mod diff;
 pub mod discovery;
@@ -42,6 +45,7 @@ pub mod offsets;
 pub mod readiness;
 pub mod rollout;
 pub mod start;
+pub mod starvation;
 pub mod steps;
 pub mod table;
 pub mod topics;

@@ -146,6 +146,7 @@ mod tests {
                 verdict,
                 reason,
                 fix,
+                overrides: Vec::new(),
                 accepted,
                 catching_up,
             }])

@@ -42,6 +42,8 @@ mod quotas;
 mod replicators;
 #[path = "links/start/mod.rs"]
 mod start;
+#[path = "links/starvation.rs"]
+mod starvation;
 #[path = "links/stored_batches.rs"]
 mod stored_batches;
 #[path = "links/streams.rs"]

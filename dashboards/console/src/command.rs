@@ -7,6 +7,7 @@ use towpath_api::{
 };
 use towpath_linker::http::Gateway;
 use towpath_linker::http::guard::{Caller, Right};
+use towpath_plans::alarms::{FixAction, FixCommand};
 use towpath_plans::gates::{Acceptance, GatedCommand, Risk, shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 
@@ -168,6 +169,35 @@ impl Command {
             plan: String::new(),
             accepted: Vec::new(),
         }
+    }
+
+    /// The command of an alarm's fix; `None` if only the CLI has it. The fix's risks are omitted, because a user
+    /// accepts each of them after the dry run, with a reason.
+    pub fn of_fix(fix: &FixCommand) -> Option<Command> {
+        let verb = match fix.action {
+            FixAction::Cutover => Verb::Cutover,
+            FixAction::CutoverProducers => Verb::CutoverProducers,
+            FixAction::Rollback => Verb::Rollback,
+            FixAction::RollbackProducers => Verb::RollbackProducers,
+            FixAction::RollbackTargetLost => Verb::TargetLost,
+            FixAction::Resume => Verb::Resume,
+            FixAction::ResumeMigration => Verb::ResumeMigration,
+            FixAction::Cancel => Verb::Cancel,
+            FixAction::Complete => Verb::Complete,
+            FixAction::CopyDirectWrites => Verb::CopyStrays,
+            FixAction::Diff => Verb::Diff,
+            FixAction::ReleaseFence
+            | FixAction::TableResume
+            | FixAction::TableDiff
+            | FixAction::TableErase => {
+                return None;
+            }
+        };
+        Some(Command {
+            group: fix.group.clone(),
+            when_ready: fix.when_ready,
+            ..Command::new(verb, &fix.name)
+        })
     }
 
     pub fn of_group(self, group: &str) -> Command {
@@ -365,6 +395,18 @@ mod tests {
                 .for_each(|(name, value)| form.set(name, value));
             assert_eq!(Command::parse(&form).unwrap().verb, spec.verb);
         }
+    }
+
+    #[test]
+    fn the_button_of_a_fix_has_its_command_without_its_risks() {
+        let armed = FixCommand { when_ready: true, ..FixAction::Rollback.of("views").for_group("ranker") };
+        let others = [FixAction::CutoverProducers, FixAction::ResumeMigration, FixAction::CopyDirectWrites];
+        for fix in others.map(|action| action.of("views")).into_iter().chain([armed]) {
+            assert_eq!(Command::of_fix(&fix).unwrap().text(false), fix.to_string());
+        }
+        let lossy = FixAction::Resume.of("views").accepting(Risk::Loss.of("views-0"));
+        assert_eq!(Command::of_fix(&lossy).unwrap().text(false), "towpath resume views");
+        assert!(Command::of_fix(&FixAction::TableResume.of("shop.views")).is_none());
     }
 
     #[test]

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use towpath_api::{Activity, CatchUp, FamilyStatus, GroupStatus, TopicStatus, UnplannedGroup};
+use towpath_api::{Activity, CatchUp, FamilyStatus, GroupStatus, Outage, TopicStatus, UnplannedGroup};
 use towpath_linker::family::Running;
 use towpath_linker::service::Service;
 use towpath_linker::status;
+use towpath_linker_base::outage;
 use towpath_plans::gates::Verdict;
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::readiness::Readiness;
@@ -49,11 +50,8 @@ impl Family {
         let unmoved: Vec<_> =
             unmoved.map(|group| GroupStatus::unobserved(GroupMove::new(name, &group.name, 0))).collect();
         status.groups.extend(unmoved);
-        status.outages = service
-            .outages()
-            .into_iter()
-            .filter_map(|outage| towpath_linker_base::outage::of_family(outage, name))
-            .collect();
+        status.outages = service.outages().into_iter().filter_map(|it| outage::of_family(it, name)).collect();
+        status.alarm_details = status.outages.iter().map(outage::alarm).collect();
         let starting = (!is_over).then(|| service.starting().remove(name).unwrap_or_default());
         Some(Family {
             status,
@@ -90,14 +88,22 @@ impl Family {
         self.is("completed") || self.is("cancelled")
     }
 
+    pub fn outage(&self, side: Side) -> Option<&Outage> {
+        self.status.outages.iter().find(|outage| outage.cluster == self.cluster(side))
+    }
+
+    /// A cluster that only rejects the service's login still serves its applications.
     pub fn is_unreachable(&self, side: Side) -> bool {
-        self.status.outages.iter().any(|outage| outage.cluster == self.cluster(side))
+        self.outage(side).is_some_and(|outage| !outage.is_login_rejected)
     }
 
     /// Why no command can run that needs the link.
     pub fn unavailable(&self) -> Option<String> {
         match (self.is_running, self.status.outages.first()) {
             _ if self.has_ended() => Some(format!("The family is {}.", self.status.link.state)),
+            (_, Some(outage)) if outage.is_login_rejected => {
+                Some(format!("The cluster {} rejects the login of the linking service.", outage.cluster))
+            }
             (_, Some(outage)) => Some(format!("The cluster {} is unreachable.", outage.cluster)),
             (false, _) => Some("The family is not running yet.".to_owned()),
             _ => None,
@@ -165,23 +171,6 @@ impl Family {
     pub fn unplanned_groups(&self) -> impl Iterator<Item = &UnplannedGroup> {
         let groups = self.status.unplanned.iter().flat_map(|unplanned| &unplanned.groups);
         groups.filter(|group| matches!(group.activity, Activity::Members | Activity::Committing))
-    }
-
-    /// The alarms after those about outages, with the family's name in their commands.
-    pub fn alarms(&self) -> impl Iterator<Item = String> {
-        let unplanned = self.unplanned_groups().map(|group| {
-            format!("{group}, but is in no plan; fix: add the group to the plan and link it again, or stop the group before completion")
-        });
-        self.status
-            .alarms
-            .iter()
-            .skip(self.status.outages.len())
-            .map(|alarm| self.named(alarm))
-            .chain(unplanned)
-    }
-
-    pub fn named(&self, fix: &str) -> String {
-        fix.replace(" FAMILY", &format!(" {}", self.name()))
     }
 
     pub fn lag(&self) -> Cell {

@@ -1,8 +1,10 @@
-//! The wording of evidence, scorecards and advice. The CLI and the console both use it, so that they say the
-//! same. It does no I/O.
+//! The wording of evidence, alarms, scorecards and advice. The CLI and the console both use it, so that they
+//! say the same. It does no I/O.
 
 #![forbid(unsafe_code)]
 
+mod alarm_rows;
+pub mod alarms;
 pub mod handbook;
 mod moves;
 pub mod report;

@@ -6,8 +6,8 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use towpath_dashboards::quantity::{At, Count};
 use towpath_dashboards::report::{
-    Account, Alarm, Chain, Cluster, Group, Key, Note, Partition, PlanInForce, ReportModel, Request, Sample,
-    Tone, Topic, Uncompared,
+    Account, Chain, Cluster, Group, Key, Note, Partition, PlanInForce, ReportModel, Request, Sample, Tone,
+    Topic, Uncompared,
 };
 use towpath_plans::Side;
 use towpath_plans::diff::{DifferenceCounts, OffsetClasses};
@@ -19,10 +19,11 @@ use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::GroupState;
 
+use super::alarm_rows::{AlarmList, AlarmRows};
 use super::moves::Moves;
 use super::sentence;
 use super::summary::Summary;
-use super::table::{self, TableSummary};
+use super::table::TableSummary;
 use super::tally::Tally;
 
 /// A result of the diff that is older than this at the export does not cover the bundle's present.
@@ -53,8 +54,7 @@ pub struct ReportBuilder {
     /// When `complete` read the end offsets for the last comparison.
     ended_at: Option<At>,
     producers: Option<(Side, At)>,
-    /// The row of each alarm that has not ended, by its beginning and its text.
-    open_alarms: BTreeMap<(i64, String), usize>,
+    alarms: AlarmRows,
     accepted: BTreeSet<String>,
     measurements: Measurements,
     tally: Tally,
@@ -82,7 +82,7 @@ impl ReportBuilder {
         self.model.to = at;
         self.moves.take(entry, at);
         self.measurements.follow(entry);
-        self.alarm(entry, at);
+        self.alarms.take(entry, at);
         self.tally.take(&entry.body);
         self.accounts.follow(&entry.body);
         match &entry.body {
@@ -132,9 +132,6 @@ impl ReportBuilder {
                 self.ended_at = Some(At(*ends_ms));
                 self.model.compared.uncompared = uncompared.iter().map(uncompared_row).collect();
             }
-            Body::Alarm { sentence, since_ms, until_ms } => {
-                self.status_alarm(entry, (*since_ms, sentence.clone()), until_ms.is_some());
-            }
             Body::Requested { verb, group, dry_run, reason, accepted, .. } => {
                 self.accepted.extend(accepted.iter().filter(|_| !dry_run).cloned());
                 let what = sentence::request(verb, group.as_deref(), *dry_run, accepted);
@@ -163,6 +160,7 @@ impl ReportBuilder {
             | Body::Completed { .. }
             | Body::SecretDestroyed { .. }
             | Body::HeadPublished { .. }
+            | Body::MembersEvicted { .. }
             | Body::Noted { .. } => self.note(entry, at),
             _ => {}
         }
@@ -171,35 +169,6 @@ impl ReportBuilder {
     fn note(&mut self, entry: &Entry, at: At) {
         let sentence = sentence::of(&entry.body);
         self.model.notes.push(Note { at, sentence, entry: entry.sequence });
-    }
-
-    fn alarm(&mut self, entry: &Entry, at: At) {
-        let tone = match &entry.body {
-            Body::PartitionHalted { .. } | Body::Lost { .. } | Body::Straggler { .. } => Tone::Bad,
-            // Even if no offset was committed meanwhile: the fence should have been held.
-            Body::FenceLapsed { .. } | Body::TargetLost { .. } => Tone::Bad,
-            Body::Resumed { alarms, .. } if !alarms.is_empty() => Tone::Bad,
-            Body::KeyReplaced { .. } => Tone::Caution,
-            Body::Table(event) if let Some(tone) = table::alarm(event) => tone,
-            _ => return,
-        };
-        let sentence = sentence::of(&entry.body);
-        self.model.alarms.push(Alarm { at, tone, sentence, entry: entry.sequence });
-    }
-
-    /// The entry for the end of an alarm replaces the row of its beginning.
-    fn status_alarm(&mut self, entry: &Entry, key: (i64, String), has_ended: bool) {
-        let sentence = sentence::of(&entry.body);
-        let row = Alarm { at: At(key.0), tone: Tone::Caution, sentence, entry: entry.sequence };
-        match self.open_alarms.remove(&key) {
-            Some(index) => self.model.alarms[index] = row,
-            None => {
-                if !has_ended {
-                    self.open_alarms.insert(key, self.model.alarms.len());
-                }
-                self.model.alarms.push(row);
-            }
-        }
     }
 
     fn key(&mut self, entry: &Entry, key: String, how: &str, tone: Tone) {
@@ -218,7 +187,7 @@ impl ReportBuilder {
                 "the {} was cluster {} and is now cluster {}: earlier entries refer to a different cluster",
                 now.side, before.id, now.id
             );
-            self.model.alarms.push(Alarm { at, tone: Tone::Bad, sentence, entry: entry.sequence });
+            self.alarms.add_fault(at, sentence, entry.sequence);
         }
         self.model.clusters = seen;
     }
@@ -307,6 +276,9 @@ impl ReportBuilder {
     pub fn finish(mut self, verified: &Verified) -> ReportModel {
         let header = &verified.header;
         let compared = self.verdict();
+        let shows_differences = matches!(compared, Some((Verdict::Fail, _)));
+        let AlarmList { rows, counts } = std::mem::take(&mut self.alarms).finish(shows_differences);
+        self.model.alarms = rows;
         self.model.family = header.family.clone();
         let chain = std::mem::take(&mut self.model.chain);
         let (tone, verdict) = signatures(verified);
@@ -348,7 +320,7 @@ impl ReportBuilder {
             omitted: self.omitted.values().copied().fold(0, i64::saturating_add_unsigned),
             ended_at: self.ended_at,
             producers: self.producers,
-            open_alarms: self.open_alarms.len(),
+            alarms: counts,
             accepted: &self.accepted,
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());

@@ -59,12 +59,14 @@ fn link(body: &Body) -> Option<String> {
         Body::PartitionHalted { topic, partition, reason, fix } => {
             format!("the mirror of {topic}-{partition} halted: {reason}; fix: {fix}")
         }
-        Body::Alarm { sentence, since_ms, until_ms } => match until_ms {
-            Some(until_ms) => {
-                format!("alarm from {} for {}: {sentence}", At(*since_ms), Millis(until_ms - since_ms))
-            }
-            None => format!("alarm since {}: {sentence}", At(*since_ms)),
-        },
+        Body::Alarm { sentence, since_ms, until_ms, alarm } => {
+            let time = match until_ms {
+                Some(until_ms) => format!("from {} for {}", At(*since_ms), Millis(until_ms - since_ms)),
+                None => format!("since {}", At(*since_ms)),
+            };
+            let severity = alarm.as_ref().map(|alarm| format!(" ({})", alarm.severity.name()));
+            format!("alarm {time}{}: {sentence}", severity.unwrap_or_default())
+        }
         Body::Lost { topic, partition, from, to, reason } => format!(
             "{} of {topic}-{partition} were lost, offsets {from} to {}: {reason}",
             plural(to - from, "offset"),
@@ -152,7 +154,13 @@ fn group(body: &Body) -> Option<String> {
         Body::Fenced { group, generation, evicted, held, .. } => {
             format!("{group} is fenced on the source, generation {generation}; {}", stopped(evicted, held))
         }
-        Body::FenceLapsed { group, from_ms, to_ms, moved, repeated_max } => {
+        Body::FenceLapsed { group, from_ms, to_ms, repeated_max, is_on_target: true, .. } => format!(
+            "the hold of {group} on the target expired between {} and {}; at most {} redelivered",
+            At(*from_ms),
+            At(*to_ms),
+            plural(*repeated_max as i64, "record")
+        ),
+        Body::FenceLapsed { group, from_ms, to_ms, moved, repeated_max, is_on_target: false } => {
             lapse(group, *from_ms, *to_ms, *moved, *repeated_max)
         }
         Body::TargetLost { group, actor, repeated, .. } => {
@@ -226,7 +234,7 @@ fn chain(body: &Body) -> String {
         Body::HeadPublished { to, sequence, .. } => {
             format!("the head up to entry {sequence} was published to {to}")
         }
-        Body::Noted { sentence } => sentence.clone(),
+        Body::MembersEvicted { sentence, .. } | Body::Noted { sentence } => sentence.clone(),
         Body::Measured(measurement) => measurement.to_string(),
         Body::Table(event) => crate::table::sentence(event),
         // The other functions have every other kind; should one be forgotten, its name is better than

@@ -9,6 +9,7 @@ use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Accounts;
 use towpath_plans::gates::Verdict;
 
+use super::alarm_rows::AlarmCounts;
 use super::sentence::plural;
 use super::tally::Tally;
 
@@ -30,8 +31,7 @@ pub struct Summary<'a> {
     pub ended_at: Option<At>,
     /// Where the latest successful move of the producers led, and when.
     pub producers: Option<(Side, At)>,
-    /// The number of alarms without a recorded end.
-    pub open_alarms: usize,
+    pub alarms: AlarmCounts,
     /// The risks that operators accepted.
     pub accepted: &'a BTreeSet<String>,
 }
@@ -39,7 +39,7 @@ pub struct Summary<'a> {
 impl Summary<'_> {
     /// The verdict speaks only of the records that were compared. Its tone is the worst of its parts.
     pub fn verdict(&self) -> ReportVerdict {
-        let (model, faults) = (self.model, self.alarms(Tone::Bad));
+        let (model, faults) = (self.model, self.alarms.faults);
         let equal = format!("The diff compared {} and found no difference", plural(self.records(), "record"));
         let all_resumed = self.moves().next().is_some() && self.moves().all(|one| !one.resumed.is_empty());
         let (mut tone, mut sentence) = match self.diff {
@@ -73,6 +73,10 @@ impl Summary<'_> {
                 plural(unordered as i64, "key")
             ));
         }
+        if self.alarms.open_critical > 0 {
+            tone = Tone::Bad;
+            sentence.push_str(" A critical alarm has no recorded end.");
+        }
         let mut because = Vec::new();
         if faults > 0 {
             because.push(format!("Faults, listed below: {faults}."));
@@ -95,7 +99,7 @@ impl Summary<'_> {
             )),
             (None, None) => None,
         });
-        match (self.alarms(Tone::Caution), self.open_alarms) {
+        match (model.alarms.len() - faults, self.alarms.open) {
             (0, _) => {}
             (all, 0) => because.push(format!("Alarms and outages, listed below: {all}.")),
             (all, open) => because.push(format!(
@@ -106,7 +110,7 @@ impl Summary<'_> {
             format!("The last recorded move of the producers was to the {side}, at {at}.")
         }));
         because.extend(self.accepted.iter().map(|risk| format!("An operator accepted: {risk}.")));
-        if uncompared > 0 || self.open_alarms > 0 {
+        if uncompared > 0 || self.alarms.open > 0 {
             tone = tone.max(Tone::Caution);
         }
         if model.chain.tone == Tone::Bad {
@@ -226,10 +230,6 @@ impl Summary<'_> {
 
     fn records(&self) -> i64 {
         self.model.compared.partitions.iter().map(|partition| partition.records.0).sum()
-    }
-
-    fn alarms(&self, tone: Tone) -> usize {
-        self.model.alarms.iter().filter(|alarm| alarm.tone == tone).count()
     }
 
     /// The moves that succeeded.

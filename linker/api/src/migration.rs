@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::gates::Acceptance;
 use towpath_plans::migration::{Until, Window};
 use utoipa::ToSchema;
 
@@ -62,6 +63,10 @@ pub struct Wait {
     pub reason: String,
     /// What ends the wait; may be empty.
     pub fix: String,
+    /// The values of `--accept` that the fix offers for a blocked move; absent if it offers none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub overrides: Vec<Acceptance>,
     /// The group whose redeploy is awaited, if any.
     #[schema(required)]
     pub group: Option<String>,
@@ -69,7 +74,7 @@ pub struct Wait {
 
 impl Wait {
     pub fn new(who: impl Into<String>, reason: impl Into<String>, fix: impl Into<String>) -> Wait {
-        Wait { who: who.into(), reason: reason.into(), fix: fix.into(), group: None }
+        Wait { who: who.into(), reason: reason.into(), fix: fix.into(), overrides: Vec::new(), group: None }
     }
 }
 

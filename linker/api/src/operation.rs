@@ -187,6 +187,11 @@ pub struct OperationView<O = Outcome> {
     /// The same as `problem`, as separate fields. Not sent by version 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Problem>,
+    /// The values of `--accept` that the fix of `error` offers for this command; absent if it offers none.
+    /// Table commands do not report them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub overrides: Vec<Acceptance>,
 }
 
 impl<O> OperationView<O> {

@@ -115,6 +115,15 @@ pub struct DryRunOutcome {
     pub dry_run: bool,
     /// What the command would do, in a sentence.
     pub would: String,
+    /// Whether `resume` would only acknowledge the alarms about past events; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_acknowledges: bool,
+}
+
+impl DryRunOutcome {
+    pub fn new(would: &str) -> DryRunOutcome {
+        DryRunOutcome { dry_run: true, would: would.to_owned(), only_acknowledges: false }
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, FixCommand};
 use towpath_plans::evidence::TopicKeyOrder;
 use towpath_plans::gates::{Permission, Verdict};
 use towpath_plans::transition::{GroupMove, LinkRecord, LinkState, ProducersMove};
@@ -29,9 +30,12 @@ pub struct ServiceStatus {
     /// Unreachable clusters, with the affected families and groups.
     #[serde(default)]
     pub outages: Vec<Outage>,
-    /// Conditions of the whole service that need an operator.
+    /// Conditions of the whole service that need an operator, most severe first.
     #[serde(default)]
     pub alarms: Vec<String>,
+    /// The same alarms in the same order, with their kinds, subjects and commands.
+    #[serde(default, deserialize_with = "known_alarms")]
+    pub alarm_details: Vec<Alarm>,
     /// Operations in progress, oldest first.
     #[serde(default)]
     pub under_way: Vec<UnderWay>,
@@ -119,8 +123,20 @@ pub struct FamilyStatus {
     pub outages: Vec<Outage>,
     /// Conditions that need an operator, most severe first.
     pub alarms: Vec<String>,
+    /// The same alarms in the same order, with their kinds, subjects and commands.
+    #[serde(default, deserialize_with = "known_alarms")]
+    pub alarm_details: Vec<Alarm>,
     /// When the status was assembled, in milliseconds since the epoch.
     pub observed_ms: i64,
+}
+
+/// A newer service may have kinds and commands that this version lacks. The list is then empty, and a client
+/// shows the alarms' sentences instead of failing.
+pub(crate) fn known_alarms<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Alarm>, D::Error> {
+    let json = serde_json::Value::deserialize(deserializer)?;
+    Ok(serde_json::from_value(json).unwrap_or_default())
 }
 
 /// The identity of a cluster.
@@ -219,6 +235,9 @@ pub struct Halt {
     pub reason: String,
     /// What an operator must do.
     pub fix: String,
+    /// The Towpath command of `fix`; absent if the fix has none that the service would accept now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<FixCommand>,
     /// When mirroring halted, in milliseconds since the epoch.
     pub since_ms: i64,
 }
@@ -248,6 +267,9 @@ pub struct GroupStatus {
     pub way_back_limited_by: Option<String>,
     /// Conditions that need an operator, such as an expired fence or consumers that were left behind.
     pub alarms: Vec<String>,
+    /// The same alarms in the same order, with their kinds, subjects and commands.
+    #[serde(default, deserialize_with = "known_alarms")]
+    pub alarm_details: Vec<Alarm>,
     /// How to roll back with Kafka's own tools; present if the group is on a target cluster that is
     /// unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -269,6 +291,12 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
+    /// Replaces the alarms in both of their forms.
+    pub fn set_alarms(&mut self, alarms: Vec<Alarm>) {
+        self.alarms = alarms.iter().map(Alarm::sentence).collect();
+        self.alarm_details = alarms;
+    }
+
     /// The number of members that the target cluster forwards to the coordinator on the source cluster.
     pub fn forwarded_members(&self) -> u32 {
         let direct = self.redeploy.as_ref().map(|redeploy| redeploy.on_source.len() as u32);
@@ -287,6 +315,7 @@ impl GroupStatus {
             way_back_until_ms: None,
             way_back_limited_by: None,
             alarms: Vec::new(),
+            alarm_details: Vec::new(),
             recovery_sheet: None,
             hold_timeout_ms: None,
             transactional_ids_expire_ms: None,
@@ -420,20 +449,6 @@ pub struct AccessSeen {
     pub problem: Option<String>,
 }
 
-impl AccessSeen {
-    /// The differences that would prevent consumers from connecting to the target cluster.
-    pub fn alarms(&self, target: &str) -> Vec<String> {
-        let without = (!self.without_password.is_empty()).then(|| {
-            format!(
-                "no password on the target: {}; fix: add their passwords under clusters.{target}.users in the \
-                 service configuration (passwords cannot be read from a cluster), or set them with kafka-configs.sh",
-                self.without_password.join(", ")
-            )
-        });
-        without.into_iter().chain(self.problem.clone()).collect()
-    }
-}
-
 /// An ACL that exists only on the target cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtraAcl {
@@ -443,7 +458,7 @@ pub struct ExtraAcl {
     pub remove: String,
 }
 
-/// An unreachable cluster.
+/// A cluster that is unreachable, or that rejects the login of the linking service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Outage {
     /// The cluster's name in the service configuration.
@@ -453,6 +468,9 @@ pub struct Outage {
     pub since_ms: i64,
     /// The error of the latest connection attempt.
     pub reason: String,
+    /// Whether the cluster responds, and rejects only the login of the linking service; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_login_rejected: bool,
     /// Families that are mirrored from or to the cluster, sorted by name.
     pub families: Vec<Affected>,
     /// What an operator must do, with the command.
@@ -476,8 +494,13 @@ pub struct Affected {
     pub side: Side,
     /// Groups that consume from the unreachable cluster, or are in the middle of a move.
     pub stopped: Vec<String>,
-    /// Groups that consume from the other cluster; they continue with the records that it has.
+    /// Groups that consume from the other cluster; they continue with the records that it has. If only the
+    /// login of the linking service is rejected, these are all groups.
     pub running: Vec<String>,
+    /// The running groups that need the mirror to receive the records that are produced to the cluster;
+    /// absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependent: Vec<String>,
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Iceberg tables: their status, and the requests and results of their commands.
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::alarms::Alarm;
 use towpath_plans::evidence::{TableDiff, TableErasure, TableMove};
 use towpath_plans::gates::Acceptance;
 use towpath_plans::model::format_count;
@@ -120,6 +121,9 @@ pub struct TableStatus {
     pub erasure_due_ms: Option<i64>,
     /// Conditions that need an operator, each with its fix.
     pub alarms: Vec<String>,
+    /// The same alarms in the same order, with their kinds, subjects and commands.
+    #[serde(default, deserialize_with = "crate::status::known_alarms")]
+    pub alarm_details: Vec<Alarm>,
 }
 
 /// The values that a query of one column misses or misreads.

@@ -10,6 +10,7 @@ pub mod forwarding;
 pub mod limits;
 pub mod permissions;
 pub mod reachability;
+pub mod rejected_logins;
 pub mod shared_query;
 pub mod topics;
 
@@ -72,17 +73,39 @@ impl Cluster {
     pub async fn group_settings(&self) -> GroupSettings {
         let brokers = self.client.brokers();
         let brokers: Vec<_> = brokers.iter().map(|broker| ConfigResource::Broker(broker.id)).collect();
-        let described = describe_configs(&self.client, &brokers).await.unwrap_or_default();
+        let responses: Vec<_> = match describe_configs(&self.client, &brokers).await {
+            Ok(described) => described.into_values().collect(),
+            Err(error) => vec![Err(error)],
+        };
         let values = |name: &'static str| {
-            described
-                .values()
+            responses
+                .iter()
                 .flatten()
                 .filter_map(move |configs| configs.get(name)?.value.as_ref()?.parse().ok())
+        };
+        // A managed service may close the connection instead of rejecting the request.
+        let has_failed = self.client.managed_service().is_none()
+            && responses.iter().all(|response| response.as_ref().is_err_and(may_succeed_later));
+        let failure = match responses.first() {
+            Some(Err(error)) if has_failed => Some(error.to_string()),
+            _ => None,
         };
         GroupSettings {
             rebalance_delay_ms: values(REBALANCE_DELAY).max(),
             size_max: values("group.max.size").min(),
             transactional_id_expiration_ms: values("transactional.id.expiration.ms").min(),
+            failure,
+        }
+    }
+}
+
+/// False if a broker lacks the request, or has rejected it for good, as it does without the permission.
+fn may_succeed_later(error: &ClientError) -> bool {
+    match error.code() {
+        Some(code) => code.is_retriable(),
+        None => {
+            !error.is_unsupported()
+                && !matches!(error, ClientError::Encode { .. } | ClientError::Malformed { .. })
         }
     }
 }
@@ -94,7 +117,7 @@ impl From<&Cluster> for ClusterSeen {
 }
 
 /// The strictest values among a cluster's brokers; `None` where it does not show them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct GroupSettings {
     /// `group.initial.rebalance.delay.ms`.
     pub rebalance_delay_ms: Option<u64>,
@@ -102,6 +125,9 @@ pub struct GroupSettings {
     pub size_max: Option<u64>,
     /// `transactional.id.expiration.ms`.
     pub transactional_id_expiration_ms: Option<u64>,
+    /// Why no broker has responded, if a later request may succeed. `None` also for a cluster that never shows
+    /// its configs.
+    pub failure: Option<String>,
 }
 
 /// Lists the offset that `spec` selects in each partition.

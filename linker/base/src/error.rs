@@ -7,6 +7,7 @@ use towpath_env::files::FIX;
 use towpath_plans::PlanError;
 pub use towpath_plans::Side;
 use towpath_plans::evidence::ChainError;
+use towpath_plans::gates::{Acceptance, Risk};
 use towpath_shared_log::{LogError, StoreError};
 use towpath_wire::client::ClientError;
 
@@ -53,7 +54,12 @@ pub enum LinkerError {
     #[error("{0}")]
     Plan(#[source] PlanError),
     /// The request cannot be carried out in the present state; nothing has changed.
-    Refused { problem: String, fix: String },
+    Refused {
+        problem: String,
+        fix: String,
+        /// The value of `--accept` that the fix offers.
+        risk: Option<Risk>,
+    },
     /// A request to a cluster failed or was rejected.
     Cluster {
         side: Side,
@@ -162,7 +168,7 @@ impl LinkerError {
                     Problem { message: refused.to_string(), fixes }
                 }
             },
-            LinkerError::Refused { problem, fix } => Problem::new(problem, fix),
+            LinkerError::Refused { problem, fix, .. } => Problem::new(problem, fix),
             LinkerError::Cluster { side, what, error } => {
                 Problem::without_fix(format!("{side}: {what}: {error}"))
             }
@@ -195,6 +201,14 @@ impl LinkerError {
         }
     }
 
+    /// The values of `--accept` that the fix offers.
+    pub fn overrides(&self) -> Vec<Acceptance> {
+        match self {
+            LinkerError::Refused { risk: Some(risk), .. } => vec![Acceptance::from(*risk)],
+            _ => Vec::new(),
+        }
+    }
+
     /// The fix for an error that has none, or several.
     fn usual_fix(&self) -> String {
         match self {
@@ -208,7 +222,7 @@ impl LinkerError {
                     .into()
             }
             LinkerError::Cluster { side, .. } if self.is_missing_right() => format!(
-                "grant the service's principal the missing permissions on the {side}: `towpath status FAMILY` lists \
+                "grant the service's principal the missing permissions on the {side}: the family's status lists \
                  each one with the command that grants it"
             ),
             LinkerError::Cluster { error, .. } if error.fix() == Some(FIX) => FIX.into(),
@@ -254,7 +268,12 @@ impl LinkerError {
 
     /// Rejects a request that cannot run in the current state.
     pub fn refused(problem: impl Into<String>, fix: impl Into<String>) -> LinkerError {
-        LinkerError::Refused { problem: problem.into(), fix: fix.into() }
+        LinkerError::Refused { problem: problem.into(), fix: fix.into(), risk: None }
+    }
+
+    /// Rejects a request that could run if it accepted `risk`. The fix must name that option.
+    pub fn overridable(risk: Risk, problem: impl Into<String>, fix: impl Into<String>) -> LinkerError {
+        LinkerError::Refused { problem: problem.into(), fix: fix.into(), risk: Some(risk) }
     }
 }
 

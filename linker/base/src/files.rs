@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use towpath_env::files::{self, FIX};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{GateName, OpenFilesObserved, Unobservable};
 use towpath_wire::client::Client;
 
@@ -109,20 +110,21 @@ pub fn observed() -> Result<OpenFilesObserved, Unobservable> {
 ///
 /// Counting takes time for each open file, and every migrating family polls its status. A large count is
 /// therefore reused for a second.
-pub fn alarm(now_ms: i64) -> Option<String> {
+pub fn alarm(now_ms: i64) -> Option<Alarm> {
     const MANY: u64 = 1_000;
     const REUSED_MS: u64 = 1_000;
     /// The time and the result of the last count, which belongs to the process like the files.
     static COUNTED: Mutex<(i64, u64)> = Mutex::new((0, 0));
     let (counted_ms, open) = &mut *COUNTED.lock();
     if *open < MANY || counted_ms.abs_diff(now_ms) >= REUSED_MS {
-        *open = files::open().unwrap_or(0);
+        *open = files::open().unwrap_or(*open);
         *counted_ms = now_ms;
     }
     let seen = OpenFilesObserved { open: *open, limit: files::limit(), needed: MOVE };
     let limit = seen.limit.filter(|_| seen.is_short())?;
     let open = seen.open;
-    Some(format!("{open} of {limit} file descriptors are in use, so no group can be moved; fix: {FIX}"))
+    let cause = format!("{open} of {limit} file descriptors are in use, so no group can be moved");
+    Some(Alarm::new(AlarmKind::OpenFiles, cause, FIX))
 }
 
 #[cfg(test)]

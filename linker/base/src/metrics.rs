@@ -1,9 +1,11 @@
 //! Counters of the linking service, in Prometheus form.
 
+mod alarms;
 mod groups;
 
 use prometheus::{Counter, Histogram, HistogramOpts, IntCounter, IntGauge, Opts, Registry};
 
+pub use self::alarms::AlarmGauge;
 pub use self::groups::GroupGauges;
 
 /// Counters of one link.
@@ -13,6 +15,7 @@ pub struct LinkMetrics {
     pub registry: Registry,
     /// Gauges of the family's groups.
     pub groups: GroupGauges,
+    pub alarms: AlarmGauge,
     /// Bytes of record batches that the source sent.
     pub fetched_bytes: IntCounter,
     /// The part of `fetched_bytes` that followers sent.
@@ -56,6 +59,7 @@ impl LinkMetrics {
             gauge.set(0);
         }
         self.groups.rest();
+        self.alarms.observe(&[]);
     }
 
     /// The counters of `family`, registered once per process and family.
@@ -68,6 +72,7 @@ impl LinkMetrics {
         let metrics = LinkMetrics {
             registry: registry.clone(),
             groups: GroupGauges::register(registry, family)?,
+            alarms: AlarmGauge::register(registry, family)?,
             fetched_bytes: counter("fetched_bytes_total", "Bytes of record batches that the link fetched")?,
             follower_bytes: counter(
                 "follower_bytes_total",

@@ -13,6 +13,7 @@ use towpath_api::{
     OperationState, OperationView, Outcome, Progress, Request, STEPS_FIRST_KEPT, StepSeen, exit,
 };
 use towpath_env::{Env, Problem};
+use towpath_plans::gates::Acceptance;
 
 use crate::error::{Kind, LinkerError};
 
@@ -23,6 +24,8 @@ pub struct CommandResult<T = Outcome> {
     pub exit_code: u8,
     /// What failed and what to do.
     pub problem: Option<Problem>,
+    /// The values of `--accept` that the fixes of `problem` offer.
+    pub overrides: Vec<Acceptance>,
     /// The result; `None` if the command failed before it had one.
     pub outcome: Option<T>,
 }
@@ -30,7 +33,7 @@ pub struct CommandResult<T = Outcome> {
 impl<T> CommandResult<T> {
     /// Done, with a result.
     pub fn done(outcome: T) -> CommandResult<T> {
-        CommandResult { exit_code: exit::DONE, problem: None, outcome: Some(outcome) }
+        CommandResult { exit_code: exit::DONE, problem: None, overrides: Vec::new(), outcome: Some(outcome) }
     }
 
     /// The same exit code and problem, with another result.
@@ -40,12 +43,14 @@ impl<T> CommandResult<T> {
 
     /// Converts the result, if there is one.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> CommandResult<U> {
-        CommandResult { exit_code: self.exit_code, problem: self.problem, outcome: self.outcome.map(convert) }
+        let CommandResult { exit_code, problem, overrides, outcome } = self;
+        CommandResult { exit_code, problem, overrides, outcome: outcome.map(convert) }
     }
 
     /// Builds a larger result around this one, even if this one is missing.
     pub fn wrap<U>(self, build: impl FnOnce(Option<T>) -> U) -> CommandResult<U> {
-        CommandResult { exit_code: self.exit_code, problem: self.problem, outcome: Some(build(self.outcome)) }
+        let CommandResult { exit_code, problem, overrides, outcome } = self;
+        CommandResult { exit_code, problem, overrides, outcome: Some(build(outcome)) }
     }
 
     /// Converts a command's result. An error means that nothing was changed.
@@ -66,7 +71,12 @@ impl<T> CommandResult<T> {
     /// An error; nothing was changed.
     pub fn failed(error: &LinkerError) -> CommandResult<T> {
         let exit_code = if error.kind() == Kind::Bug { exit::UNKNOWN } else { exit::FAILED };
-        CommandResult { exit_code, problem: Some(error.problem()), outcome: None }
+        CommandResult {
+            exit_code,
+            problem: Some(error.problem()),
+            overrides: error.overrides(),
+            outcome: None,
+        }
     }
 }
 
@@ -205,6 +215,12 @@ impl Operation {
                 let fix = problem.fix();
                 towpath_api::Problem { kind: "operation".into(), message: problem.message, fix }
             });
+            // Several obstacles can offer the same override.
+            for offered in ending.overrides {
+                if !view.overrides.contains(&offered) {
+                    view.overrides.push(offered);
+                }
+            }
             view.outcome = ending.outcome;
             view.progress = None;
             true
@@ -257,7 +273,7 @@ impl Operation {
 /// Ends a dry run that would do `text`.
 pub fn dry(operation: &Operation, text: &str) -> CommandResult {
     operation.step(None, format!("dry run: {text}"));
-    CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() }))
+    CommandResult::done(Outcome::DryRun(DryRunOutcome::new(text)))
 }
 
 /// All operations of a service process. What must survive is in the journal and the evidence;
@@ -316,6 +332,7 @@ impl Operations {
             problem: None,
             outcome: None,
             error: None,
+            overrides: Vec::new(),
         };
         let operation = Arc::new(Operation {
             env: self.env.clone(),
@@ -417,11 +434,12 @@ const FAMILIES_PRUNED_PER_OPERATION: usize = 50;
 #[cfg(test)]
 mod tests {
     use towpath_plans::evidence::Actor;
+    use towpath_plans::gates::Risk;
 
     use super::*;
 
     fn would(text: &str) -> Outcome {
-        Outcome::DryRun(DryRunOutcome { dry_run: true, would: text.into() })
+        Outcome::DryRun(DryRunOutcome::new(text))
     }
 
     fn request() -> Request {
@@ -449,6 +467,19 @@ mod tests {
         assert_eq!(view.problem.as_deref(), Some("a group is away\nfix: roll it back"));
         let error = view.error.unwrap();
         assert_eq!((error.message.as_str(), error.fix.as_deref()), ("a group is away", Some("roll it back")));
+    }
+
+    #[test]
+    fn the_overrides_of_an_error_do_not_depend_on_the_words_of_its_fix() {
+        let operations = Operations::new(Env::seeded(1, 0), 10);
+        let overrides_of = |error: LinkerError| {
+            let operation = operations.begin("complete", "views", &request());
+            operation.end(CommandResult::<()>::blocked(&error).with(would("complete")));
+            operation.view().overrides
+        };
+        let reworded = LinkerError::overridable(Risk::Diff, "the clusters differ", "override the check");
+        assert_eq!(overrides_of(reworded), [Acceptance::from(Risk::Diff)]);
+        assert!(overrides_of(LinkerError::refused("it is too late", "omit --accept diff")).is_empty());
     }
 
     #[test]

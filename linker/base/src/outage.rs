@@ -1,5 +1,6 @@
-//! Unreachable clusters, the groups that they affect, and the fix. Status, `/readyz`, metrics and the log
-//! report outages from here; they are built from [`Reachability`] and the journal.
+//! Clusters that are unreachable or reject the service's login, the groups that they affect, and the fix.
+//! Status, `/readyz`, metrics and the log report outages from here; they are built from [`Reachability`] and
+//! the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,15 +8,13 @@ use parking_lot::Mutex;
 use prometheus::{IntGaugeVec, Opts, Registry};
 use towpath_api::{Affected, Outage};
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use towpath_plans::gates::shell_word;
 use towpath_plans::transition::Route;
 
-use crate::cluster::reachability::{Reachability, Unreachable};
+use crate::cluster::reachability::{ProbeFailure, Reachability, Unreachable};
 use crate::state::{FamilyRecord, Recorded};
 pub use crate::text::{named, second};
-
-/// The end of the fix for an outage that stops groups on their target.
-const IF_TARGET_LOST: &str = "; if it is lost permanently, `towpath rollback FAMILY --target-lost` resumes its groups on the source, \
-                              and `towpath recovery FAMILY` prints the same steps for Kafka's own tools";
 
 /// By family: the groups that may have instances on the target, whatever their route is.
 pub type Redeployed = BTreeMap<String, Vec<String>>;
@@ -46,56 +45,128 @@ fn outage_of(
     families: &[&FamilyRecord],
     redeployed: &Redeployed,
 ) -> Outage {
-    let families = affected(&cluster, families, redeployed);
-    let for_good = if stops_groups_on_target(&families) { IF_TARGET_LOST } else { "" };
-    let fix = format!(
-        "start the cluster, or restore the connection to it (test with `kafka-broker-api-versions.sh \
-         --bootstrap-server {bootstrap}` on the service's host); mirroring then resumes automatically{for_good}"
-    );
-    Outage { cluster, since_ms: unreachable.since_ms, reason: unreachable.reason, families, fix }
+    let ProbeFailure { reason, is_login_rejected, fix } = unreachable.failure;
+    let families = affected(&cluster, is_login_rejected, families, redeployed);
+    let mut fix = fix.unwrap_or_else(|| {
+        format!(
+            "start the cluster, or restore the connection to it (test with `kafka-broker-api-versions.sh \
+             --bootstrap-server {bootstrap}` on the service's host); mirroring then resumes automatically"
+        )
+    });
+    fix.push_str(&if_target_lost(&families));
+    Outage { cluster, since_ms: unreachable.since_ms, reason, is_login_rejected, families, fix }
 }
 
-fn stops_groups_on_target(families: &[Affected]) -> bool {
-    families.iter().any(|family| family.side == Side::Target && !family.stopped.is_empty())
+/// The families whose groups are stopped on their target.
+fn stopped_on_target(families: &[Affected]) -> Vec<&str> {
+    let stopped = families.iter().filter(|family| family.side == Side::Target && !family.stopped.is_empty());
+    stopped.map(|family| family.family.as_str()).collect()
+}
+
+/// The end of the fix. It is empty unless the outage stops groups on their target.
+fn if_target_lost(families: &[Affected]) -> String {
+    let family = match stopped_on_target(families).as_slice() {
+        [] => return String::new(),
+        [family] => *family,
+        _ => "FAMILY",
+    };
+    format!(
+        "; if it is lost permanently, `{}` resumes its groups on the source, and `towpath recovery {}` prints the \
+         same steps for Kafka's own tools",
+        FixAction::RollbackTargetLost.of(family),
+        shell_word(family)
+    )
 }
 
 /// The part of an outage that affects `family`, with the fix for that family: its source may be the target of
 /// another family.
 pub fn of_family(outage: Outage, family: &str) -> Option<Outage> {
+    let of_all_families = if_target_lost(&outage.families);
     let mut outage = outage.concerning(family)?;
-    if !stops_groups_on_target(&outage.families) {
-        outage.fix = outage.fix.replace(IF_TARGET_LOST, "");
+    if let Some(common) = outage.fix.strip_suffix(of_all_families.as_str()) {
+        outage.fix = format!("{common}{}", if_target_lost(&outage.families));
     }
     Some(outage)
 }
 
-/// One sentence: which cluster, since when, why, what it stops, and what to do.
-pub fn sentence(outage: &Outage) -> String {
-    let stopped: Vec<&str> =
-        outage.families.iter().flat_map(|family| &family.stopped).map(String::as_str).collect();
-    let families: Vec<&str> = outage.families.iter().map(|family| family.family.as_str()).collect();
-    let groups = match stopped.as_slice() {
-        [] => "no group, only".to_owned(),
-        [one] => format!("group {one} and"),
-        _ => format!("groups {} and", named(&stopped)),
-    };
-    // Without this, an outage of a source that stops no group would seem harmless.
-    let is_source = outage.families.iter().any(|family| family.side == Side::Source);
-    let producers = if is_source && stopped.is_empty() {
-        "; producers that have not been cut over cannot write, even through the target"
+/// Which cluster, since when, why, what it stops, and what to do.
+pub fn alarm(outage: &Outage) -> Alarm {
+    let (kind, cause) = if outage.is_login_rejected {
+        (AlarmKind::LoginRejected, rejection_cause(outage))
     } else {
-        ""
+        (AlarmKind::ClusterUnreachable, unreachable_cause(outage))
     };
-    let Outage { cluster, since_ms, reason, fix, .. } = outage;
-    format!(
-        "{cluster} has been unreachable since {} ({reason}); this stops {groups} the mirror of {}{producers}; fix: {fix}",
+    let command = match stopped_on_target(&outage.families).as_slice() {
+        [family] => Some(FixAction::RollbackTargetLost.of(*family)),
+        _ => None,
+    };
+    let fix = Fix { text: outage.fix.clone(), command };
+    Alarm::new(kind, cause, fix).of_cluster(&outage.cluster).since(outage.since_ms)
+}
+
+/// The outage's [`alarm`] as one sentence.
+pub fn sentence(outage: &Outage) -> String {
+    alarm(outage).to_string()
+}
+
+fn unreachable_cause(outage: &Outage) -> String {
+    let Outage { cluster, since_ms, reason, families, .. } = outage;
+    let stopped = listed_groups(families.iter().flat_map(|family| &family.stopped));
+    let dependent = listed_groups(families.iter().flat_map(|family| &family.dependent));
+    let groups = match (&stopped, &dependent) {
+        (Some(stopped), _) => format!("{stopped} and "),
+        (None, Some(_)) => String::new(),
+        (None, None) => "no group, only ".to_owned(),
+    };
+    let mut cause = format!(
+        "{cluster} has been unreachable since {} ({reason}); this stops {groups}the mirror of {}",
         second(*since_ms),
-        named(&families)
-    )
+        listed_families(families)
+    );
+    if let Some(dependent) = dependent {
+        cause.push_str(&format!(", so {dependent} cannot receive records from {cluster}"));
+    }
+    // Without this, an outage of a source that stops no group would seem harmless.
+    if stopped.is_none() && families.iter().any(|family| family.side == Side::Source) {
+        cause.push_str("; producers that have not been cut over cannot write, even through the target");
+    }
+    cause
+}
+
+fn rejection_cause(outage: &Outage) -> String {
+    let Outage { cluster, since_ms, reason, families, .. } = outage;
+    let mut cause = format!(
+        "{cluster} has rejected the login of the linking service since {} ({reason}); the mirror of {} stops when \
+         its connections close",
+        second(*since_ms),
+        listed_families(families)
+    );
+    if let Some(dependent) = listed_groups(families.iter().flat_map(|family| &family.dependent)) {
+        cause.push_str(&format!(", and without it {dependent} cannot receive records from {cluster}"));
+    }
+    cause
+}
+
+fn listed_families(families: &[Affected]) -> String {
+    named(&Vec::from_iter(families.iter().map(|family| family.family.as_str())))
+}
+
+fn listed_groups<'a>(groups: impl Iterator<Item = &'a String>) -> Option<String> {
+    let groups: Vec<&str> = groups.map(String::as_str).collect();
+    match groups.as_slice() {
+        [] => None,
+        [group] => Some(format!("group {group}")),
+        _ => Some(format!("groups {}", named(&groups))),
+    }
 }
 
 /// Linked families that use the cluster.
-fn affected(cluster: &str, families: &[&FamilyRecord], redeployed: &Redeployed) -> Vec<Affected> {
+fn affected(
+    cluster: &str,
+    is_login_rejected: bool,
+    families: &[&FamilyRecord],
+    redeployed: &Redeployed,
+) -> Vec<Affected> {
     let mut affected = Vec::new();
     for record in families.iter().filter(|record| !record.is_over()) {
         let plan = &record.linked.plan;
@@ -106,22 +177,31 @@ fn affected(cluster: &str, families: &[&FamilyRecord], redeployed: &Redeployed) 
             if name != cluster {
                 continue;
             }
-            // A group without a record is on the source. A cancelled or completed one is not reported.
-            let route = |group: &str| match record.groups.get(group) {
-                None => Some(Route::Source),
-                Some(group) => (!group.state.is_over()).then(|| group.route()),
-            };
-            let groups =
-                plan.groups.iter().filter_map(|group| Some((group.name.clone(), route(&group.name)?)));
-            let is_redeployed = |group: &String| {
-                side == Side::Target && redeployed.get(family).is_some_and(|groups| groups.contains(group))
-            };
-            let (stopped, running): (Vec<_>, Vec<_>) = groups.partition(|(name, route)| {
-                *route == here || *route == Route::Draining || is_redeployed(name)
-            });
-            let names = |groups: Vec<(String, Route)>| groups.into_iter().map(|(name, _)| name).collect();
-            let (stopped, running) = (names(stopped), names(running));
-            affected.push(Affected { family: family.clone(), side, stopped, running });
+            // Once the producers have moved, some of them may write to either cluster.
+            let has_producers = side == Side::Source || record.producers.is_some();
+            let (mut stopped, mut running, mut dependent) = (Vec::new(), Vec::new(), Vec::new());
+            for group in plan.groups.iter().map(|group| &group.name) {
+                // A group without a record is on the source. A cancelled or completed one is not reported.
+                let route = match record.groups.get(group) {
+                    None => Route::Source,
+                    Some(moved) if moved.state.is_over() => continue,
+                    Some(moved) => moved.route(),
+                };
+                let is_redeployed = redeployed.get(family).is_some_and(|groups| groups.contains(group));
+                let uses_cluster =
+                    route == here || route == Route::Draining || (side == Side::Target && is_redeployed);
+                // The applications have logins of their own.
+                if uses_cluster && !is_login_rejected {
+                    stopped.push(group.clone());
+                    continue;
+                }
+                running.push(group.clone());
+                let uses_other_cluster = route != here || (side == Side::Source && is_redeployed);
+                if has_producers && uses_other_cluster {
+                    dependent.push(group.clone());
+                }
+            }
+            affected.push(Affected { family: family.clone(), side, stopped, running, dependent });
         }
     }
     affected
@@ -228,8 +308,14 @@ mod tests {
     }
 
     fn outage(cluster: &str) -> Outage {
-        let unreachable =
-            Unreachable { since_ms: 1_795_438_800_000, reason: "cannot reach a:1: refused".into() };
+        failed(
+            cluster,
+            ProbeFailure { reason: "cannot reach a:1: refused".into(), ..ProbeFailure::default() },
+        )
+    }
+
+    fn failed(cluster: &str, failure: ProbeFailure) -> Outage {
+        let unreachable = Unreachable { since_ms: 1_795_438_800_000, failure };
         outage_of(
             cluster.into(),
             unreachable,
@@ -256,7 +342,8 @@ mod tests {
     fn its_sentence_names_cluster_time_groups_and_what_to_run() {
         let text = sentence(&outage("legacy"));
         let expected = "legacy has been unreachable since 2026-11-23 13:00:00Z (cannot reach a:1: refused); this stops \
-                        group features and the mirror of carts, views; fix: start the cluster";
+                        group features and the mirror of carts, views, so group ranker cannot receive records from \
+                        legacy; fix: start the cluster";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.contains("`kafka-broker-api-versions.sh --bootstrap-server a:1`"), "{text}");
         assert!(
@@ -271,6 +358,28 @@ mod tests {
         let advises =
             |family: &str| of_family(outage("towpath"), family).unwrap().fix.contains("--target-lost");
         assert!(advises("views") && !advises("carts"));
+    }
+
+    #[test]
+    fn the_rollback_of_one_family_is_a_command_with_its_name() {
+        let raised = alarm(&outage("towpath"));
+        assert_eq!((raised.kind, raised.since_ms), (AlarmKind::ClusterUnreachable, 1_795_438_800_000));
+        assert_eq!(raised.fix.command, Some(FixAction::RollbackTargetLost.of("views")));
+        assert!(raised.fix.text.contains("`towpath rollback views --target-lost`"), "{raised}");
+        assert_eq!(alarm(&outage("legacy")).fix.command, None);
+    }
+
+    #[test]
+    fn a_rejected_login_affects_the_groups_that_need_the_mirror_and_has_its_own_fix() {
+        let fix = Some("renew the password".to_owned());
+        let rejection = ProbeFailure { reason: "rejected".into(), is_login_rejected: true, fix };
+        let views = of_family(failed("legacy", rejection.clone()), "views").unwrap();
+        assert!(views.families[0].stopped.is_empty());
+        assert_eq!(views.families[0].dependent, ["ranker"]);
+        let raised = alarm(&views);
+        assert_eq!((raised.kind, &raised.fix), (AlarmKind::LoginRejected, &Fix::from("renew the password")));
+        assert!(raised.cause.ends_with("group ranker cannot receive records from legacy"), "{raised}");
+        assert_eq!(alarm(&failed("towpath", rejection)).fix, Fix::from("renew the password"));
     }
 
     #[test]

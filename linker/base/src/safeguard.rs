@@ -54,6 +54,8 @@ pub enum Safeguard {
     JournalOwnership,
     /// A service that cannot read the journal stops producing if it has a standby, or detects a successor.
     MirrorPaused,
+    /// A group that cannot receive records raises an alarm, whatever the cause.
+    StarvationWatched,
 }
 
 impl Safeguard {

@@ -17,6 +17,11 @@ pub fn named(names: &[&str]) -> String {
     }
 }
 
+/// Drops the words that begin with a digit, so that a wait is not reported again whenever a count changes.
+pub fn without_numbers(text: &str) -> String {
+    text.split(' ').filter(|word| !word.starts_with(|first: char| first.is_ascii_digit())).collect()
+}
+
 /// Formats a timestamp in UTC, with a precision of one second.
 pub fn second(at_ms: i64) -> String {
     let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");

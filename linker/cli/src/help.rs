@@ -29,9 +29,9 @@ Other commands:
 pub const MIGRATE: &str = "\
 The command checks all plans, links them, and compares both sides. The linking service then moves
 each group when its owners have redeployed it, and finally the connectors and producers. It stops
-before `complete`, and overrides no gate. Nothing moves in a family that has an alarm, or in which
-something was rolled back. The migration continues after Ctrl-C and after a restart of the service.
-Repeat the command to follow it again, or to change an option.
+before `complete`, and overrides no gate. Most alarms stop a family's moves, and so does a rollback.
+The migration continues after Ctrl-C and after a restart of the service. Repeat the command to
+follow it again, or to change an option.
 
   towpath migrate plans/*.yaml --dry-run        check the plans, and print the order of the steps
   towpath migrate plans/*.yaml --until linked   only mirror and compare
@@ -249,7 +249,8 @@ Next, run `towpath resume FAMILY`.";
 
 pub const RESUME: &str = "\
 Mirroring continues from the offsets where it stopped. `towpath status FAMILY` lists halted
-partitions and the cause of each halt.
+partitions and the cause of each halt. If nothing is paused or halted, the command acknowledges the
+family's alarms about past events, such as an expired hold. The evidence records that.
 
   towpath resume product-views
   towpath resume product-views --accept loss=product-views-3   skip records that were deleted";

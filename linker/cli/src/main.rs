@@ -128,7 +128,7 @@ enum Command {
     /// Pause mirroring (groups stay where they are)
     #[command(after_help = help::PAUSE)]
     Pause(commands::pause::Arguments),
-    /// Resume mirroring
+    /// Resume mirroring, or acknowledge alarms about past events
     #[command(after_help = help::RESUME)]
     Resume(commands::pause::ResumeArguments),
     /// End the rollback window of a group or a family (cannot be undone)
@@ -406,7 +406,36 @@ fn log_to_stderr(daemon: bool) {
 
 #[cfg(test)]
 mod tests {
+    use towpath_plans::alarms::{FixAction, FixCommand};
+    use towpath_plans::gates::Risk;
+
     use super::*;
+
+    #[test]
+    fn every_command_of_a_fix_is_a_command_of_the_cli() {
+        let document = serde_json::to_value(towpath_linker::http::openapi_document()).unwrap();
+        let actions = document["components"]["schemas"]["FixAction"]["enum"].clone();
+        for action in serde_json::from_value::<Vec<FixAction>>(actions).unwrap() {
+            let plain = action.of("views");
+            let of_group = plain.clone().for_group("-ranker");
+            let armed = |command: FixCommand| FixCommand { when_ready: true, ..command };
+            let commands = match action {
+                FixAction::Cutover | FixAction::Rollback => vec![plain, of_group.clone(), armed(of_group)],
+                FixAction::CutoverProducers | FixAction::RollbackProducers => {
+                    vec![plain.clone(), armed(plain)]
+                }
+                FixAction::RollbackTargetLost | FixAction::Complete => vec![plain, of_group],
+                FixAction::ReleaseFence => vec![of_group],
+                FixAction::Resume => vec![plain.clone(), plain.accepting(Risk::Loss.of("views-0"))],
+                _ => vec![plain],
+            };
+            for line in commands.iter().map(FixCommand::to_string) {
+                if let Err(error) = Arguments::try_parse_from(line.split(' ')) {
+                    panic!("{line}: {error}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn every_command_that_a_button_shows_is_a_command_of_the_cli() {

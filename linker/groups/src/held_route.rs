@@ -5,6 +5,7 @@
 //! reports whether the holder is a member. A KIP-848 group has seats instead (`seating`), which can also
 //! withhold some partitions on the route `target`.
 
+mod expiry;
 mod seating;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::model::GroupPlan;
@@ -21,6 +22,8 @@ use towpath_wire::client::admin::CommittedOffset;
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupState, Route};
 
+pub use self::expiry::ExpiredHold;
+use self::expiry::HoldHistory;
 use crate::fence::{JOIN_AGAIN, Joined, Membership};
 use crate::holder::{Holder, Parking, Removed, ResumeTimes, opaque_assignor};
 use crate::kafka_group::KafkaGroup;
@@ -52,8 +55,8 @@ pub(crate) struct HeldRoute {
     hold: tokio::sync::Mutex<Option<FenceHold>>,
     /// Whether the last description contained one of Towpath's members.
     has_own_member: AtomicBool,
-    /// Whether a member was found with a partition that should have been withheld.
-    found_consuming: AtomicBool,
+    history: Mutex<HoldHistory>,
+    expiry_found: Notify,
     /// The number of members in the last stop, and until when they count as held without having rejoined.
     returning: Mutex<(usize, Duration)>,
 }
@@ -86,7 +89,8 @@ impl HeldRoute {
             source_due: Mutex::default(),
             hold: tokio::sync::Mutex::default(),
             has_own_member: AtomicBool::new(false),
-            found_consuming: AtomicBool::new(false),
+            history: Mutex::default(),
+            expiry_found: Notify::new(),
             returning: Mutex::default(),
         }
     }
@@ -162,8 +166,12 @@ impl HeldRoute {
 
     async fn describe(&self) -> Result<LinkGroupState, LinkerError> {
         let route = *self.route.lock();
+        let share = self.share();
         let (seen, offsets) =
             tokio::try_join!(self.group.describe_group(), committed(&self.client, &self.name))?;
+        if route == Some(Route::Target) {
+            self.remember_offsets(&offsets, |partition| share.is_none_or(|share| partition < share));
+        }
         self.has_own_member.store(seen.fence.is_some(), Ordering::Relaxed);
         self.has_seats.store(Seats::are_in(&seen), Ordering::Relaxed);
         let held = seen.fence.is_some() && route != Some(Route::Target);
@@ -230,6 +238,9 @@ impl HeldRoute {
     /// Revokes the partitions of the members on the target. See [`Holder::stop`].
     pub(crate) async fn withdraw(&self, in_order: bool, removed: &mut Removed) -> Result<(), LinkerError> {
         let mut hold = self.hold.lock().await;
+        if self.share().is_some() {
+            self.check_expiry(&mut hold).await?;
+        }
         // The route is set first. If the stop is cancelled, the switch back to `target` then removes
         // Towpath's members.
         *self.route.lock() = Some(Route::Draining);
@@ -240,6 +251,7 @@ impl HeldRoute {
             return Ok(());
         }
         *hold = Some(self.stop(in_order, removed).await?);
+        self.confirm_hold();
         Ok(())
     }
 
@@ -260,6 +272,10 @@ impl HeldRoute {
             (false, false) => drop(self.held(&mut *self.hold.lock().await).await?),
             (_, true) => {
                 let mut hold = self.hold.lock().await;
+                // An undone rollback has no offsets, whose commit would check the hold.
+                if offsets.is_empty() {
+                    self.check_expiry(&mut hold).await?;
+                }
                 self.commit(&mut hold, offsets).await?;
                 // The route is set before the members resume, so that no retry commits these offsets again.
                 *self.route.lock() = Some(to);
@@ -281,10 +297,9 @@ impl HeldRoute {
         self.leave(&mut hold).await
     }
 
-    /// Keeps Towpath's membership alive, and holds new members. Returns whether a member was found with a
-    /// withheld partition since the last call.
-    pub(crate) async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
-        let Ok(mut hold) = self.hold.try_lock() else { return Ok(false) };
+    /// Keeps Towpath's membership alive, and holds new members.
+    pub(crate) async fn keep(&self, is_at_rest: bool) -> Result<(), LinkerError> {
+        let Ok(mut hold) = self.hold.try_lock() else { return Ok(()) };
         let route = *self.route.lock();
         let is_shared = self.share().is_some();
         match (route, hold.clone()) {
@@ -297,8 +312,9 @@ impl HeldRoute {
                     if is_at_rest && known.kind() == HoldKind::Holder {
                         self.group.holder.hold_again(&known).await?;
                     }
-                    if self.group.heartbeat(&known).await? != Membership::Present {
-                        *hold = None;
+                    match self.group.heartbeat(&known).await? {
+                        Membership::Present => self.confirm_hold(),
+                        Membership::Gone(_) => self.forget_lost(&mut hold).await?,
                     }
                 }
                 if is_at_rest && !is_shared {
@@ -308,24 +324,25 @@ impl HeldRoute {
                     self.held(&mut hold).await?;
                 }
             }
-            (Some(Route::Draining), Some(known)) => drop(self.group.stands(&known).await?),
+            (Some(Route::Draining), Some(_)) => drop(self.held(&mut hold).await?),
             _ => {}
         }
-        Ok(self.found_consuming.swap(false, Ordering::Relaxed))
+        Ok(())
     }
 
     /// Returns a valid membership: the known one, one that an earlier process left in the group, or a new
     /// one.
     async fn held(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
-        if let Some(known) = hold.clone()
-            && self.group.stands(&known).await? == Membership::Present
-        {
-            return Ok(known);
+        if let Some(known) = hold.clone() {
+            if self.group.stands(&known).await? == Membership::Present {
+                self.confirm_hold();
+                return Ok(known);
+            }
+            self.forget_lost(hold).await?;
         }
         let seen = self.group.describe_group().await?;
-        let withheld = self.withheld();
-        if seen.live.iter().flat_map(|member| &member.assigned).any(|id| withheld.contains(id.partition)) {
-            self.found_consuming.store(true, Ordering::Relaxed);
+        if self.has_withheld_assignment(&seen) {
+            self.record_expiry(&seen, &committed(&self.client, &self.name).await?);
         } else if let Some(mut left) = seen.fence.as_ref().map(|ours| self.group.seen(ours)).filter(|left| {
             left.kind() == HoldKind::Seats || left.instance_id == self.group.holder.instance_ids()[0]
         }) {
@@ -343,8 +360,9 @@ impl HeldRoute {
         // A rebalance hides the assignments, but members that have consumed commit when they are stopped.
         let before = committed(&self.client, &self.name).await?;
         let stopped = hold.insert(self.stop(true, &mut Removed::default()).await?).clone();
-        if committed(&self.client, &self.name).await? != before {
-            self.found_consuming.store(true, Ordering::Relaxed);
+        let after = committed(&self.client, &self.name).await?;
+        if after != before {
+            self.record_expiry(&seen, &after);
         }
         Ok(stopped)
     }
@@ -413,9 +431,12 @@ impl HeldRoute {
             });
         let offsets: Committed = each.collect();
         match self.group.commit(&self.held(hold).await?, &offsets).await? {
-            Membership::Present => Ok(()),
+            Membership::Present => {
+                self.remember_offsets(&offsets, |_| true);
+                Ok(())
+            }
             Membership::Gone(why) => {
-                *hold = None;
+                self.forget_lost(hold).await?;
                 let problem = format!("the holder of group {} is no longer a member: {why}", self.name);
                 Err(LinkerError::Answer {
                     side: Side::Target,

@@ -40,8 +40,8 @@ pub fn describe_subscriber(member: &LinkGroupMember) -> String {
 
 enum Kind {
     Instance,
-    /// A member of another application, with its description.
-    Foreign(String),
+    /// A member of another application.
+    Foreign(Box<LinkGroupMember>),
     /// A rebalance has hidden the subscription since this time of the monotonic clock.
     Hidden(Duration),
 }
@@ -57,7 +57,7 @@ impl TargetMembers {
         let mut before = std::mem::take(&mut self.0);
         for member in &state.members {
             let kind = if topics.is_foreign(member) {
-                Kind::Foreign(describe_subscriber(member))
+                Kind::Foreign(Box::new(member.clone()))
             } else if member.topics.is_empty() && is_rebalancing {
                 match before.remove(&member.member_id) {
                     Some(Kind::Hidden(since)) if now >= since + HIDDEN_MAX => Kind::Instance,
@@ -75,10 +75,10 @@ impl TargetMembers {
         matches!(self.0.get(member_id), Some(Kind::Instance))
     }
 
-    /// Describes one member of another application.
-    pub fn foreign(&self) -> Option<&str> {
+    /// One member of another application.
+    pub fn foreign(&self) -> Option<&LinkGroupMember> {
         self.0.values().find_map(|kind| match kind {
-            Kind::Foreign(description) => Some(description.as_str()),
+            Kind::Foreign(member) => Some(member.as_ref()),
             Kind::Instance | Kind::Hidden(_) => None,
         })
     }

@@ -18,6 +18,7 @@ use towpath_wire::private::{
     PartitionEnd,
 };
 
+pub use crate::held_route::ExpiredHold;
 use crate::held_route::HeldRoute;
 use crate::holder::{Parking, Removed, ResumeTimes};
 use crate::pause_limit::PauseLimit;
@@ -289,14 +290,19 @@ impl TargetGroup {
         }
     }
 
-    /// Sends the heartbeats that keep a group held on a Kafka target. Returns whether a member was found with
-    /// a withheld partition.
+    /// Sends the heartbeats that keep a group held on a Kafka target.
     ///
     /// # Errors
     /// The target is unavailable.
-    pub async fn keep(&self, is_at_rest: bool) -> Result<bool, LinkerError> {
-        let Some(held) = &self.held else { return Ok(false) };
+    pub async fn keep(&self, is_at_rest: bool) -> Result<(), LinkerError> {
+        let Some(held) = &self.held else { return Ok(()) };
         Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
+    }
+
+    /// Waits until any operation finds that the hold has expired, and has ended. `None` for the bundled broker,
+    /// whose holds do not expire.
+    pub async fn next_expiry(&self) -> Option<ExpiredHold> {
+        Some(self.held.as_ref()?.next_expiry().await)
     }
 
     /// As [`TargetGroup::keep`], for a service whose route may be outdated: it only renews the session.

@@ -14,6 +14,7 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::permissions::lacking;
 use towpath_linker_base::outage::named;
 use towpath_plans::Plan;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{
@@ -206,8 +207,15 @@ impl GroupSurvey {
 
     /// The reason and the fix, if the group is of a type that cannot be moved.
     pub fn unsupported(&self, group: &str) -> Option<String> {
+        self.unsupported_alarm(group).map(|alarm| alarm.sentence())
+    }
+
+    pub fn unsupported_alarm(&self, group: &str) -> Option<Alarm> {
         let unsupported = UnsupportedGroup::of(&self.latest.read().groups.get(group)?.group_type)?;
-        Some(format!("{}; fix: {}", unsupported.reason(group), unsupported.fix()))
+        Some(
+            Alarm::new(AlarmKind::UnsupportedGroup, unsupported.reason(group), unsupported.fix())
+                .of_group(group),
+        )
     }
 
     /// The groups outside `planned` that consume one of the topics that `selects` accepts, or may do so.

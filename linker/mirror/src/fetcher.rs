@@ -20,7 +20,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio_util::sync::CancellationToken;
-use towpath_api::{Bottleneck, Halt};
+use towpath_api::Bottleneck;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_wire::client::{Capability, ClientError, Connection, FetchConnections, To, TopicPartition};
@@ -612,19 +612,10 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
     let complete = match CompleteBatches::of(data.records.unwrap_or_default(), at.offset) {
         Ok(complete) => complete,
         Err(problem) => {
-            replicator.halt(Halt {
-                reason: format!(
-                    "{} at offset {}: the {} sent {problem}",
-                    replicator.id,
-                    at.offset,
-                    mirror.origin()
-                ),
-                fix: format!(
-                    "check that partition's log on the {} (kafka-dump-log), then run `towpath resume FAMILY`",
-                    mirror.origin()
-                ),
-                since_ms: mirror.env.now_ms(),
-            });
+            let origin = mirror.origin();
+            let reason = format!("{} at offset {}: the {origin} sent {problem}", replicator.id, at.offset);
+            let first = format!("check that partition's log on the {origin} (kafka-dump-log)");
+            mirror.halt_until_resumed(replicator, reason, &first);
             return None;
         }
     };

@@ -24,6 +24,7 @@ mod fetcher;
 pub mod filling;
 mod follower_turns;
 pub mod followers;
+pub mod halts;
 mod identical;
 pub mod last_record;
 mod late_start;
@@ -56,7 +57,6 @@ use prometheus::IntCounter;
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use towpath_api::Halt;
 use towpath_env::Env;
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
@@ -73,7 +73,7 @@ use crate::budget::delays::Delays;
 use crate::maps::{Both, Maps};
 use chunk::Chunk;
 pub use pieces::committed;
-use replicator::{Direction, FetchAt, Replicator};
+use replicator::{Direction, FetchAt, HaltKind, Replicator};
 pub use source_topic::SourceTopic;
 
 /// Chunks queued for one broker; their bytes are limited by the link's bytes in flight.
@@ -583,24 +583,24 @@ impl Mirror {
         let origin = self.origin();
         let began_at = if origin == Side::Source { replicator.start } else { 0 };
         let fresh = replicator.sent_to() == began_at;
-        let (reason, fix) = if at.offset < first && fresh {
+        if at.offset < first && fresh {
             self.skip_to(replicator, first);
-            return replicator.start_at(first);
+            replicator.start_at(first);
         } else if at.offset < first && self.is_repartition_topic(&id.topic) {
-            return self.skip_purged(replicator, first);
+            self.skip_purged(replicator, first);
         } else if at.offset < first {
-            lost(id, origin, at.offset, first)
+            let fix = self.fix_of_expiry(std::slice::from_ref(id));
+            self.halt(replicator, HaltKind::Expired, lost(id, origin, at.offset, first), fix);
         } else if at.offset > end {
             if !self.is_same_topic(replicator).await {
                 return replicator.back_off(&self.env);
             }
-            ahead(id, origin, at.offset, end)
+            self.halt_permanently(replicator, HaltKind::Truncated, ahead(id, origin, at.offset, end));
         } else {
             // The offset exists, so the origin does not know the epoch in the request.
             replicator.forget_epoch(at.generation);
-            return replicator.back_off(&self.env);
-        };
-        replicator.halt(Halt { reason, fix, since_ms: self.env.now_ms() });
+            replicator.back_off(&self.env);
+        }
     }
 
     /// Whether the source still has the mirrored topic. One that was re-created under the same name looks
@@ -681,7 +681,7 @@ impl Mirror {
         if !found.may_be_ours() {
             return Err(LinkerError::refused(
                 format!("{id}: the topic was deleted or re-created on the source"),
-                "run `towpath cancel FAMILY`, delete the target topic, and link again",
+                self.fix_in_status().text,
             ));
         }
         let held = if self.produces() {
@@ -697,7 +697,7 @@ impl Mirror {
                     "{id}: the source ends at offset {end} and the target at {held}; mirroring cannot continue until \
                      the source passes that offset"
                 ),
-                "run `towpath cancel FAMILY`, and link again with a new target topic",
+                self.fix_in_status().text,
             ));
         }
         self.skip_to(replicator, first);
@@ -757,28 +757,19 @@ impl Mirror {
 /// Allowance for scheduling on a busy machine, beyond the long polls themselves.
 const RESPONSE_MARGIN_MS: i64 = 500;
 
-/// Reason and fix of a halt because retention deleted records before they were copied from `origin`.
-fn lost(id: &TopicPartition, origin: Side, from: i64, first: i64) -> (String, String) {
-    let reason = format!(
+/// The reason of a halt because retention deleted records before they were copied from `origin`.
+fn lost(id: &TopicPartition, origin: Side, from: i64, first: i64) -> String {
+    format!(
         "{id}: the {origin} deleted offsets {from} to {} before they were mirrored (retention removed {} offsets)",
         first - 1,
         first - from
-    );
-    let fix = format!(
-        "raise the retention of the {origin} topic, then run `towpath resume FAMILY --accept loss={id}` to continue from \
-         offset {first}"
-    );
-    (reason, fix)
+    )
 }
 
-/// Reason and fix of a halt because the log of `origin` ends before its copy.
-fn ahead(id: &TopicPartition, origin: Side, held: i64, end: i64) -> (String, String) {
-    let reason = format!(
+/// The reason of a halt because the log of `origin` ends before its copy.
+fn ahead(id: &TopicPartition, origin: Side, held: i64, end: i64) -> String {
+    format!(
         "{id}: the {origin} ends at offset {end}, but the mirror already reaches {held}: the {origin} lost records \
          (unclean leader election, restore, or re-created topic)"
-    );
-    let fix =
-        "decide which records to keep, then run `towpath cancel FAMILY` and link again with a new target topic"
-            .to_owned();
-    (reason, fix)
+    )
 }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use towpath_api::Halt;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
@@ -15,7 +14,7 @@ use towpath_wire::client::admin::{OffsetSpec, list_offset};
 
 use crate::Mirror;
 use crate::maps::OffsetMapping;
-use crate::replicator::Replicator;
+use crate::replicator::{HaltKind, Replicator};
 
 impl Mirror {
     /// Halts each of these partitions whose copy lacks records that it had acknowledged.
@@ -82,7 +81,7 @@ impl Mirror {
     pub(crate) fn halt_damaged(&self, replicator: &Replicator, side: Side, what: &str) {
         let reason =
             format!("{}: the {side} no longer has records that it acknowledged: {what}", replicator.id);
-        replicator.halt(Halt { reason, fix: fix_of(side).into(), since_ms: self.env.now_ms() });
+        self.halt_permanently(replicator, HaltKind::CopyDamaged, reason);
     }
 
     /// Removes a recorded loss from the map, for `towpath resume --accept loss`.
@@ -99,19 +98,10 @@ impl Mirror {
         if end < lost.end {
             return Err(LinkerError::refused(
                 format!("{id}: the {side} ends at offset {end}, but the offset map ends at {}", lost.end),
-                fix_of(side),
+                self.fix_in_status().text,
             ));
         }
         mapping.lock().set_lost(side, None);
         Ok(())
-    }
-}
-
-fn fix_of(side: Side) -> &'static str {
-    match side {
-        Side::Target => {
-            "roll back the family's groups, run `towpath cancel FAMILY`, delete the target topic, and link again"
-        }
-        Side::Source => "a rollback is no longer possible: end the migration with `towpath complete FAMILY`",
     }
 }

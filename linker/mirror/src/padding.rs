@@ -22,6 +22,7 @@ use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, Wr
 use kafka_protocol::protocol::StrBytes;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Permission, Resource, padding_id_prefix, padding_right};
 use towpath_wire::client::admin::{
     ActiveProducer, Each, list_transactions, may_write_transactional_ids, recent_producers,
@@ -220,29 +221,39 @@ impl Mirror {
 
     /// The alarm while a missing permission to pad blocks a producer rollback, or while records wait for
     /// padding that fails.
-    pub fn padding_alarm(&self) -> Option<String> {
+    pub fn padding_alarm(&self) -> Option<Alarm> {
         if self.identical_offsets {
-            let side = self.origin().other();
-            let is_awaited = self.partitions().iter().any(|placed| {
-                placed.replicator.mapping().is_some_and(|mapping| mapping.lock().padding_missing(side) > 0)
-            });
-            let denied = self.padding_denied.lock();
-            return (is_awaited && denied.failures > FAILURES_WITHOUT_ALARM).then(|| {
-                format!(
-                    "records are not mirrored, because the link cannot pad offsets on the {side}: {}; fix: let the service run \
-                     transactions there (see `towpath plan permissions`), or link the plan without `offsets: identical`",
-                    denied.cause
-                )
-            });
+            return self.failed_padding_alarm();
         }
         let lacks_permission = self.padding_denied.lock().lacks_permission;
         (lacks_permission && !self.pads() && self.missing_padding() > 0).then(|| self.cannot_pad())
     }
 
-    fn cannot_pad(&self) -> String {
-        let grant = self.permission_to_pad(false).grant;
-        format!(
-            "cannot pad the offsets of transaction markers on the source, so the producers cannot roll back; fix: {grant}"
+    fn failed_padding_alarm(&self) -> Option<Alarm> {
+        if self.padding_denied.lock().failures <= FAILURES_WITHOUT_ALARM {
+            return None;
+        }
+        let side = self.origin().other();
+        let is_awaited = self.partitions().iter().any(|placed| {
+            placed.replicator.mapping().is_some_and(|mapping| mapping.lock().padding_missing(side) > 0)
+        });
+        if !is_awaited {
+            return None;
+        }
+        let error = self.padding_denied.lock().cause.clone();
+        Some(Alarm::new(
+            AlarmKind::PaddingFailed,
+            format!("records are not mirrored, because the link cannot pad offsets on the {side}: {error}"),
+            "let the service run transactions there (see `towpath plan permissions`), or link the plan without \
+             `offsets: identical`",
+        ))
+    }
+
+    fn cannot_pad(&self) -> Alarm {
+        Alarm::new(
+            AlarmKind::PaddingDenied,
+            "cannot pad the offsets of transaction markers on the source, so the producers cannot roll back",
+            self.permission_to_pad(false).grant,
         )
     }
 

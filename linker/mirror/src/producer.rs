@@ -21,7 +21,6 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
-use towpath_api::Halt;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
@@ -658,9 +657,5 @@ fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
 }
 
 fn halt(mirror: &Mirror, replicator: &Replicator, what: String, fix: &str) {
-    replicator.halt_until_resumed(Halt {
-        reason: format!("{}: {what}", replicator.id),
-        fix: format!("{fix}; then run `towpath resume {}`", mirror.link),
-        since_ms: mirror.env.now_ms(),
-    });
+    mirror.halt_until_resumed(replicator, format!("{}: {what}", replicator.id), fix);
 }

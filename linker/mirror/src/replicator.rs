@@ -72,15 +72,36 @@ pub enum FetchOutcome {
 }
 
 /// The causes of a halt that later decisions depend on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HaltKind {
     /// The source no longer lists the topic. The halt ends if the topic reappears with the same ID.
     TopicDeleted,
     /// The source has another topic with the same name.
     TopicRecreated,
+    /// The origin no longer has records that the copy has, and assigns their offsets to other records.
+    Truncated,
+    /// The copy no longer has records that it acknowledged.
+    CopyDamaged,
+    /// The origin has deleted records before they were mirrored.
+    Expired,
+    /// The bundled broker has other records at the offsets of an append.
+    Mismatch,
     /// No record is lost, so `towpath resume` ends the halt.
     Resumable,
     Other,
+}
+
+impl HaltKind {
+    /// Whether the fix is to end the link, with `cancel` or with `complete`.
+    pub fn ends_link(self) -> bool {
+        match self {
+            HaltKind::TopicDeleted
+            | HaltKind::TopicRecreated
+            | HaltKind::Truncated
+            | HaltKind::CopyDamaged => true,
+            HaltKind::Expired | HaltKind::Mismatch | HaltKind::Resumable | HaltKind::Other => false,
+        }
+    }
 }
 
 /// One mirrored partition.
@@ -468,17 +489,6 @@ impl Replicator {
         state.not_before = env.elapsed() + delay;
     }
 
-    /// Halts the partition until [`Replicator::clear`], and logs an error. A partition that is already halted
-    /// keeps its reason.
-    pub fn halt(&self, halt: Halt) {
-        self.halt_as(HaltKind::Other, halt);
-    }
-
-    /// Halts the partition until `towpath resume`, for a cause that can be fixed without losing records.
-    pub fn halt_until_resumed(&self, halt: Halt) {
-        self.halt_as(HaltKind::Resumable, halt);
-    }
-
     /// Whether the partition waits for `towpath resume`.
     pub fn is_resumable(&self) -> bool {
         self.halt_kind() == Some(HaltKind::Resumable)
@@ -490,8 +500,9 @@ impl Replicator {
         state.halt.as_ref().map(|_| state.halt_kind)
     }
 
-    /// As [`Replicator::halt`], except that the re-creation of a topic replaces its deletion as the reason.
-    pub fn halt_as(&self, kind: HaltKind, halt: Halt) {
+    /// Halts the partition until [`Replicator::clear`], and logs an error. A partition that is already halted
+    /// keeps its reason, except that the re-creation of a topic replaces its deletion.
+    pub(crate) fn halt(&self, kind: HaltKind, halt: Halt) {
         let state = &mut *self.state.lock();
         match &mut state.halt {
             None => {
@@ -753,16 +764,20 @@ mod tests {
         assert_eq!(next(&replicator).offset, 25);
     }
 
+    fn halt(reason: &str, since_ms: i64) -> Halt {
+        Halt { reason: reason.into(), fix: String::new(), command: None, since_ms }
+    }
+
     #[test]
     fn a_halted_partition_is_not_read_until_it_is_cleared() {
         let replicator = replicator(10);
-        replicator.halt(Halt { reason: "re-created".into(), fix: "cancel".into(), since_ms: 5 });
-        replicator.halt(Halt { reason: "second".into(), fix: "".into(), since_ms: 6 });
+        replicator.halt(HaltKind::TopicRecreated, halt("re-created", 5));
+        replicator.halt(HaltKind::Other, halt("second", 6));
         assert!(replicator.fetch_at(Duration::MAX).is_none());
         assert_eq!(replicator.halted().unwrap().reason, "re-created");
         replicator.clear();
         assert_eq!(next(&replicator).offset, 10);
-        replicator.halt(Halt { reason: "lost".into(), fix: "accept".into(), since_ms: 7 });
+        replicator.halt(HaltKind::Expired, halt("lost", 7));
         replicator.clear_from(30);
         assert_eq!((next(&replicator).offset, next(&replicator).last_epoch), (30, -1));
     }
@@ -776,10 +791,9 @@ mod tests {
             (Other, Other, "first"),
         ] {
             let replicator = replicator(10);
-            let halt = |reason: &str, since_ms| Halt { reason: reason.into(), fix: String::new(), since_ms };
-            replicator.halt_as(first, halt("first", 5));
-            replicator.halt_as(TopicRecreated, halt("second", 6));
-            replicator.halt_as(TopicDeleted, halt("third", 7));
+            replicator.halt(first, halt("first", 5));
+            replicator.halt(TopicRecreated, halt("second", 6));
+            replicator.halt(TopicDeleted, halt("third", 7));
             assert_eq!((replicator.halt_kind(), replicator.halted()), (Some(kind), Some(halt(reason, 5))));
             replicator.clear();
             assert_eq!(replicator.halt_kind(), None);

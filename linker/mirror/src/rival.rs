@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use towpath_linker_base::error::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_wire::client::TopicPartition;
 
 use crate::Mirror;
@@ -15,7 +16,7 @@ use crate::Mirror;
 /// One second for a successor to write the record, and one for the next check of the tails.
 pub(crate) const OUTAGE_DELAY: Duration = Duration::from_secs(2);
 /// How long the alarm lasts after the last opposite write. The evidence keeps the alarm.
-const ALARM_FOR: Duration = Duration::from_secs(600);
+const ALARM_FOR: Duration = Duration::from_millis(AlarmKind::OppositeMirrors.lasts_ms());
 
 /// A batch that another service has mirrored to this service's origin.
 pub(crate) struct OppositeWrite {
@@ -32,21 +33,24 @@ impl Mirror {
         *self.opposite_write.lock() = Some(OppositeWrite { id: id.clone(), side, offset, seen_at });
     }
 
-    pub fn rival_alarms(&self) -> Vec<String> {
+    pub fn rival_alarms(&self) -> Vec<Alarm> {
         let mut alarms = Vec::new();
         if self.maps.has_seen_rival() {
-            let alarm = "mirroring is paused, because another linking service writes this family's topics; \
-                         fix: stop this service if it was replaced, and otherwise restore the object store";
-            alarms.push(alarm.to_owned());
+            alarms.push(Alarm::new(
+                AlarmKind::RivalService,
+                "mirroring is paused, because another linking service writes this family's topics",
+                "stop this service if it was replaced, and otherwise restore the object store",
+            ));
         }
         let last = self.opposite_write.lock();
         if let Some(OppositeWrite { id, side, offset, seen_at }) = &*last
             && self.env.elapsed() < *seen_at + ALARM_FOR
         {
-            alarms.push(format!(
+            let cause = format!(
                 "two linking services have mirrored in opposite directions, so the {side} may have duplicates \
-                 (last seen at offset {offset} of {id}); fix: stop the service that was replaced"
-            ));
+                 (last seen at offset {offset} of {id})"
+            );
+            alarms.push(Alarm::new(AlarmKind::OppositeMirrors, cause, "stop the service that was replaced"));
         }
         alarms
     }

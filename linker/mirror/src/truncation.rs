@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use towpath_api::Halt;
 use towpath_linker_base::cluster::limits::uses_zookeeper;
 use towpath_linker_base::error::Side;
 use towpath_wire::client::ClientError;
@@ -15,7 +14,7 @@ use towpath_wire::client::admin::first_batch;
 
 use crate::Mirror;
 use crate::last_record::{self, LastRecord};
-use crate::replicator::{FetchAt, Replicator};
+use crate::replicator::{FetchAt, HaltKind, Replicator};
 
 /// The other partitions of the broker wait meanwhile.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(5);
@@ -41,14 +40,17 @@ pub(crate) async fn has_last_record(mirror: &Mirror, replicator: &Replicator, at
         // The source has just returned later records, so the target has lost this one. The next write reports
         // that.
         Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => return true,
-        Err(error) if is_final(&error) => replicator.halt_until_resumed(Halt {
-            reason: format!(
+        Err(error) if is_final(&error) => {
+            let reason = format!(
                 "{}: cannot read the last mirrored record, which shows whether the source was truncated: {error}",
                 replicator.id
-            ),
-            fix: "let the linking service read the topic on both clusters, then run `towpath resume FAMILY`".into(),
-            since_ms: mirror.env.now_ms(),
-        }),
+            );
+            mirror.halt_until_resumed(
+                replicator,
+                reason,
+                "let the linking service read the topic on both clusters",
+            );
+        }
         Err(error) => {
             tracing::info!(partition = %replicator.id, %error, "cannot check for truncation; retrying");
             replicator.back_off(&mirror.env);
@@ -122,16 +124,12 @@ async fn halt_truncated(mirror: &Mirror, replicator: &Replicator, at: FetchAt, o
     if !mirror.is_same_topic(replicator).await {
         return replicator.back_off(&mirror.env);
     }
-    replicator.halt(Halt {
-        reason: format!(
-            "the {} truncated {} to offset {offset} (unclean leader election, \
-             restore or re-created topic); the mirror has records up to offset {} that no longer exist there",
-            mirror.origin(),
-            replicator.id,
-            at.offset
-        ),
-        fix: "decide which records to keep, then run `towpath cancel FAMILY` and link again with a new target topic"
-            .into(),
-        since_ms: mirror.env.now_ms(),
-    });
+    let reason = format!(
+        "the {} truncated {} to offset {offset} (unclean leader election, \
+         restore or re-created topic); the mirror has records up to offset {} that no longer exist there",
+        mirror.origin(),
+        replicator.id,
+        at.offset
+    );
+    mirror.halt_permanently(replicator, HaltKind::Truncated, reason);
 }

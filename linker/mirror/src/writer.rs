@@ -13,16 +13,16 @@ use futures::stream::FuturesOrdered;
 use kafka_protocol::ResponseError;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use towpath_api::Halt;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::client::{ClientError, Connection, PendingRaw, To};
+use towpath_plans::alarms::Fix;
+use towpath_wire::client::{ClientError, Connection, PendingRaw, To, TopicPartition};
 use towpath_wire::private::{
     MIRROR_APPEND, MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest,
     MirrorAppendResponse, MirrorAppendTopic, code,
 };
 
-use crate::replicator::Acknowledgement;
+use crate::replicator::{Acknowledgement, HaltKind};
 use crate::{Chunk, Mirror, Placed};
 
 /// Most requests in flight to one target broker.
@@ -241,7 +241,6 @@ fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
 
 fn settle_one(mirror: &Mirror, chunk: &Chunk, answer: MirrorAppendPartitionResponse) {
     let replicator = &chunk.replicator;
-    let now_ms = mirror.env.now_ms();
     if answer.error_code == 0 {
         let bytes = chunk.records.len() as u64;
         mirror.metrics.mirrored_bytes.inc_by(bytes);
@@ -255,14 +254,12 @@ fn settle_one(mirror: &Mirror, chunk: &Chunk, answer: MirrorAppendPartitionRespo
     }
     let said = answer.error_message.unwrap_or_else(|| name(answer.error_code));
     if is_final(answer.error_code) {
-        replicator.halt(Halt {
-            reason: format!(
-                "{} at offset {}: the target rejected the append: {said}",
-                replicator.id, chunk.range.from
-            ),
-            fix: fix_of(answer.error_code).into(),
-            since_ms: now_ms,
-        });
+        let reason = format!(
+            "{} at offset {}: the target rejected the append: {said}",
+            replicator.id, chunk.range.from
+        );
+        let (kind, fix) = halt_of(mirror, &replicator.id, answer.error_code);
+        mirror.halt(replicator, kind, reason, fix);
     } else {
         tracing::info!(partition = %replicator.id, offset = chunk.range.from, said, "the target rejected an append; fetching again");
         mirror.metrics.target_errors.inc();
@@ -317,7 +314,8 @@ pub async fn lift_halt(mirror: &Mirror, placed: &Placed) -> Result<i64, LinkerEr
             let code = partition.as_ref().map_or(-1, |partition| partition.error_code);
             let said = partition.and_then(|partition| partition.error_message).unwrap_or_else(|| name(code));
             let problem = format!("cannot resume the halted partition {id}: {said}");
-            Err(LinkerError::Answer { side: Side::Target, problem, fix: fix_of(code).into() })
+            let (_, fix) = halt_of(mirror, id, code);
+            Err(LinkerError::Answer { side: Side::Target, problem, fix: fix.text })
         }
     }
 }
@@ -334,25 +332,23 @@ fn is_final(error_code: i16) -> bool {
     )
 }
 
-fn fix_of(error_code: i16) -> &'static str {
+fn halt_of(mirror: &Mirror, id: &TopicPartition, error_code: i16) -> (HaltKind, Fix) {
     match error_code {
         code::MIRROR_MISMATCH | code::MIRROR_HALTED => {
-            "run `towpath diff FAMILY` to see which records differ; then cancel and link again with a new topic, or run \
-             `towpath resume FAMILY --accept loss=TOPIC-PARTITION` to keep the target's records and continue after them"
+            (HaltKind::Mismatch, mirror.fix_of_mismatch(std::slice::from_ref(id)))
         }
-        code::MIRROR_IDENTITY_CHANGED => {
-            "the target topic mirrors a different source topic: cancel the link, delete the target topic, and link \
-             again"
-        }
+        code::MIRROR_IDENTITY_CHANGED => (HaltKind::TopicRecreated, mirror.fix_in_status()),
         code::NOT_MIRROR_TOPIC => {
-            "the target topic is not a mirror topic (its migration was completed, or another client created it): \
-             rename one of the two topics"
+            let fix = "the target topic is not a mirror topic (its migration was completed, or another client created it): \
+                       remove it from the plan, or delete it if no client needs its records and restart the service";
+            (HaltKind::Other, fix.into())
         }
         code::PRODUCER_ID_RESERVED => {
-            "the source uses producer ids of 2^62 and above, which Apache Kafka never does; if the source is a \
-             Towpath broker in a test, start it with empty data and `producer_ids_from_zero: true`"
+            let fix = "the source uses producer ids of 2^62 and above, which Apache Kafka never does; if the source is a \
+                       Towpath broker in a test, start it with empty data and `producer_ids_from_zero: true`";
+            (HaltKind::Other, fix.into())
         }
-        _ => "cancel the family and link again with a new target topic",
+        _ => (HaltKind::Truncated, mirror.fix_in_status()),
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn not_mirrored(checked: &Checked, request: &Request) -> Option<Comma
             ),
         ),
     };
-    Some(CommandResult { exit_code, problem: Some(problem), outcome: None })
+    Some(CommandResult { exit_code, problem: Some(problem), overrides: Vec::new(), outcome: None })
 }
 
 /// Reports what was checked; returns the command's outcome.

@@ -12,11 +12,10 @@ use towpath_plans::gates::shell_word;
 use towpath_plans::migration::{Stage, Until, stages};
 use towpath_plans::model::{format_count, format_duration};
 
-use crate::family::next_step::describe;
+use crate::family::next_step::{alarm_wait, describe};
 use crate::link::rights::describe_missing;
 use crate::migration::start::changed_options;
 use crate::service::Service;
-use crate::status;
 use crate::supervisor::hold::UnheldMembers;
 
 pub(super) async fn dry_run(
@@ -90,7 +89,7 @@ pub(super) async fn dry_run(
         }
     };
     if let Some(running) = service.families.find(family) {
-        let waits = running.interventions().into_iter().chain(running.alarm_wait(&status::family(&running)));
+        let waits = running.interventions().into_iter().chain(alarm_wait(&running.alarms()));
         warnings.extend(waits.map(|wait| wait.to_string()));
     }
     let before = service.journal.with(|recorded| recorded.migration_of(family)?.migration.clone());

@@ -155,6 +155,13 @@ impl Service {
         self.runner
             .spawn("resume", &running.clone(), None, request, move |operation| async move {
                 if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
+                    // Only now, so that resuming a paused mirror acknowledges nothing unnoticed.
+                    if running.has_unacknowledged_alarms() {
+                        if dry_run {
+                            return pause::would_acknowledge(&operation);
+                        }
+                        return running.acknowledge(&operation).await;
+                    }
                     return running.nothing_to_do("the family is not paused", &operation);
                 }
                 if dry_run {
@@ -395,5 +402,5 @@ fn diff_result(report: DiffReport) -> CommandResult {
             Some(Problem::new(differences, "inspect the sample records below"))
         }
     };
-    CommandResult { exit_code, problem, outcome: Some(Outcome::Diff(report)) }
+    CommandResult { exit_code, problem, overrides: Vec::new(), outcome: Some(Outcome::Diff(report)) }
 }

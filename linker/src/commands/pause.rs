@@ -1,7 +1,8 @@
 //! `pause` and `resume` for the mirroring of a family. Each reports when there is nothing to do.
 
+use towpath_api::Outcome;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_mirror::Placed;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::LinkEvent;
@@ -10,6 +11,15 @@ use towpath_wire::client::TopicPartition;
 use super::{link_state_result, without_evidence};
 use crate::family::Running;
 use crate::supervisor::watch;
+
+/// Ends the dry run of a `resume` that would only acknowledge alarms.
+pub(super) fn would_acknowledge(operation: &Operation) -> CommandResult {
+    let mut result = dry(operation, "would acknowledge the alarms about past events");
+    if let Some(Outcome::DryRun(outcome)) = &mut result.outcome {
+        outcome.only_acknowledges = true;
+    }
+    result
+}
 
 impl Running {
     /// Partitions that have halted at a batch which may be accepted by now.
@@ -20,6 +30,18 @@ impl Running {
     pub(super) fn nothing_to_do(&self, why: &str, operation: &Operation) -> CommandResult {
         operation.step(None, format!("nothing to do: {why}"));
         link_state_result(self)
+    }
+
+    /// Ends the alarms about past events.
+    pub(super) async fn acknowledge(&self, operation: &Operation) -> CommandResult {
+        let actor = operation.view().request.actor;
+        let mut bodies = Vec::new();
+        for sentence in self.acknowledge_alarms(&actor.name) {
+            operation.step(None, &sentence);
+            bodies.push(Body::Noted { sentence });
+        }
+        let recorded = self.link.ledger.record_signed(Some(actor), bodies).await;
+        without_evidence("the alarms are acknowledged", recorded, link_state_result(self))
     }
 
     pub(super) async fn pause(

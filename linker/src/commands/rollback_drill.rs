@@ -133,7 +133,12 @@ fn moved(ended: &OperationView) -> Option<&ExecutedMove> {
 fn ending_of(ended: OperationView) -> CommandResult {
     let problem =
         ended.error.map(|error| Problem { message: error.message, fixes: Vec::from_iter(error.fix) });
-    CommandResult { exit_code: ended.exit_code.unwrap_or(exit::UNKNOWN), problem, outcome: ended.outcome }
+    CommandResult {
+        exit_code: ended.exit_code.unwrap_or(exit::UNKNOWN),
+        problem,
+        overrides: Vec::new(),
+        outcome: ended.outcome,
+    }
 }
 
 fn round_trip(moves: [&ExecutedMove; 2]) -> Measurement {

@@ -28,5 +28,6 @@ pub(super) async fn move_tables(
         }
     }
     found.obstacles.extend(moved.obstacles);
+    found.overrides.extend(moved.overrides);
     found.blocked(family, request.dry_run)
 }

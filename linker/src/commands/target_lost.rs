@@ -137,7 +137,8 @@ impl TargetLost<'_> {
             unwritten,
             to_redeploy,
         });
-        Ok(CommandResult { exit_code, problem: error.map(|error| error.problem()), outcome: Some(outcome) })
+        let problem = error.map(|error| error.problem());
+        Ok(CommandResult { exit_code, problem, overrides: Vec::new(), outcome: Some(outcome) })
     }
 
     /// Rolls back a group whose family is not running, so that no task owns the group.

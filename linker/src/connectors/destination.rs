@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::ConnectorTarget;
 use towpath_wire::client::Protocol;
 
@@ -117,7 +118,8 @@ impl Preflight<'_> {
             return Ok(vec![format!("to start it on the {to}, {start}")]);
         }
         if !is_accepted {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::Strimzi,
                 format!(
                     "the workers have Strimzi's host names, and its operator would undo the move of connector {connector}"
                 ),

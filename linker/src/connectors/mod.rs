@@ -3,6 +3,7 @@
 //! A move stops the connector, copies its offsets, and starts it on the other side. The stopped connector
 //! stays behind for a rollback. `towpath_plans::transition::ConnectorMove` has the states.
 
+mod alarms;
 mod client;
 pub(crate) mod config;
 mod destination;
@@ -16,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 use towpath_api::outcome::MoveResult;
 use towpath_api::{ConnectorReport, ConnectorSeen, ConnectorsOutcome, Request, exit};
 use towpath_env::Problem;
@@ -30,13 +30,14 @@ use towpath_plans::gates::{Verdict, shell_option};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{ConnectorEvent, ConnectorMove, ConnectorPhase, ConnectorTarget, MoveKind};
 
+use self::alarms::Watched;
 use self::client::Connect;
 use self::preflight::Prepared;
 use self::steps::{Copied, Start, delete_copy};
 use crate::link::Link;
 use crate::schemas::destination;
 
-/// How long the list of connectors waits for one Connect cluster.
+/// How long the list of connectors and their watch wait for one Connect cluster.
 const STATUS_MAX: Duration = Duration::from_secs(5);
 
 /// The connectors of one family.
@@ -47,7 +48,7 @@ pub struct Connectors {
     /// Held by a command and by recovery.
     moving: tokio::sync::Mutex<()>,
     /// By connector.
-    alarms: Mutex<BTreeMap<String, String>>,
+    watched: Mutex<BTreeMap<String, Watched>>,
 }
 
 impl Connectors {
@@ -60,12 +61,7 @@ impl Connectors {
                 clusters.insert((side, name.clone()), Connect::new(rest, cluster, name, side, &link.env));
             }
         }
-        Connectors { link, clusters, moving: Default::default(), alarms: Mutex::default() }
-    }
-
-    /// Moves that cannot be ended, and connectors that run on the wrong side or on neither.
-    pub fn alarms(&self) -> Vec<String> {
-        self.alarms.lock().values().cloned().collect()
+        Connectors { link, clusters, moving: Default::default(), watched: Mutex::default() }
     }
 
     /// The condition of `complete`.
@@ -115,23 +111,6 @@ impl Connectors {
             Some(found)
         };
         tokio::time::timeout(STATUS_MAX, listing).await.ok().flatten().unwrap_or_default()
-    }
-
-    /// Ends interrupted moves and watches both sides, until `stop`.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let every = Duration::from_millis(self.link.mirror.limits.topic_check_ms);
-        let watching = async {
-            while !self.link.plan.connectors.is_empty() {
-                for name in &self.link.plan.connectors {
-                    match self.watch(name).await {
-                        Some(alarm) => self.alarms.lock().insert(name.clone(), alarm),
-                        None => self.alarms.lock().remove(name),
-                    };
-                }
-                self.link.env.sleep(every).await;
-            }
-        };
-        stop.run_until_cancelled(watching).await;
     }
 
     /// Moves the connectors one after the other, and stops at the first that fails.
@@ -213,7 +192,8 @@ impl Connectors {
             let exit_code =
                 if gate.verdict == Verdict::Fail { exit::GATE_FAILED } else { exit::GATE_INCONCLUSIVE };
             let problem = Problem::new(format!("{}: {}", gate.name.as_str(), gate.reason), &gate.fix);
-            return Ok(CommandResult { exit_code, problem: Some(problem), outcome: None });
+            let overrides = gate.overrides.clone();
+            return Ok(CommandResult { exit_code, problem: Some(problem), overrides, outcome: None });
         }
         if request.dry_run {
             let create =
@@ -352,47 +332,6 @@ impl Connectors {
         let sentence = format!("the interrupted move of connector {name} was {how}: it is on the {side}");
         tracing::info!(family = self.link.family(), "{sentence}");
         self.note(None, sentence).await
-    }
-
-    /// The connector's alarm, if any.
-    async fn watch(&self, name: &str) -> Option<String> {
-        let record = {
-            let _moving = self.moving.lock().await;
-            if let Err(error) = self.recover(name).await {
-                return Some(format!("the move of connector {name} has not ended: {}", error.one_line()));
-            }
-            self.record(name)?
-        };
-        let (side, other) = (record.side, record.side.other());
-        let (active, inactive) = (
-            self.connect(side, record.connect(side)).ok()?,
-            self.connect(other, record.connect(other)).ok()?,
-        );
-        let alarm = if inactive.status(name).await.ok().flatten().is_some_and(|status| !status.is_stopped()) {
-            let fix = inactive.instruction(name, ConnectorTarget::Stopped).await;
-            format!("connector {name} belongs on the {side}, but is not stopped on the {other}; fix: {fix}")
-        } else {
-            match active.status(name).await.ok()? {
-                Some(status) if status.is_stopped() => {
-                    let fix = active.instruction(name, ConnectorTarget::Running).await;
-                    format!(
-                        "connector {name} should run on the {side}, but is stopped; fix: {fix}, or pause it to keep it idle"
-                    )
-                }
-                Some(status) if status.word() == "FAILED" => {
-                    let fix = self.fix_of_failure(active, name, side);
-                    format!("connector {name} has failed on the {side}{}; fix: {fix}", status.cause())
-                }
-                // A connector that was deleted on both sides has been retired.
-                None if side == Side::Target && inactive.config(name).await.ok()?.is_some() => format!(
-                    "connector {name} has been deleted on the {side}; fix: create it there again under the same name, which \
-                     keeps its offsets, or also delete it on the {other}"
-                ),
-                _ => return None,
-            }
-        };
-        let is_unchanged = self.moving.try_lock().is_ok() && self.record(name).as_ref() == Some(&record);
-        is_unchanged.then_some(alarm)
     }
 
     async fn seen(&self, name: &str) -> ConnectorSeen {

@@ -259,7 +259,8 @@ impl Preflight<'_> {
             self.warn(format!("{differing}; offsets that the sink stores outside Kafka are not translated"));
             return Ok(());
         };
-        Err(LinkerError::refused(
+        Err(LinkerError::overridable(
+            Risk::SinkOffsets,
             format!(
                 "connector {connector} {how}, and {differing}, so it could skip records or overwrite data"
             ),

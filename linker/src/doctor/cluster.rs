@@ -7,7 +7,9 @@ use towpath_api::doctor::Check;
 use towpath_env::{Env, Problem};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::limits::limits;
+use towpath_linker_base::cluster::rejected_logins::RejectedLogins;
 use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::outage;
 use towpath_linker_mirror::diff::check_login;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{Broker, Client, ClientError, To, TopicPartition};
@@ -65,6 +67,18 @@ pub(super) async fn check(service: &ServiceConfig, name: &str, env: &Env) -> (Ve
         .chain(limits)
         .collect();
     (checks, Some(cluster))
+}
+
+/// The login of this process may succeed although that of a running service is rejected, because the service
+/// has read its properties files and its environment only at its start.
+pub(super) fn check_running_service(service: &ServiceConfig, env: &Env) -> Vec<Check> {
+    let mut checks = Vec::new();
+    for rejected in RejectedLogins::new(&service.data).read(env.now_ms()) {
+        let alarm = outage::alarm(&rejected);
+        let subject = Subject(format!("cluster {}", rejected.cluster));
+        checks.push(subject.fail("service login", alarm.cause, alarm.fix.text));
+    }
+    checks
 }
 
 fn problem(error: &ClientError) -> Problem {

@@ -59,6 +59,7 @@ pub async fn examine_config(
     };
     let mut checks = vec![service.pass("configuration", format!("{} is valid", path.display()))];
     checks.extend(machine::check(&service, &config, env));
+    checks.extend(cluster::check_running_service(&config, env));
     checks.extend(config.clusters.iter().filter_map(|(name, cluster)| {
         let Problem { message, fixes } = cluster.hostname_warning()?;
         Some(Subject(format!("cluster {name}")).warn("host names", message, fixes.concat()))

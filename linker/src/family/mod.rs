@@ -2,6 +2,7 @@
 //! and the measurements only read them.
 
 mod admission;
+mod alarms;
 pub(crate) mod capacity;
 pub(crate) mod locks;
 pub mod name_switch;
@@ -20,6 +21,7 @@ use towpath_linker_base::state::Part;
 use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_mirror::diff::Diff;
+use towpath_plans::alarms::StartTimes;
 use towpath_plans::model::near_miss;
 use towpath_plans::transition::{GroupMove, LinkRecord};
 
@@ -30,6 +32,7 @@ use crate::link::admission::AdmissionWatch;
 use crate::link::rights::Rights;
 use crate::moves::{Mover, OwningLinks};
 use crate::producers::Producers;
+use crate::starvation::StarvationWatch;
 use crate::tasks::{GRACE_PERIOD, Tasks};
 
 pub use self::registry::{Families, Starting};
@@ -55,6 +58,8 @@ pub struct Running {
     pub(crate) unplanned_on_target: parking_lot::Mutex<Vec<String>>,
     /// What the armed moves last found to block each part.
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
+    pub(crate) starvation: Arc<StarvationWatch>,
+    pub(crate) alarm_starts: parking_lot::Mutex<StartTimes>,
     pub(crate) reachability: Arc<Reachability>,
     /// The family's share of the limits on open files and connections.
     pub(crate) _resources: Arc<capacity::Resources>,

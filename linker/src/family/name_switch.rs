@@ -11,8 +11,8 @@ use towpath_linker_base::state::Recorded;
 use towpath_linker_base::text::named;
 use towpath_linker_groups::seats::is_of_seats;
 use towpath_linker_groups::survey::GroupSurvey;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::discovery::printable;
-use towpath_plans::gates::shell_word;
 use towpath_plans::model::Offsets;
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
@@ -32,30 +32,36 @@ impl Running {
 
     /// The alarms about addresses that Towpath itself uses. Printed commands and recovery sheets contain the
     /// service's addresses.
-    pub(crate) fn own_address_alarms(&self) -> Vec<String> {
+    pub(crate) fn own_address_alarms(&self) -> Vec<Alarm> {
         let (link, observed) = (&self.link, self.addresses());
         let mut alarms = Vec::new();
         for (side, addresses) in [(Side::Source, &observed.source), (Side::Target, &observed.target)] {
             let own = self.cluster_name(side);
-            for (address, destination) in addresses {
-                let other = match destination {
-                    Destination::Linked(found) if *found != side => self.cluster_name(*found),
-                    Destination::Other(id) => id,
-                    Destination::Linked(_) | Destination::Unknown(_) => continue,
+            for address in addresses.keys() {
+                let other = match observed.last_known.get(address) {
+                    Some(Destination::Linked(found)) if *found != side => self.cluster_name(*found),
+                    Some(Destination::Other(id)) => id,
+                    Some(Destination::Linked(_) | Destination::Unknown(_)) | None => continue,
                 };
-                alarms.push(format!(
+                let cause = format!(
                     "the service's address for {own}, {address}, now leads to cluster {other}, and so do the commands that Towpath \
-                     prints; fix: set `clusters.{own}.bootstrap` to addresses that stay with {own}, and restart the service"
-                ));
+                     prints"
+                );
+                let fix = format!(
+                    "set `clusters.{own}.bootstrap` to addresses that stay with {own}, and restart the service"
+                );
+                alarms.push(Alarm::new(AlarmKind::ServiceAddress, cause, fix).of_cluster(own).named(address));
             }
         }
         let (source, target) = (&link.source.name, &link.target.name);
-        alarms.extend(observed.switched_in_broker.iter().map(|address| {
-            format!(
-                "the address for {source} in the `sources:` of {target}, {address}, now leads to another cluster; fix: set it to \
-                 addresses that stay with {source}, and restart the brokers"
-            )
-        }));
+        for address in &observed.switched_in_broker {
+            let cause = format!(
+                "the address for {source} in the `sources:` of {target}, {address}, now leads to another cluster"
+            );
+            let fix = format!("set it to addresses that stay with {source}, and restart the brokers");
+            let alarm = Alarm::new(AlarmKind::ServiceAddress, cause, fix);
+            alarms.push(alarm.of_cluster(target).named(format!("{address} in sources")));
+        }
         alarms
     }
 
@@ -89,65 +95,74 @@ impl Running {
                 not_followed.push(MembersLeftBehind { group: group.clone(), members });
             }
         }
-        Some(NameSwitch { name, leads_to, obstacles: self.switch_obstacles(), not_followed })
+        let obstacles = self.switch_obstacles().iter().map(Alarm::to_string).collect();
+        Some(NameSwitch { name, leads_to, obstacles, not_followed })
     }
 
     /// The bundled broker forwards producers, and has the source's offsets.
-    fn switch_obstacles(&self) -> Vec<String> {
+    fn switch_obstacles(&self) -> Vec<Alarm> {
         let link = &self.link;
         let (source, target) = (&link.source.name, &link.target.name);
         let mut obstacles = Vec::new();
         if !link.mirror.features.forwards_producers && link.mirror.origin() == Side::Source {
-            obstacles.push(format!(
-                "{target} does not forward producers, so their records would be missing on {source}; fix: keep the name on \
-                 {source} until `towpath cutover {} --producers` has run",
-                shell_word(link.family())
-            ));
+            let cause =
+                format!("{target} does not forward producers, so their records would be missing on {source}");
+            let fix = Fix::with(FixAction::CutoverProducers.of(link.family()), |command| {
+                format!("keep the name on {source} until {command} has run")
+            });
+            obstacles.push(Alarm::new(AlarmKind::EarlyNameSwitch, cause, fix).named("producers"));
         }
         if !link.mirror.features.keeps_offsets && link.plan.offsets != Offsets::Identical {
-            obstacles.push(format!(
-                "{target} has other offsets, and {KEEPS_POSITION}; fix: keep the name on {source}, and redeploy the applications \
-                 with the address of {target}"
-            ));
+            let cause = format!("{target} has other offsets, and {KEEPS_POSITION}");
+            let fix = format!(
+                "keep the name on {source}, and redeploy the applications with the address of {target}"
+            );
+            obstacles.push(Alarm::new(AlarmKind::EarlyNameSwitch, cause, fix).named("offsets"));
         }
         obstacles
     }
 
     /// The alarms about a name that was switched in spite of an obstacle.
-    pub(crate) fn switch_alarms(&self) -> Vec<String> {
-        let Some(name) = switched_name(&self.addresses()) else { return Vec::new() };
-        let obstacles = self.switch_obstacles().into_iter();
-        obstacles.map(|obstacle| format!("{name} leads to the target, but {obstacle}")).collect()
+    pub(crate) fn switch_alarms(&self) -> Vec<Alarm> {
+        let Some(name) = last_switched_name(&self.addresses()) else { return Vec::new() };
+        let mut alarms = self.switch_obstacles();
+        for alarm in &mut alarms {
+            alarm.cause = format!("{name} leads to the target, but {}", alarm.cause);
+        }
+        alarms
     }
 
     /// The alarms about the name that concern the whole source. They do not stop the migration of a family,
     /// whose held groups need their cutover all the more after the switch.
-    pub(crate) fn source_switch_alarms(&self) -> Vec<String> {
+    pub(crate) fn source_switch_alarms(&self) -> Vec<Alarm> {
         let (link, observed) = (&self.link, self.addresses());
         let (source, target) = (&link.source.name, &link.target.name);
         let mut alarms = Vec::new();
         for (address, destination) in &observed.clients {
-            match destination {
-                Destination::Other(id) => alarms.push(format!(
-                    "{address} leads to cluster {id}, which is neither {source} nor {target}; fix: correct the name, or \
-                     `clusters.{source}.client_bootstrap`"
-                )),
-                Destination::Unknown(reason) if self.outages().is_empty() => alarms.push(format!(
-                    "cannot tell which cluster {address} leads to: {reason}; fix: make that address reachable from the service's host"
-                )),
-                Destination::Unknown(_) | Destination::Linked(_) => {}
-            }
+            let (cause, fix) = match (observed.last_known.get(address), destination) {
+                (Some(Destination::Other(id)), _) => (
+                    format!("{address} leads to cluster {id}, which is neither {source} nor {target}"),
+                    format!("correct the name, or `clusters.{source}.client_bootstrap`"),
+                ),
+                (_, Destination::Unknown(reason)) if self.outages().is_empty() => (
+                    format!("cannot tell which cluster {address} leads to: {reason}"),
+                    "make that address reachable from the service's host".to_owned(),
+                ),
+                _ => continue,
+            };
+            alarms.push(Alarm::new(AlarmKind::ClientBootstrap, cause, fix).of_cluster(source).named(address));
         }
-        let Some(name) = switched_name(&observed) else { return alarms };
+        let Some(name) = last_switched_name(&observed) else { return alarms };
         let plans = link.journal.with(|recorded| linked_plans(recorded, &link.source.id));
         let mut topics = link.other_topics.unlinked_topics();
         topics.retain(|topic| !is_covered(topic, &plans));
         let groups = groups_outside(&self.survey, &plans).groups.into_iter().map(|it| it.group);
         if let Some(unlinked) = describe(&topics, &Vec::from_iter(groups)) {
-            alarms.push(format!(
-                "{name} leads to {target}, but no linked plan has {unlinked}, so their clients may fail or skip records; fix: link \
-                 plans for them, or point the name at {source} again"
-            ));
+            let cause = format!(
+                "{name} leads to {target}, but no linked plan has {unlinked}, so their clients may fail or skip records"
+            );
+            let fix = format!("link plans for them, or point the name at {source} again");
+            alarms.push(Alarm::new(AlarmKind::UnlinkedClients, cause, fix).of_cluster(source));
         }
         alarms
     }
@@ -216,6 +231,14 @@ impl Running {
 fn switched_name(observed: &ObservedAddresses) -> Option<String> {
     let mut addresses = observed.clients.iter().chain(&observed.source);
     addresses.find(|(_, it)| **it == Destination::Linked(Side::Target)).map(|(address, _)| address.clone())
+}
+
+/// As [`switched_name`], for alarms: an address that cannot be reached still counts.
+fn last_switched_name(observed: &ObservedAddresses) -> Option<String> {
+    let mut addresses = observed.clients.keys().chain(observed.source.keys());
+    addresses
+        .find(|address| observed.last_known.get(*address) == Some(&Destination::Linked(Side::Target)))
+        .cloned()
 }
 
 /// The members that connect to this side, whichever side coordinates their group.

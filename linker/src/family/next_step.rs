@@ -7,19 +7,21 @@ use towpath_api::{FamilyStatus, GroupStatus, NextStep, Wait};
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::outage::{named, second};
 use towpath_linker_base::state::{Armed, Part};
+use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::{GroupState, MoveKind};
+use towpath_plans::transition::MoveKind;
 use towpath_plans::waves::soaks_until_ms;
 
 use crate::family::Running;
 
 const OPERATOR: &str = "an operator";
 
-/// Splits an alarm, which the API has as one string. The fix is empty if the alarm has none.
-pub fn cause_and_fix(alarm: &str) -> (&str, &str) {
-    alarm.split_once("; fix: ").unwrap_or((alarm, ""))
+/// The most severe alarm that stops a migration.
+pub(crate) fn alarm_wait(alarms: &[Alarm]) -> Option<Wait> {
+    let alarm = alarms.iter().find(|alarm| alarm.stops_migration())?;
+    Some(Wait::new("an operator to resolve an alarm", alarm.headline(), &alarm.fix.text))
 }
 
 impl Running {
@@ -30,7 +32,7 @@ impl Running {
         let armed = self.armed_for(stage.as_ref());
         let mut waiting_for = self.interventions();
         let unblock = waiting_for.first().filter(|wait| wait.who == OPERATOR).map(|wait| wait.fix.clone());
-        waiting_for.extend(self.alarm_wait(status));
+        waiting_for.extend(alarm_wait(&status.alarm_details));
         waiting_for.extend(self.admission_wait());
         let mut action = stage.as_ref().map_or("complete the migration".to_owned(), describe);
         let mut command = format!("towpath status {family} --watch");
@@ -143,51 +145,16 @@ impl Running {
         waits
     }
 
-    /// The first alarm. The alarm of a group that has stopped until its cutover does not count, because the
-    /// cutover is its fix.
-    pub(crate) fn alarm_wait(&self, status: &FamilyStatus) -> Option<Wait> {
-        let unmoved = status
-            .groups
-            .iter()
-            .filter(|it| !it.alarms.is_empty() && it.record.state == GroupState::OnSource);
-        let ended_by_cutover: BTreeSet<String> = unmoved
-            .map(|it| &it.record.group)
-            .filter_map(|group| Some(format!("{group}: {}", self.movers.get(group)?.stopped_alarm()?)))
-            .collect();
-        // No operator can resolve these, and a group that has been redeployed must not wait for their end.
-        let mut ignored = self.link.parted_alarms(status.offsets.as_ref());
-        ignored.extend(self.producers.reorder_alarms());
-        // The denied client may be a monitor. If it is an application, no move makes its failure worse.
-        ignored.extend(self.link.other_topics.lookup_alarms());
-        // Towpath still reaches the advertised brokers, and the members that have followed the name wait for
-        // their cutover.
-        ignored.extend(self.own_address_alarms());
-        let alarm = status
-            .alarms
-            .iter()
-            .find(|alarm| !ended_by_cutover.contains(*alarm) && !ignored.contains(alarm))?;
-        let (cause, fix) = cause_and_fix(alarm);
-        let mut fix = fix.to_owned();
-        let is_incident = self.movers.iter().any(|(group, mover)| {
-            alarm.strip_prefix(&format!("{group}: ")).is_some_and(|text| mover.has_incident(text))
-        });
-        if is_incident && self.is_migrating() {
-            let first = if fix.is_empty() { "review it with the group's owners" } else { &fix };
-            fix = format!(
-                "{first}; then acknowledge it with `towpath migrate {} --resume`",
-                shell_word(&status.family)
-            );
-        }
-        Some(Wait::new("an operator to resolve an alarm", cause, fix))
-    }
-
-    fn is_migrating(&self) -> bool {
+    pub(super) fn is_migrating(&self) -> bool {
         self.link.journal.with(|recorded| recorded.migration_of(self.link.family()).is_some())
     }
 
     fn comparison_wait(&self, status: &FamilyStatus) -> Option<Wait> {
         if let Some(offsets) = status.offsets.as_ref().filter(|offsets| offsets.filling.is_some()) {
             return Some(Wait::new("the mirror", &offsets.summary, ""));
+        }
+        if let Some(transaction) = self.starvation.blocking_transaction() {
+            return Some(Wait::new("the end of a transaction", transaction, ""));
         }
         let limits = &self.link.plan.gates;
         let partitions = || status.topics.iter().flat_map(|topic| &topic.partitions);
@@ -206,7 +173,8 @@ impl Running {
         let plan = &self.link.plan;
         let mut blockers = self.blockers.lock().clone();
         // A stopped migration does not evaluate the gates, so their last results are outdated.
-        if self.is_migrating() && (self.alarm_wait(status).is_some() || !self.interventions().is_empty()) {
+        let is_stopped = status.alarm_details.iter().any(Alarm::stops_migration);
+        if self.is_migrating() && (is_stopped || !self.interventions().is_empty()) {
             blockers.clear();
         }
         let blocking = |part: Part| blockers.get(&part).cloned().unwrap_or_default();
@@ -397,15 +365,4 @@ pub(crate) fn describe(stage: &Stage) -> String {
 
 fn listed(names: &[String]) -> String {
     named(&Vec::from_iter(names.iter().map(String::as_str)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_alarm_is_split_at_its_first_fix() {
-        assert_eq!(cause_and_fix("a; b; fix: c; fix: d"), ("a; b", "c; fix: d"));
-        assert_eq!(cause_and_fix("a; b"), ("a; b", ""));
-    }
 }

@@ -8,6 +8,7 @@ use towpath_linker_base::state::Recorded;
 use towpath_linker_groups::memberless::watch_time;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::Plan;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::model::PlanFile;
 use towpath_plans::transition::LinkState;
 
@@ -15,15 +16,20 @@ use crate::family::Running;
 
 impl Running {
     /// The alarm about groups outside any plan that run on both clusters.
-    pub(crate) fn unplanned_alarm(&self) -> Option<String> {
+    pub(crate) fn unplanned_alarm(&self) -> Option<Alarm> {
         let groups = self.unplanned_on_target.lock();
-        (!groups.is_empty()).then(|| {
-            format!(
-                "groups outside the plan run on both clusters, and may process each record twice: {}; fix: add them under `groups:`, \
-                 and link the plan again",
-                named(&Vec::from_iter(groups.iter().map(String::as_str)))
-            )
-        })
+        if groups.is_empty() {
+            return None;
+        }
+        let cause = format!(
+            "groups outside the plan run on both clusters, and may process each record twice: {}",
+            named(&Vec::from_iter(groups.iter().map(String::as_str)))
+        );
+        Some(Alarm::new(
+            AlarmKind::UnplannedGroups,
+            cause,
+            "add them under `groups:`, and link the plan again",
+        ))
     }
 
     /// The groups that consume the family's topics on the source and that no plan moves, as of the latest

@@ -259,7 +259,7 @@ pub async fn fences(
 
 async fn fence_of(running: &Running, mover: &Mover) -> FenceSeen {
     let record = mover.record();
-    let mut alarms = mover.status().map(|status| status.alarms).unwrap_or_default();
+    let mut alarms: Vec<String> = mover.alarms().iter().map(|alarm| alarm.sentence()).collect();
     let at_source = match running.at_source(&record).describe_group().await {
         Ok(seen) => seen.fence.map(|member| member.member_id),
         Err(error) => {
@@ -340,7 +340,7 @@ pub(super) fn known(shared: &Shared, family: &str) -> Result<(), Refusal> {
 /// A refusal about a family that was never linked is a 404.
 pub fn unknown(shared: &Shared, family: &str, error: LinkerError) -> Refusal {
     match error {
-        LinkerError::Refused { problem, fix } if !shared.service.was_linked(family) => {
+        LinkerError::Refused { problem, fix, .. } if !shared.service.was_linked(family) => {
             Refusal::caller(StatusCode::NOT_FOUND, problem, fix)
         }
         error => error.into(),

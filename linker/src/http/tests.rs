@@ -87,7 +87,7 @@ impl Api {
 }
 
 fn done() -> CommandResult {
-    CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: "would pause".into() }))
+    CommandResult::done(Outcome::DryRun(DryRunOutcome::new("would pause")))
 }
 
 #[tokio::test]

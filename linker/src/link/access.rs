@@ -24,6 +24,7 @@ use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
@@ -308,6 +309,8 @@ pub struct Access {
     journal: Journal,
     ledger: Ledger,
     seen: Mutex<AccessSeen>,
+    /// Present while the latest comparison has failed.
+    failure: Mutex<Option<Alarm>>,
     admission: Mutex<Option<Admission>>,
     removals: Mutex<RemovalWatch>,
     /// The evidence that has not been written to the store yet.
@@ -329,6 +332,7 @@ impl Access {
             journal,
             ledger,
             seen: Mutex::default(),
+            failure: Mutex::default(),
             admission: Mutex::default(),
             removals: Mutex::default(),
             unwritten: Mutex::default(),
@@ -340,9 +344,12 @@ impl Access {
         self.seen.lock().clone()
     }
 
-    /// The alarm about copied ACLs or passwords that have disappeared from the target.
-    pub fn removal_alarm(&self) -> Option<String> {
-        self.removals.lock().alarm(self.mirror.env.elapsed())
+    /// What cannot be copied to the target, and what has disappeared from it.
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let mut alarms = Vec::from_iter(password_alarm(&self.seen.lock(), &self.sides.target.name));
+        alarms.extend(self.failure.lock().clone());
+        alarms.extend(self.removals.lock().alarm(self.mirror.env.elapsed()));
+        alarms
     }
 
     /// `None` until the ACLs and users have been copied, and while a copy fails.
@@ -383,11 +390,15 @@ impl Access {
 
     /// Compares the clusters once, and adds what the target lacks. [`Access::seen`] reports a failure.
     pub async fn sync(&self) {
-        if let Err(error) = self.follow().await {
-            let problem = error.one_line();
-            if self.seen.lock().problem.replace(problem.clone()).as_ref() != Some(&problem) {
-                tracing::warn!(family = self.plan.family, "cannot copy the source's ACLs: {problem}");
-            }
+        let Err(error) = self.follow().await else {
+            *self.failure.lock() = None;
+            return;
+        };
+        let (cause, fix) = error.message_and_fix();
+        *self.failure.lock() = Some(Alarm::new(AlarmKind::AccessNotCopied, cause, fix));
+        let problem = error.one_line();
+        if self.seen.lock().problem.replace(problem.clone()).as_ref() != Some(&problem) {
+            tracing::warn!(family = self.plan.family, "cannot copy the source's ACLs: {problem}");
         }
     }
 
@@ -436,6 +447,19 @@ impl Access {
         }
         Ok(())
     }
+}
+
+/// The alarm about users that cannot connect to the cluster `target`.
+pub(crate) fn password_alarm(seen: &AccessSeen, target: &str) -> Option<Alarm> {
+    if seen.without_password.is_empty() {
+        return None;
+    }
+    let cause = format!("no password on the target: {}", seen.without_password.join(", "));
+    let fix = format!(
+        "add their passwords under clusters.{target}.users in the service configuration (passwords cannot be read from a \
+         cluster), or set them with kafka-configs.sh"
+    );
+    Some(Alarm::new(AlarmKind::AccessNotCopied, cause, fix).named("passwords"))
 }
 
 /// Whether a group of the family has not moved, by the journal.

@@ -13,11 +13,12 @@ use futures::future::try_join_all;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use towpath_api::{Difference, Halt};
+use towpath_api::Difference;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::replicator::{CopiedLog, Direction, Replicator};
+use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, Placed, SourceTopic};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::Resource;
 use towpath_plans::start::Omitted;
 use towpath_plans::transition::ProducersMove;
@@ -81,8 +82,8 @@ pub struct Follow {
     /// The journal's record of the producers, if they have ever moved.
     pub(super) moved: Mutex<Option<ProducersMove>>,
     differences: Mutex<BTreeSet<Difference>>,
-    /// What kept topics from being mirrored at the last comparison.
-    problems: Mutex<Vec<String>>,
+    /// What kept each topic from being mirrored at the last comparison that observed it.
+    alarms: Mutex<BTreeMap<String, Alarm>>,
     /// Source topic IDs as first seen by this link.
     identities: Mutex<BTreeMap<String, Uuid>>,
     /// Locked during a comparison, so that the mirror does not change its direction meanwhile.
@@ -92,6 +93,18 @@ pub struct Follow {
     pub(super) source_mutations: Mutations,
     rejected_changes: Rejections<TopicChange>,
     pub(super) retention: RetentionWatch,
+}
+
+/// What keeps one topic from being mirrored.
+pub(super) struct TopicProblem {
+    topic: String,
+    error: LinkerError,
+}
+
+impl TopicProblem {
+    pub(super) fn new(topic: &str, error: LinkerError) -> TopicProblem {
+        TopicProblem { topic: topic.to_owned(), error }
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +124,7 @@ impl Follow {
             lister: Arc::default(),
             moved: Mutex::new(moved),
             differences: Mutex::default(),
-            problems: Mutex::default(),
+            alarms: Mutex::default(),
             identities: Mutex::default(),
             comparing: tokio::sync::Mutex::default(),
             gone_since: GoneSince::default(),
@@ -142,12 +155,11 @@ impl Follow {
         self.differences.lock().iter().cloned().collect()
     }
 
-    /// What kept topics from being mirrored at the last comparison, and the configs that endanger records,
-    /// each with its fix.
-    pub fn problems(&self) -> Vec<String> {
-        let mut problems = self.problems.lock().clone();
-        problems.extend(self.retention.problems(self.mirror.env.elapsed()).iter().map(LinkerError::one_line));
-        problems
+    /// What keeps topics from being mirrored, and the configs that endanger records.
+    pub(super) fn alarms(&self) -> Vec<Alarm> {
+        let mut alarms: Vec<Alarm> = self.alarms.lock().values().cloned().collect();
+        alarms.extend(self.retention.alarms(self.mirror.env.elapsed()));
+        alarms
     }
 
     /// The source's topic IDs by name, as of the last comparison.
@@ -226,7 +238,7 @@ impl Follow {
             .filter(|(name, topic)| topic.error.is_none() && self.selection.selects(name, topic))
             .collect();
         self.check_gone(&source).await;
-        let mut problems: Vec<LinkerError> = self.check_missing(&source).into_iter().collect();
+        let mut problems: Vec<TopicProblem> = self.check_missing(&source).into_iter().collect();
         let mut found = BTreeSet::new();
         let mut target = self.target_topics(&selected).await?;
         let mut adopted = BTreeSet::new();
@@ -242,7 +254,7 @@ impl Follow {
                 }
                 kept => {
                     selected.remove(&name);
-                    problems.push(kept.err().unwrap_or(foreign));
+                    problems.push(TopicProblem::new(&name, kept.err().unwrap_or(foreign)));
                 }
             }
         }
@@ -253,7 +265,7 @@ impl Follow {
             }
             if let Err(error) = self.ensure_topic(name, topic, target.topics.get(name), &mut found).await {
                 selected.remove(name);
-                problems.push(error);
+                problems.push(TopicProblem::new(name, error));
             }
         }
         problems.extend(
@@ -290,7 +302,7 @@ impl Follow {
                 );
             }
         }
-        self.set_findings(found, problems)
+        self.set_findings(found, problems, &source)
     }
 
     /// Stores the differences, and the problems that prevent mirroring.
@@ -300,11 +312,12 @@ impl Follow {
     pub(super) fn set_findings(
         &self,
         found: BTreeSet<Difference>,
-        problems: Vec<LinkerError>,
+        problems: Vec<TopicProblem>,
+        source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
         *self.differences.lock() = found;
-        *self.problems.lock() = problems.iter().map(LinkerError::one_line).collect();
-        problems.into_iter().next().map_or(Ok(()), Err)
+        update_alarms(&mut self.alarms.lock(), &problems, source);
+        problems.into_iter().next().map_or(Ok(()), |problem| Err(problem.error))
     }
 
     /// The address must still lead to the cluster that the link was made for.
@@ -388,17 +401,18 @@ impl Follow {
         Ok(found)
     }
 
-    fn check_missing(&self, source: &ClusterMetadata) -> Option<LinkerError> {
+    fn check_missing(&self, source: &ClusterMetadata) -> Option<TopicProblem> {
         let known = self.mirrored();
         let is_missing = |name: &&String| {
             SourceTopic::of(Uuid::nil(), source.topics.get(*name)) == SourceTopic::Deleted
                 && !known.contains(*name)
         };
         let missing = self.selection.names.iter().find(is_missing)?;
-        Some(LinkerError::refused(
+        let error = LinkerError::refused(
             format!("the source has no topic {missing}"),
             "correct `topics:` in the plan, or create the topic",
-        ))
+        );
+        Some(TopicProblem::new(missing, error))
     }
 
     fn is_recreated(&self, name: &str, topic: &TopicMetadata) -> bool {
@@ -688,15 +702,12 @@ impl Follow {
         let mut replicator = Replicator::new(id, mirrored, self.mirror.direction(), held);
         replicator.start = self.start_of(&replicator.id, mirrored);
         if !mirrored.is_nil() && !topic_id.is_nil() && mirrored != topic_id {
-            replicator.halt(Halt {
-                reason: format!(
-                    "topic {} was deleted and re-created on the source: its id is {topic_id}, but the mirror was \
-                     created from id {mirrored}",
-                    replicator.id.topic
-                ),
-                fix: RECREATED_FIX.into(),
-                since_ms: self.mirror.env.now_ms(),
-            });
+            let reason = format!(
+                "topic {} was deleted and re-created on the source: its id is {topic_id}, but the mirror was \
+                 created from id {mirrored}",
+                replicator.id.topic
+            );
+            self.mirror.halt_permanently(&replicator, HaltKind::TopicRecreated, reason);
         }
         replicator
     }
@@ -898,17 +909,50 @@ const STARTS_AT_ONCE: usize = 32;
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 /// Prefix of Towpath's own configs.
 pub(super) const OWN_CONFIGS: &str = "towpath.";
-pub(super) const RECREATED_FIX: &str = "if this was intended, run `towpath cancel FAMILY`, delete the target topic and link again; otherwise decide which \
-     records to keep before producers write again";
 
 /// A producer on the target would map its keys to other partitions, and the producer cutover would extend the
 /// source for good.
-fn extra_partitions(name: &str, source: &TopicMetadata, target: &TopicMetadata) -> Option<LinkerError> {
+fn extra_partitions(name: &str, source: &TopicMetadata, target: &TopicMetadata) -> Option<TopicProblem> {
     let (on_source, on_target) = (source.partitions.len(), target.partitions.len());
     (on_target > on_source).then(|| {
-        LinkerError::refused(
+        let error = LinkerError::refused(
             format!("topic {name} has {on_target} partitions on the target, but {on_source} on the source, so keys would change their partitions"),
             "if that is intended, add the partitions on the source too; otherwise cancel the link, delete the topic on the target, and link again",
-        )
+        );
+        TopicProblem::new(name, error)
     })
+}
+
+/// Gives each topic the alarm of its first problem. A topic that the source has not described was not compared,
+/// and keeps its alarm.
+fn update_alarms(alarms: &mut BTreeMap<String, Alarm>, problems: &[TopicProblem], source: &ClusterMetadata) {
+    alarms.retain(|name, _| {
+        let error = source.topics.get(name).and_then(|topic| topic.error);
+        error.is_some_and(|error| error != UNKNOWN)
+    });
+    for TopicProblem { topic, error } in problems.iter().rev() {
+        let (cause, fix) = error.message_and_fix();
+        alarms.insert(topic.clone(), Alarm::new(AlarmKind::TopicSync, cause, fix).of_topic(topic));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_keeps_its_alarm_while_the_source_does_not_describe_it() {
+        let source = |error| {
+            let topic =
+                TopicMetadata { topic_id: Uuid::nil(), internal: false, error, partitions: Vec::new() };
+            ClusterMetadata { topics: [("views".to_owned(), topic)].into(), ..ClusterMetadata::default() }
+        };
+        let mut alarms = BTreeMap::new();
+        let problem = TopicProblem::new("views", LinkerError::refused("rejected", "allow it"));
+        update_alarms(&mut alarms, &[problem], &source(None));
+        update_alarms(&mut alarms, &[], &source(Some(ResponseError::LeaderNotAvailable)));
+        assert_eq!(alarms["views"].to_string(), "rejected; fix: allow it");
+        update_alarms(&mut alarms, &[], &source(None));
+        assert!(alarms.is_empty());
+    }
 }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_api::Difference;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::gates::shell_word;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{ConfigChange, create_partitions, describe_topic_configs};
 use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
-use super::follow::{Follow, Selected};
+use super::follow::{Follow, Selected, TopicProblem};
 use super::retention::deletes_more;
 use super::settings::{Configs, suspended, unclean_elections, wanted_back};
 
@@ -38,21 +39,22 @@ impl Follow {
         self.check_source(&source)?;
         let mut selected: Selected<'_> =
             source.topics.iter().filter(|(_, topic)| topic.error.is_none()).collect();
-        let mut problems: Vec<LinkerError> =
-            names.iter().filter(|name| !selected.contains_key(name)).map(|name| gone(name)).collect();
+        let missing = names.iter().filter(|name| !selected.contains_key(name));
+        let mut problems: Vec<TopicProblem> = missing.map(|name| gone(&self.mirror.link, name)).collect();
         let target = self.target_topics(&selected).await?;
         for (name, foreign) in self.foreign(&selected, &target).await? {
             selected.remove(&name);
-            problems.push(foreign);
+            problems.push(TopicProblem::new(&name, foreign));
         }
         self.place(&selected).await?;
         let mut found = BTreeSet::new();
         self.compare_replicas(&selected, &target, &mut found);
         for (name, topic) in &selected {
             self.extend_source(name, topic, &target, &mut found).await;
-            if is_both_ways {
-                problems
-                    .extend(self.ensure_topic(name, topic, target.topics.get(*name), &mut found).await.err());
+            if is_both_ways
+                && let Err(error) = self.ensure_topic(name, topic, target.topics.get(*name), &mut found).await
+            {
+                problems.push(TopicProblem::new(name, error));
             }
         }
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
@@ -62,7 +64,7 @@ impl Follow {
                 self.delete_at_source(&moved, &mut found, &mut problems).await?;
             }
         }
-        self.set_findings(found, problems)
+        self.set_findings(found, problems, &source)
     }
 
     /// Adds the partitions that were added on the target to the source, so that their records can be written
@@ -163,7 +165,8 @@ impl Follow {
                 self.retention.observe(name, source, target, is_copied_back, self.mirror.env.elapsed());
             }
         }
-        self.retention.problems(self.mirror.env.elapsed())
+        let alarms = self.retention.alarms(self.mirror.env.elapsed());
+        alarms.into_iter().map(|alarm| LinkerError::refused(alarm.cause, alarm.fix.text)).collect()
     }
 
     /// The settings in which the sides differ now, and which the source keeps when producers have moved.
@@ -200,7 +203,7 @@ impl Follow {
         &self,
         moved: &ProducersMove,
         found: &mut BTreeSet<Difference>,
-        problems: &mut Vec<LinkerError>,
+        problems: &mut Vec<TopicProblem>,
     ) -> Result<(), LinkerError> {
         let ends = self.mirror.partitions().into_iter().map(|placed| {
             let TopicPartition { topic, partition } = placed.replicator.id.clone();
@@ -231,7 +234,9 @@ impl Follow {
                 Some(_) => {}
             }
         }
-        problems.extend(self.delete_at(Side::Source, due).await?.into_iter().map(|(_, refused)| refused));
+        for (id, error) in self.delete_at(Side::Source, due).await? {
+            problems.push(TopicProblem::new(&id.topic, error));
+        }
         Ok(())
     }
 }
@@ -240,13 +245,17 @@ pub(super) fn setting(topic: &str, key: &str) -> String {
     format!("{topic} {key}")
 }
 
-fn gone(name: &str) -> LinkerError {
-    LinkerError::Answer {
+fn gone(family: &str, name: &str) -> TopicProblem {
+    let error = LinkerError::Answer {
         side: Side::Source,
         problem: format!(
             "topic {name} was deleted or is not visible; its producers write to the target and cannot be rolled back"
         ),
-        fix: "wait if the source has just started; otherwise grant the service Describe on the topic, or end the \
-             migration with `towpath complete FAMILY`".into(),
-    }
+        fix: format!(
+            "wait if the source has just started; otherwise grant the service Describe on the topic, or end the \
+             migration with `towpath complete {}`",
+            shell_word(family)
+        ),
+    };
+    TopicProblem::new(name, error)
 }

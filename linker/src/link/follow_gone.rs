@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use towpath_api::Halt;
 use towpath_linker_mirror::SourceTopic;
 use towpath_linker_mirror::replicator::HaltKind;
 use towpath_wire::client::ClusterMetadata;
 
-use super::follow::{Follow, RECREATED_FIX};
+use super::follow::Follow;
 
 /// How long a topic must be missing to count as deleted, on a source that lists others.
 const GONE_FOR: Duration = Duration::from_secs(2);
@@ -63,14 +62,13 @@ impl Follow {
             let replicator = &placed.replicator;
             let topic = &replicator.id.topic;
             let mirrored = replicator.source_topic_id();
-            let halt = |gone: &str| Halt {
-                reason: format!(
+            let halt = |kind: HaltKind, gone: &str| {
+                let reason = format!(
                     "topic {topic} was {gone} on the source while it was linked; the mirror topic keeps its records \
                      (topic id {mirrored}, up to offset {})",
                     replicator.positions().target_log_end
-                ),
-                fix: RECREATED_FIX.into(),
-                since_ms: self.mirror.env.now_ms(),
+                );
+                self.mirror.halt_permanently(replicator, kind, reason);
             };
             let found = SourceTopic::of(mirrored, source.topics.get(topic));
             if found != SourceTopic::Deleted {
@@ -79,12 +77,10 @@ impl Follow {
             match found {
                 SourceTopic::Deleted => {
                     if is_deleted(topic, self.gone_since.note_missing(topic, now), all.as_ref()) {
-                        replicator.halt_as(HaltKind::TopicDeleted, halt("deleted"));
+                        halt(HaltKind::TopicDeleted, "deleted");
                     }
                 }
-                SourceTopic::Recreated => {
-                    replicator.halt_as(HaltKind::TopicRecreated, halt("deleted and re-created"))
-                }
+                SourceTopic::Recreated => halt(HaltKind::TopicRecreated, "deleted and re-created"),
                 SourceTopic::Same if replicator.halt_kind() == Some(HaltKind::TopicDeleted) => {
                     tracing::info!(partition = %replicator.id, "the source lists the topic again, with the same id");
                     replicator.clear();

@@ -4,12 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
-use towpath_api::Halt;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::committed;
 use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::replicator::{HaltKind, Replicator};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{OffsetSpec, delete_records};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartition};
@@ -61,14 +60,10 @@ impl Follow {
         };
         if known.is_none() && self.moved.lock().as_ref().is_some_and(had_map) {
             // With a new offset map, every record would be written twice.
-            return replicator.halt(Halt {
-                reason: format!("{id}: the offset map is missing from the object store"),
-                fix: format!(
-                    "restore linker/maps/{} in the object store, and restart the service",
-                    mirror.link
-                ),
-                since_ms: mirror.env.now_ms(),
-            });
+            let reason = format!("{id}: the offset map is missing from the object store");
+            let fix =
+                format!("restore linker/maps/{} in the object store, and restart the service", mirror.link);
+            return mirror.halt_until_restart(replicator, reason, fix);
         }
         let mut start = Both { source: replicator.start, target: 0 };
         start[mirror.origin().other()] = replicator.positions().copy().start;
@@ -88,11 +83,9 @@ impl Follow {
         let mapped =
             replicator.mapping().map(|mapping| Uuid::from_bytes(mapping.lock().incarnation().target.0));
         if mapped.is_some_and(|mapped| !mapped.is_nil() && mapped != target_id) {
-            replicator.halt(Halt {
-                reason: format!("topic {} was deleted on the target while it was linked", replicator.id.topic),
-                fix: "roll back the family's groups, run `towpath cancel FAMILY`, delete the target topic, and link again".into(),
-                since_ms: self.mirror.env.now_ms(),
-            });
+            let reason =
+                format!("topic {} was deleted on the target while it was linked", replicator.id.topic);
+            self.mirror.halt_permanently(replicator, HaltKind::CopyDamaged, reason);
         }
     }
 

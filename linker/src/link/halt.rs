@@ -6,7 +6,11 @@
 use std::sync::OnceLock;
 
 use towpath_linker_base::error::LinkerError;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::{GroupMove, check_change};
+
+const FIX: &str = "report this as a bug, with the service's log; then restart the service, which resumes from the last \
+                   valid step";
 
 /// The first violation in a family, if there has been one.
 #[derive(Default)]
@@ -35,15 +39,11 @@ impl MoveHalt {
         }
     }
 
-    pub fn alarm(&self) -> Option<String> {
-        self.0.get().map(|message| halted(message).one_line())
+    pub fn alarm(&self) -> Option<Alarm> {
+        self.0.get().map(|message| Alarm::new(AlarmKind::MovesHalted, message, FIX))
     }
 }
 
 fn halted(message: &str) -> LinkerError {
-    LinkerError::refused(
-        message,
-        "report this as a bug, with the service's log; then restart the service, which resumes from the last \
-         valid step",
-    )
+    LinkerError::refused(message, FIX)
 }

@@ -19,6 +19,7 @@ use towpath_linker_base::cluster::{Cluster, offsets};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::text::named;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix};
 use towpath_plans::discovery::{
     MirrorMakerFacts, OffsetKeys, copied_topics, is_named_like_mirror_offsets, is_named_like_offsets,
     mirror_maker,
@@ -64,8 +65,8 @@ pub struct MirrorMakers {
     on_target: BTreeMap<String, BTreeSet<String>>,
     /// Whether the target may have offsets topics that the service may not describe.
     target_hides_topics: bool,
-    /// Whether an offsets topic of the target could not be read.
-    target_read_failed: bool,
+    /// The target's offsets topics that could not be read.
+    unreadable_on_target: Vec<String>,
 }
 
 impl MirrorMakers {
@@ -98,7 +99,9 @@ impl MirrorMakers {
         let since_ms = target.client.env().now_ms() - ACTIVE_MS;
         for &name in on_target.iter().filter(|name| is_named_like_offsets(name)) {
             let recent = sample_keys(&target, Side::Target, name, Some(since_ms)).await;
-            seen.target_read_failed |= recent.is_err();
+            if recent.is_err() {
+                seen.unreadable_on_target.push(name.to_owned());
+            }
             let may_be_flow = recent.is_err() || is_named_like_mirror_offsets(name);
             let keys = OffsetKeys::from([(name.to_owned(), recent.unwrap_or_default())]);
             let written = copied_topics(&on_both, &keys).remove(name).unwrap_or_default();
@@ -114,14 +117,16 @@ impl MirrorMakers {
 
     /// The flows that are known to duplicate records of the plan's topics. `is_mirrored` says whether any
     /// plan mirrors a topic.
-    pub fn duplicating(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<LinkerError> {
+    pub fn duplicating(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<Alarm> {
         let missing = self.on_source.missing_offsets(plan).into_iter();
-        let mut problems = Vec::from_iter(missing.map(|it| LinkerError::refused(it.message, it.fix)));
+        let mut problems =
+            Vec::from_iter(missing.map(|it| flow_alarm(&it.offsets_topic, it.message, it.fix)));
         for (offsets, written) in self.on_target.iter().filter(|(offsets, _)| !is_mirrored(offsets)) {
             let written =
                 Vec::from_iter(written.iter().map(String::as_str).filter(|topic| plan.mirrors(topic)));
             if !written.is_empty() {
-                problems.push(LinkerError::refused(
+                problems.push(flow_alarm(
+                    &flow_on_target(offsets),
                     format!(
                         "MirrorMaker 2 has written {} on the target in the last {} minutes ({offsets}), so these topics get records \
                          twice, or in an endless loop",
@@ -138,13 +143,14 @@ impl MirrorMakers {
     }
 
     /// The flows that may do so, as far as the service can see.
-    pub fn suspected(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<LinkerError> {
+    pub fn suspected(&self, plan: &Plan, is_mirrored: impl Fn(&str) -> bool) -> Vec<Alarm> {
         let mut problems = Vec::new();
         if plan.topics.is_empty() {
             return problems;
         }
         for offsets in self.unreadable.iter().filter(|offsets| !plan.accounts_for(offsets)) {
-            problems.push(LinkerError::refused(
+            problems.push(flow_alarm(
+                offsets,
                 format!(
                     "{offsets} cannot be read on the source, so MirrorMaker 2 may write topics of this plan, and would copy every \
                      record again on the target"
@@ -157,7 +163,8 @@ impl MirrorMakers {
         for alias in self.on_source.destinations.iter().filter(|_| may_reach_target) {
             let syncs = syncs_topic(alias);
             if !plan.accounts_for(&syncs) {
-                problems.push(LinkerError::refused(
+                problems.push(flow_alarm(
+                    &syncs,
                     format!(
                         "MirrorMaker 2 copies topics of the source to {alias}; if that is the target, and the flow includes a topic \
                          of this plan, its records are copied in an endless loop"
@@ -168,6 +175,20 @@ impl MirrorMakers {
         }
         problems
     }
+
+    /// Whether `earlier` is about a flow into the target whose offsets topic could not be read this time.
+    pub fn could_not_read(&self, earlier: &Alarm) -> bool {
+        self.unreadable_on_target.iter().any(|offsets| earlier.subject.name == Some(flow_on_target(offsets)))
+    }
+}
+
+fn flow_on_target(offsets_topic: &str) -> String {
+    format!("{offsets_topic} on the target")
+}
+
+/// `flow` is the internal topic of MirrorMaker 2 that identifies the flow.
+fn flow_alarm(flow: &str, cause: String, fix: impl Into<Fix>) -> Alarm {
+    Alarm::new(AlarmKind::OtherReplicator, cause, fix).named(flow)
 }
 
 /// The latest observation, so that a command with many plans does not sample the offsets for each plan.
@@ -226,7 +247,8 @@ impl RecentMirrorMakers {
         let target = Listed { client: &target.client, topics: &listings.target.partition_counts };
         let flows = Arc::new(MirrorMakers::observe(source, target).await);
         // The user may grant a missing permission, and repeat the command at once.
-        if flows.unreadable.is_empty() && !flows.target_read_failed && !flows.target_hides_topics {
+        if flows.unreadable.is_empty() && flows.unreadable_on_target.is_empty() && !flows.target_hides_topics
+        {
             *self.0.lock() = Some(Observation { at: now, scope, flows: flows.clone() });
         }
         flows

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod admission;
 pub mod adopt;
+pub(crate) mod alarms;
 pub mod create;
 mod durability;
 pub mod follow;
@@ -11,6 +12,7 @@ mod follow_back;
 mod follow_gone;
 pub mod follow_maps;
 pub mod halt;
+mod halted_partitions;
 pub mod lost_store;
 pub mod mirror_maker;
 mod mutations;

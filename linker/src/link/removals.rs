@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::discovery::printable;
 
-use super::retention::ALARM_MINUTES;
+const ALARM_MS: u64 = AlarmKind::AccessRemoved.lasts_ms();
 
 #[derive(Default)]
 pub(super) struct RemovalWatch {
@@ -29,16 +30,20 @@ impl RemovalWatch {
         self.missing = missing;
     }
 
-    pub fn alarm(&self, now: Duration) -> Option<String> {
+    pub fn alarm(&self, now: Duration) -> Option<Alarm> {
         let (item, at) = self.removed.as_ref()?;
-        (now < *at + Duration::from_secs(60 * ALARM_MINUTES)).then(|| {
-            format!(
-                "copied ACLs or passwords were removed from the target in the last {ALARM_MINUTES} minutes ({}), and applications \
-                 fail there until the link has restored them; fix: add them to the tool that manages the target's users \
-                 (docs/guides/kafka-target.md#topics-and-users-that-an-operator-manages); if the removal is intended, make it on \
-                 the source too",
-                printable(item)
-            )
-        })
+        if now >= *at + Duration::from_millis(ALARM_MS) {
+            return None;
+        }
+        let cause = format!(
+            "copied ACLs or passwords were removed from the target in the last {} minutes ({}), and applications fail there \
+             until the link has restored them",
+            ALARM_MS / 60_000,
+            printable(item)
+        );
+        let fix = "add them to the tool that manages the target's users \
+                   (docs/guides/kafka-target.md#topics-and-users-that-an-operator-manages); if the removal is intended, make it \
+                   on the source too";
+        Some(Alarm::new(AlarmKind::AccessRemoved, cause, fix))
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use towpath_linker_base::error::LinkerError;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_wire::client::admin::ConfigSource;
 
 use super::settings::{Configs, value};
@@ -26,7 +26,8 @@ const WATCHED: [&str; 7] = [
 ];
 /// The link restores an override within seconds, so the alarm must last until the operator's next
 /// reconciliation.
-pub(super) const ALARM_MINUTES: u64 = 5;
+const ALARM_MS: u64 = AlarmKind::RetentionChanged.lasts_ms();
+const ALARM_MINUTES: u64 = ALARM_MS / 60_000;
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;
 
@@ -131,53 +132,59 @@ impl RetentionWatch {
         removed
     }
 
-    pub fn problems(&self, now: Duration) -> Vec<LinkerError> {
+    pub fn alarms(&self, now: Duration) -> Vec<Alarm> {
         let topics = self.topics.lock();
-        let mut problems = Vec::new();
+        let mut alarms = Vec::new();
         for (topic, configs) in topics.iter() {
             for (key, watched) in configs {
                 if let Some(finding) = &watched.finding
-                    && now < finding.last_seen + Duration::from_secs(60 * ALARM_MINUTES)
-                    && problems.len() < REPORTED_MAX
+                    && finding.is_active(now)
+                    && alarms.len() < REPORTED_MAX
                 {
-                    problems.push(finding.problem(topic, key));
+                    alarms.push(finding.alarm(topic, key));
                 }
             }
         }
-        problems
+        alarms
     }
 }
 
 impl Finding {
-    fn problem(&self, topic: &str, key: &str) -> LinkerError {
+    /// The link does not restore a changed override, so only a later comparison ends that finding.
+    fn is_active(&self, now: Duration) -> bool {
+        self.cause == Cause::Changed || now < self.last_seen + Duration::from_millis(ALARM_MS)
+    }
+
+    fn alarm(&self, topic: &str, key: &str) -> Alarm {
         let Finding { on_source, on_target, .. } = self;
         let if_intended = format!("if the change is intended, set {key}={on_target} on both clusters");
         let in_tool = format!(
             "set {key}={on_source} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give MirrorMaker 2 \
              sync.topic.configs.enabled=false; {if_intended}"
         );
-        match self.cause {
-            Cause::Removed => LinkerError::refused(
+        let (cause, fix) = match self.cause {
+            Cause::Removed => (
                 format!(
                     "{key}={on_source} was removed from {topic} on the target in the last {ALARM_MINUTES} minutes, and \
                      the default {on_target} can delete or reject records that the source keeps"
                 ),
                 in_tool,
             ),
-            Cause::Overwritten => LinkerError::refused(
+            Cause::Overwritten => (
                 format!(
                     "{key}={on_target} was set for {topic} on the target in the last {ALARM_MINUTES} minutes, and can delete records \
                      that the source keeps"
                 ),
                 in_tool,
             ),
-            Cause::Changed => LinkerError::refused(
+            Cause::Changed => (
                 format!(
                     "with {key}={on_target}, the target deletes records of {topic} that the source keeps"
                 ),
                 format!("set {key}={on_source} on the target; {if_intended}"),
             ),
-        }
+        };
+        Alarm::new(AlarmKind::RetentionChanged, cause, fix).of_topic(topic).named(key)
     }
 }
 
@@ -225,8 +232,19 @@ mod tests {
             for (source, target) in polls {
                 watch.observe("views", &kept(source), &kept(target), |_| false, Duration::ZERO);
             }
-            assert_eq!(watch.problems(Duration::ZERO).len(), alarms, "{polls:?}");
+            assert_eq!(watch.alarms(Duration::ZERO).len(), alarms, "{polls:?}");
         }
+    }
+
+    #[test]
+    fn the_alarm_about_a_changed_override_lasts_until_a_comparison_ends_it() {
+        let kept = |ms| configs("delete", "retention.ms", ms, ConfigSource::Resource);
+        let watch = RetentionWatch::default();
+        let later = Duration::from_secs(3_600);
+        watch.observe("views", &kept("-1"), &kept("9"), |_| true, Duration::ZERO);
+        assert_eq!(watch.alarms(later).len(), 1);
+        watch.observe("views", &kept("-1"), &kept("-1"), |_| true, later);
+        assert!(watch.alarms(later).is_empty());
     }
 
     #[test]
@@ -239,7 +257,7 @@ mod tests {
         {
             let now = Duration::from_secs(second);
             watch.observe("views", &source, target, |_| false, now);
-            assert_eq!(watch.problems(now).len(), alarms, "at {second} s");
+            assert_eq!(watch.alarms(now).len(), alarms, "at {second} s");
         }
     }
 }

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_acl::{Operation, ResourceType};
 use towpath_plans::Plan;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::gates::{Permission, Resource, Right, rights};
 use towpath_wire::client::{Client, ClientConfig, ManagedService};
@@ -71,10 +72,25 @@ impl CheckedPermission {
         !self.permission.granted
     }
 
-    /// What is missing and why it is needed, then the command that grants it.
-    pub fn sentence(&self) -> String {
+    /// What is missing and why it is needed, with the command that grants it. The subject omits the
+    /// operations, because an administrator may grant them one by one.
+    pub fn alarm(&self) -> Alarm {
         let Permission { what, grant, .. } = &self.permission;
-        format!("{} lacks {what} ({}); fix: {grant}", self.principal, self.right.purpose)
+        let Right { side, resource, purpose, .. } = &self.right;
+        let cause = format!("{} lacks {what} ({purpose})", self.principal);
+        let stops_copying =
+            self.right.is_on_topics() && (self.stops_link() || self.right.is_for_write_back());
+        let kind = if stops_copying { AlarmKind::MirrorDenied } else { AlarmKind::MissingPermission };
+        let alarm = Alarm::new(kind, cause, grant.as_str());
+        let name = format!("{} on the {side}: {purpose}", self.principal);
+        match resource {
+            Resource::Topic(topic) => alarm.of_topic(topic).named(name),
+            Resource::TopicPrefix(prefix) | Resource::TransactionalIdPrefix(prefix) => {
+                alarm.named(format!("{name} ({prefix}*)"))
+            }
+            Resource::Group(id) | Resource::TransactionalId(id) => alarm.named(format!("{name} ({id})")),
+            Resource::Cluster => alarm.named(name),
+        }
     }
 }
 
@@ -205,23 +221,39 @@ pub struct Rights {
     plan: Arc<Plan>,
     mirror: Arc<Mirror>,
     missing: Mutex<Vec<CheckedPermission>>,
-    forwarding_alarm: Mutex<Option<String>>,
+    /// The part of `missing` that the bundled broker checks. It stays while that check fails.
+    missing_for_forwarding: Mutex<Vec<CheckedPermission>>,
+    /// Present if forwarded groups bypassed the source's ACLs at the last check. Either authorizer can change
+    /// after `link`.
+    forwarding_alarm: Mutex<Option<Alarm>>,
 }
 
 impl Rights {
     pub fn new(plan: Arc<Plan>, mirror: Arc<Mirror>) -> Rights {
-        Rights { plan, mirror, missing: Mutex::default(), forwarding_alarm: Mutex::default() }
+        Rights {
+            plan,
+            mirror,
+            missing: Mutex::default(),
+            missing_for_forwarding: Mutex::default(),
+            forwarding_alarm: Mutex::default(),
+        }
     }
 
-    /// The permissions that were missing at the last check, each with its missing operations.
-    pub fn missing(&self) -> Vec<CheckedPermission> {
-        self.missing.lock().clone()
+    /// The permissions that were missing at the last check, each with its missing operations. The permission to
+    /// write back is omitted until the producers have moved; the gate of their cutover names it.
+    pub fn missing_now(&self) -> Vec<CheckedPermission> {
+        let is_written_back = self.mirror.origin() == Side::Target;
+        let mut missing = self.missing.lock().clone();
+        missing.retain(|checked| is_written_back || !checked.right.is_for_write_back());
+        missing
     }
 
-    /// Present if forwarded groups bypassed the source's ACLs at the last check. Either authorizer can change
-    /// after `link`.
-    pub fn forwarding_alarm(&self) -> Option<String> {
-        self.forwarding_alarm.lock().clone()
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let missing = self.missing_now();
+        let required = missing.iter().filter(|checked| checked.right.is_required());
+        let mut alarms: Vec<Alarm> = required.map(CheckedPermission::alarm).collect();
+        alarms.extend(self.forwarding_alarm.lock().clone());
+        alarms
     }
 
     /// Checks periodically until `stop`, and soon after the source rejects a request.
@@ -261,13 +293,23 @@ impl Rights {
     /// A cluster does not respond; the result of the last check stays.
     pub async fn check(&self) -> Result<(), LinkerError> {
         let is_written_back = self.mirror.origin() == Side::Target;
-        let now = PermissionCheck::of(&self.plan, &self.mirror).missing_for_status(is_written_back).await?;
-        let before = std::mem::replace(&mut *self.missing.lock(), now.clone());
         let link = &self.mirror.link;
+        let check = PermissionCheck::of(&self.plan, &self.mirror);
+        let mut now = check.missing_for_status(is_written_back).await?;
+        // The broker's connection to the source does not affect mirroring, so its failure must not hide the
+        // other results.
+        match check.missing_for_forwarding(is_written_back).await {
+            Ok(missing) => *self.missing_for_forwarding.lock() = missing,
+            Err(error) => {
+                tracing::info!(%link, error = error.one_line(), "cannot check the permissions for forwarding");
+            }
+        }
+        now.extend(self.missing_for_forwarding.lock().clone());
+        let before = std::mem::replace(&mut *self.missing.lock(), now.clone());
         for evaluated in
             now.iter().filter(|evaluated| evaluated.right.is_required() && !before.contains(evaluated))
         {
-            tracing::warn!(%link, "{}", evaluated.sentence());
+            tracing::warn!(%link, "{}", evaluated.alarm());
         }
         for evaluated in before.iter().filter(|evaluated| !now.contains(evaluated)) {
             let what = &evaluated.permission.what;
@@ -277,8 +319,10 @@ impl Rights {
             let forwarding =
                 secure_group_forwarding(&self.mirror.source, &self.mirror.target).boxed().await?;
             let obstacle = forwarding.obstacle().filter(|_| forwarding == GroupForwarding::NoAuthorizer);
-            *self.forwarding_alarm.lock() = obstacle
-                .map(|it| format!("a group has `redeploy: rolling`, but {}; fix: {}", it.reason, it.fix));
+            *self.forwarding_alarm.lock() = obstacle.map(|obstacle| {
+                let cause = format!("a group has `redeploy: rolling`, but {}", obstacle.reason);
+                Alarm::new(AlarmKind::Forwarding, cause, obstacle.fix).named("authorizer")
+            });
         }
         Ok(())
     }
@@ -309,10 +353,21 @@ mod tests {
         let evaluated =
             CheckedPermission::new(right(), ["Read".to_owned()].into(), &source, principal(&source));
         assert_eq!(
-            evaluated.sentence(),
+            evaluated.alarm().to_string(),
             "User:towpath lacks Read on topic views at the source (mirror and compare); fix: kafka-acls.sh \
              --bootstrap-server legacy:9092 --add --allow-principal 'User:towpath' --operation Read --topic 'views'"
         );
         assert!(evaluated.stops_link());
+    }
+
+    #[test]
+    fn the_alarm_names_the_topic_and_outlasts_the_grant_of_one_operation() {
+        let source = ClientConfig::plaintext("legacy:9092");
+        let alarm = |operations: &[&str]| {
+            let missing = operations.iter().map(|operation| (*operation).to_owned()).collect();
+            CheckedPermission::new(right(), missing, &source, principal(&source)).alarm()
+        };
+        assert_eq!(alarm(&["Describe", "Read"]).key(), alarm(&["Read"]).key());
+        assert_eq!(alarm(&["Read"]).subject.topic.as_deref(), Some("views"));
     }
 }

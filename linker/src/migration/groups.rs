@@ -128,9 +128,9 @@ impl<'a> ArmedGroups<'a> {
             }
             // Each attempt pauses the producers, and no redeploy will change its result.
             if names.is_empty() && unit.undone >= UNDONE_MAX {
-                let CommandResult { exit_code, problem, .. } = result;
+                let CommandResult { exit_code, problem, overrides, .. } = result;
                 self.armed_move.results.lock().halted =
-                    Some(CommandResult { exit_code, problem, outcome: None });
+                    Some(CommandResult { exit_code, problem, overrides, outcome: None });
                 return false;
             }
             let next = match unit.undone {
@@ -287,7 +287,7 @@ impl<'a> ArmedGroups<'a> {
         self.report(unit, name, Subject::Gates, &format!("{state} {kind}"), &format!("{state}: {sentence}"));
         // `migrate` takes no override, so a fix that offers one must name the command that does.
         let scope = if self.is_joint() { "--producers".to_owned() } else { shell_option("--group", name) };
-        for wait in waits.iter_mut().filter(|wait| self.is_migration() && wait.fix.contains("--accept")) {
+        for wait in waits.iter_mut().filter(|wait| self.is_migration() && !wait.overrides.is_empty()) {
             wait.fix += &format!(
                 " (overrides are options of `towpath cutover {} {scope}`)",
                 self.armed_move.armed.family

@@ -351,7 +351,12 @@ impl ArmedMove {
         let verb = if self.armed.migration.is_some() { "migration".to_owned() } else { self.armed.command() };
         let result = |exit_code, message: String| {
             let fix = format!("check `towpath status {family}`; to arm the {verb} again, repeat the command");
-            CommandResult { exit_code, problem: Some(Problem::new(message, fix)), outcome: None }
+            CommandResult {
+                exit_code,
+                problem: Some(Problem::new(message, fix)),
+                overrides: Vec::new(),
+                outcome: None,
+            }
         };
         let aborted = self.operation.aborted().borrow().clone();
         if let Some(reason) = aborted.or_else(|| self.recorded(|armed| armed.overruled.clone()).flatten()) {

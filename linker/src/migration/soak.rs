@@ -130,7 +130,12 @@ impl Waves {
             let fixes: Vec<String> = fixes.into_iter().chain(problem.fixes).collect();
             Problem::new(problem.message, fixes.join("; "))
         });
-        CommandResult { exit_code, problem, outcome: Some(SoakFailure { before_wave: next + 1, gates }) }
+        CommandResult {
+            exit_code,
+            problem,
+            overrides: Vec::new(),
+            outcome: Some(SoakFailure { before_wave: next + 1, gates }),
+        }
     }
 
     /// The result of a command that stops between two waves: what has moved, and how to continue or roll

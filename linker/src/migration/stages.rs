@@ -10,7 +10,9 @@ use towpath_api::{Request, Wait, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::state::{Entry, Migration, Part};
+use towpath_linker_base::text::without_numbers;
 use towpath_plans::Side;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{Verdict, shell_option, shell_word};
 use towpath_plans::migration::Stage;
 use towpath_plans::transition::MoveKind;
@@ -21,7 +23,6 @@ use super::{ArmedMove, TICK};
 use crate::family::Running;
 use crate::family::next_step::describe;
 use crate::status;
-use crate::supervisor::alarms::without_numbers;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Each comparison records its verdict in the evidence, so the delay between two of them doubles up to this
@@ -221,18 +222,19 @@ impl ArmedMove {
                 && !it.request.dry_run
                 && (it.verb.ends_with("rollback") || it.verb.starts_with("drill-"))
         });
-        let status = status::family(running);
         // After a restart, a group's alarms are known only once the group has been polled.
-        let is_polled =
-            status.groups.iter().all(|group| group.observed_ms > 0 || group.record.state.is_over());
-        !opposing.contains(&true) && is_polled && running.alarm_wait(&status).is_none()
+        let is_polled = running.movers.values().all(|mover| {
+            mover.record().state.is_over() || mover.status().is_some_and(|status| status.observed_ms > 0)
+        });
+        !opposing.contains(&true) && is_polled && !running.alarms().iter().any(Alarm::stops_migration)
     }
 
     async fn pause(&self, why: &str) {
         let (id, why) = (self.armed.id.clone(), why.replace('\n', "; "));
         let _guard = self.migrations.locks.acquire(&id).await;
         let sentence = format!("{id} has paused itself: {why}");
-        let options = Migration { paused: Some(why), ..self.options().unwrap_or_default() };
+        let options =
+            Migration { paused: Some(why), has_paused_itself: true, ..self.options().unwrap_or_default() };
         if self.journal(Entry::Migration { id, options }).await.is_some() {
             self.note(sentence).await;
         }

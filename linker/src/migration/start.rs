@@ -91,12 +91,7 @@ impl Migrations {
         if body.paused == Some(false)
             && let Ok(running) = self.families.get(family)
         {
-            for (group, mover) in &running.movers {
-                let alarms = mover.acknowledge_incidents();
-                sentences.extend(
-                    alarms.iter().map(|alarm| format!("{actor} acknowledged an alarm of {group}: {alarm}")),
-                );
-            }
+            sentences.extend(running.acknowledge_alarms(actor));
         }
         for sentence in sentences {
             operation.step(None, &sentence);
@@ -126,5 +121,6 @@ pub(crate) fn changed_options(before: Migration, body: &MigrateBody, request: &R
         paused: body
             .paused
             .map_or(before.paused, |pauses| pauses.then(|| by.trim_end_matches(": ").to_owned())),
+        has_paused_itself: before.has_paused_itself && body.paused.is_none(),
     }
 }

@@ -10,6 +10,7 @@ use towpath_api::{GroupStatus, Request, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::route::TargetGroup;
+use towpath_plans::alarms::{Alarm, arrange};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 
@@ -202,12 +203,22 @@ impl Mover {
         on_source.into_iter().chain(self.group.target.hold_timeout_ms()).min()
     }
 
+    /// The group's active alarms, in no particular order.
+    pub fn alarms(&self) -> Vec<Alarm> {
+        self.group.alarms()
+    }
+
+    /// Ends the group's alarms about past events, and returns them.
+    pub fn acknowledge_incidents(&self) -> Vec<Alarm> {
+        self.group.findings.acknowledge()
+    }
+
     /// The group as it was last observed; `None` before the first poll.
     pub fn status(&self) -> Option<GroupStatus> {
         let mut status = self.published.borrow().status.clone()?;
         status.record = self.record();
         status.hold_timeout_ms = self.hold_timeout_ms();
-        status.alarms.splice(..0, self.group.rollout.stopped_alarm());
+        status.set_alarms(arrange(self.alarms()));
         let link = &self.group.link;
         status.armed = link.journal.with(|recorded| {
             recorded.armed_in(link.family()).find_map(|armed| armed.status_of(&status.record))

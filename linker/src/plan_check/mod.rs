@@ -45,7 +45,7 @@ use crate::family::Families;
 use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
 use crate::handles::Handles;
-use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source};
+use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source, password_alarm};
 use crate::link::admission::{Admission, usage};
 use crate::link::adopt::{Content, content, is_replaceable};
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
@@ -245,7 +245,8 @@ impl PlanChecker {
         let mut warnings = absent_groups(&source, &without_commits).await;
         warnings.extend(plan.groups.iter().filter_map(|group| survey.unsupported(&group.name)));
         warnings.extend(unplanned::warnings(&unplanned, &source.name));
-        warnings.extend(access.iter().flat_map(|access| access.seen.alarms(&target.name)));
+        let without_password = access.as_ref().and_then(|access| password_alarm(&access.seen, &target.name));
+        warnings.extend(without_password.map(|alarm| alarm.to_string()));
         if access.as_ref().is_none_or(|access| access.seen.without_password.is_empty()) {
             warnings.extend(admission.obstacle.iter().map(|it| format!("{}; fix: {}", it.reason, it.fix)));
         }
@@ -294,7 +295,7 @@ impl PlanChecker {
         if let Some(lost) = LostCutover::find(plan, &written_back, &source, &target).boxed().await? {
             warnings.push(lost.warning());
         }
-        warnings.extend(missing.iter().map(CheckedPermission::sentence));
+        warnings.extend(missing.iter().map(|checked| checked.alarm().to_string()));
         Ok(Checked {
             file,
             source,
@@ -338,12 +339,9 @@ impl PlanChecker {
             beside.iter().chain([file]).any(|it| it.plan.target == file.plan.target && it.plan.mirrors(topic))
                 || self.journal.with(|recorded| is_mirrored_to(target, topic, recorded))
         };
-        let problems = flows.duplicating(&file.plan, is_mirrored).into_iter().map(|error| {
-            let (message, fix) = error.message_and_fix();
-            file.problem_at("topics", message, fix)
-        });
-        all(problems.collect())?;
-        Ok(flows.suspected(&file.plan, is_mirrored).iter().map(LinkerError::one_line).collect())
+        let problems = flows.duplicating(&file.plan, is_mirrored).into_iter();
+        all(problems.map(|alarm| file.problem_at("topics", alarm.cause, alarm.fix.text)).collect())?;
+        Ok(flows.suspected(&file.plan, is_mirrored).iter().map(ToString::to_string).collect())
     }
 
     /// Connects to a cluster. Retries for a while, because the cluster may be starting.

@@ -8,6 +8,7 @@ use towpath_linker_base::cluster::acls::{add_acls, list_acls, remove_acls};
 use towpath_linker_base::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, writers};
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 use towpath_wire::client::{ManagedService, Sasl};
 
@@ -30,12 +31,16 @@ impl Producers {
                  this command";
             return Err(LinkerError::refused(
                 problem,
-                "omit --deny-direct; add deny ACLs on the source before `towpath complete FAMILY`",
+                format!(
+                    "omit --deny-direct; add deny ACLs on the source before `towpath complete {}`",
+                    self.link.family()
+                ),
             ));
         }
         let (source, topics) = (&self.link.source, Vec::from_iter(self.link.mirror.topics()));
         let refused = |why: String, fix: &str| {
-            LinkerError::refused(
+            LinkerError::overridable(
+                Risk::DirectWriters,
                 format!("--deny-direct: {why}"),
                 format!("{fix}; or use --accept direct-writers"),
             )
@@ -55,7 +60,8 @@ impl Producers {
         let limit = "--deny-direct stops only producers that depend on an ACL";
         match Authorizer::of_source(&source.client, &topics).await {
             Authorizer::Other(other) if !direct.accept => {
-                return Err(LinkerError::refused(
+                return Err(LinkerError::overridable(
+                    Risk::DirectWriters,
                     format!("{limit}: {}", other.cause),
                     "point every producer at the target, and omit --deny-direct; or add --accept direct-writers, and copy the other \
                      producers' records with `towpath strays copy`",

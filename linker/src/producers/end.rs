@@ -56,7 +56,8 @@ impl Producers {
         match self.deny_acls().await {
             Ok(how) => Ok(how),
             Err(_) if request.allows(Risk::NoStop) => Ok("none, as accepted".to_owned()),
-            Err(open) => Err(LinkerError::refused(
+            Err(open) => Err(LinkerError::overridable(
+                Risk::NoStop,
                 format!(
                     "no deny ACL permanently stops remaining producers on {}: {}",
                     self.link.source.name, open.cause
@@ -79,7 +80,8 @@ impl Producers {
         Box::pin(self.check_source_unwritten(is_denied)).await?;
         let left = self.only_at_source().await?;
         if !left.is_empty() {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::Strays,
                 format!(
                     "{} has direct writes that were not copied to the target: {}",
                     source.name,
@@ -104,7 +106,8 @@ impl Producers {
         if !link.mirrors_both_ways() || (is_denied && !self.is_source_written().await) {
             return Ok(());
         }
-        Err(LinkerError::refused(
+        Err(LinkerError::overridable(
+            Risk::Strays,
             format!(
                 "a producer may still write to {}, and its records would no longer be copied ({})",
                 link.source.name,
@@ -124,7 +127,8 @@ impl Producers {
         let until = env.elapsed() + SEEN_WITHIN;
         while let Some((id, _)) = self.link.mirror.unchecked_copies().pop() {
             if env.elapsed() >= until {
-                return Err(LinkerError::refused(
+                return Err(LinkerError::overridable(
+                    Risk::Strays,
                     format!("{id} has copies of direct writes whose order has not been checked"),
                     format!(
                         "wait for its open transactions, and run `towpath strays copy {}`; or pass --accept strays",

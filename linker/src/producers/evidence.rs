@@ -9,6 +9,7 @@ use towpath_api::outcome::MoveResult;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
 use towpath_plans::transition::MoveKind;
@@ -122,13 +123,15 @@ impl Producers {
         }
     }
 
-    pub fn evidence_alarm(&self) -> Option<String> {
+    pub(super) fn evidence_alarm(&self) -> Option<Alarm> {
         if self.unwritten.is_empty() {
             return None;
         }
-        let alarm = "the evidence lacks a move of the producers; fix: restore the object store, and keep the \
-                     service running until it has written the entry";
-        Some(alarm.to_owned())
+        Some(Alarm::new(
+            AlarmKind::EvidenceUnwritten,
+            "the evidence lacks a move of the producers",
+            "restore the object store, and keep the service running until it has written the entry",
+        ))
     }
 }
 
@@ -145,7 +148,7 @@ mod tests {
         let mut waiting = Box::pin(unwritten.wait_for_entry());
         assert!(waiting.as_mut().now_or_never().is_none());
         let actor = json!({ "name": "lead", "authenticated": true, "role": "operator" });
-        let body = Body::Alarm { sentence: String::new(), since_ms: 0, until_ms: None };
+        let body = Body::Noted { sentence: String::new() };
         unwritten.push(serde_json::from_value(actor).unwrap(), body);
         assert!(waiting.now_or_never().is_some());
         // A failed write is retried without a new entry.

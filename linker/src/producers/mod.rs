@@ -8,6 +8,7 @@
 //! A Kafka target neither buffers nor forwards requests. There, a journal entry only reverses the link;
 //! producers change clusters afterwards, and the records that they write meanwhile are copied ([`strays`]).
 
+mod alarms;
 mod capacity;
 mod deny;
 mod direct;
@@ -31,6 +32,7 @@ use towpath_api::outcome::{MoveResult, ProducersReport};
 use towpath_api::{ProducerRedeploy, Request, ThrottledClient, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{
     GateName, GateReport, Permission, ProducersObserved, Risk, Verdict, evaluate_permissions,
     evaluate_producers,
@@ -70,7 +72,7 @@ pub struct Producers {
     /// Whether the source has a `client_bootstrap`. Direct writes are then listed even if no producer has
     /// reached the target.
     follows_name: bool,
-    transaction_alarms: parking_lot::Mutex<Vec<String>>,
+    transaction_alarms: parking_lot::Mutex<Vec<Alarm>>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
     unwritten: evidence::Unwritten,
@@ -262,6 +264,7 @@ impl Producers {
             return Ok(CommandResult {
                 exit_code: exit::RUNNING,
                 problem: Some(problem),
+                overrides: Vec::new(),
                 outcome: Some(document),
             });
         }
@@ -273,6 +276,7 @@ impl Producers {
         Ok(CommandResult {
             exit_code: exit::FAILED,
             problem: Some(Problem::new(problem, fix)),
+            overrides: Vec::new(),
             outcome: Some(document),
         })
     }
@@ -498,7 +502,8 @@ impl Producers {
             Verdict::Inconclusive => exit::GATE_INCONCLUSIVE,
             _ => exit::GATE_FAILED,
         };
-        CommandResult { exit_code, problem: Some(Problem::new(message, fixes.join("; "))), outcome: None }
+        let problem = Some(Problem::new(message, fixes.join("; ")));
+        CommandResult { exit_code, problem, overrides: report.overrides(), outcome: None }
     }
 
     fn document(

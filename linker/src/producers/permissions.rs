@@ -3,7 +3,7 @@
 use towpath_acl::Operation;
 use towpath_linker_base::cluster::denied::StopCheck;
 use towpath_linker_base::error::LinkerError;
-use towpath_plans::gates::Permission;
+use towpath_plans::gates::{Permission, Risk};
 use towpath_plans::transition::MoveKind;
 
 use super::{Direct, Producers};
@@ -69,7 +69,8 @@ impl Producers {
         // A deny ACL for `User:*` stops the write-back. The comparison records what it then leaves out.
         missing.retain(|evaluated| !only_writes(evaluated));
         let Some((what, grants)) = describe_missing(&missing) else { return Ok(()) };
-        Err(LinkerError::refused(
+        Err(LinkerError::overridable(
+            Risk::Diff,
             format!("the sides cannot be compared to the end: {what}"),
             format!("{grants}; or accept with --accept diff that the sides may differ"),
         ))

@@ -8,7 +8,7 @@ use towpath_api::RemainingWrites;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::strays::LastDirectWrite;
-use towpath_plans::gates::QUIET_MS_MIN;
+use towpath_plans::gates::{QUIET_MS_MIN, Risk};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
 
@@ -92,7 +92,8 @@ impl Producers {
         let Some(writes) = self.target_writes().filter(|writes| writes.last_write_ms.is_some()) else {
             return Ok(());
         };
-        Err(LinkerError::refused(
+        Err(LinkerError::overridable(
+            Risk::Strays,
             format!(
                 "a producer may still write to {}, and its records would no longer be copied ({})",
                 link.target.name,

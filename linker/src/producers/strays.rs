@@ -9,6 +9,7 @@ use towpath_api::outcome::StraysCopyOutcome;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::safeguard::Safeguard;
+use towpath_plans::alarms::{Alarm, AlarmKey};
 use towpath_plans::evidence::{Actor, Body, TopicKeyOrder};
 use towpath_plans::model::format_count;
 
@@ -18,9 +19,6 @@ use super::Producers;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which continuous copies are recorded in the evidence.
 const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
-/// Nothing undoes a reordering, so its alarm ends after this time. The status and the evidence keep the
-/// count.
-const REORDER_ALARM_MS: i64 = 600_000;
 
 impl Producers {
     /// Appends the direct writes to the other side. No record is copied twice.
@@ -61,35 +59,6 @@ impl Producers {
         self.link.ledger.record_signed(actor, vec![Body::Noted { sentence }]).await
     }
 
-    /// An alarm for each partition whose direct writes need an operator, with a key that is stable while the
-    /// alarm lasts.
-    pub fn alarms(&self) -> Vec<(String, String)> {
-        let (family, mirror) = (self.link.family(), &self.link.mirror);
-        let mut alarms = Vec::new();
-        for ((id, side), offsets) in mirror.strays_lost.lock().iter() {
-            let (from, to) = (offsets.start, offsets.end - 1);
-            let sentence = format!(
-                "{id}: the {side} deleted offsets {from} to {to} before these direct writes were copied"
-            );
-            alarms.push((sentence.clone(), sentence + "; fix: produce these records again"));
-        }
-        for (id, side, offsets) in mirror.strays_waiting() {
-            let fix = if self.link.mirrors_both_ways() {
-                let paused = self.check_link().err().map(|error| error.one_line());
-                let Some(problem) = paused.or_else(|| mirror.copy_problem(&id, side)) else { continue };
-                format!("they cannot be copied: {problem}")
-            } else {
-                format!("fix: move or stop that producer, then run `towpath strays copy {family}`")
-            };
-            let (from, to) = (offsets.start, offsets.end - 1);
-            alarms.push((
-                id.to_string(),
-                format!("{id}: direct writes on the {side}, from offset {from} to {to}; {fix}"),
-            ));
-        }
-        alarms
-    }
-
     pub fn key_order(&self) -> Vec<TopicKeyOrder> {
         let topics = self.link.mirror.key_order().into_iter();
         topics
@@ -100,46 +69,6 @@ impl Producers {
                 uncertain_keys: order.uncertain,
             })
             .collect()
-    }
-
-    /// The alarms about keys that were reordered recently.
-    pub fn reorder_alarms(&self) -> Vec<String> {
-        let (mirror, mut alarms) = (&self.link.mirror, Vec::new());
-        for (topic, order) in mirror.key_order() {
-            if order.last_alarm_ms <= Some(self.link.env.now_ms() - REORDER_ALARM_MS) {
-                continue;
-            }
-            if order.uncertain > 0 {
-                alarms.push(format!(
-                    "{topic}: {} may end with an older value, because producers wrote to both clusters; fix: finish the producers' \
-                     redeploy, and have the owner check the keys at the offsets that the service has logged",
-                    format_count(order.uncertain, "key")
-                ));
-            }
-            if order.reordered > 0 {
-                alarms.push(format!(
-                    "{topic}: the clusters have the records of {} in different orders, because producers wrote to both; fix: finish \
-                     the producers' redeploy, and inform the owners of consumers that depend on the order",
-                    format_count(order.reordered, "key")
-                ));
-            }
-        }
-        alarms
-    }
-
-    /// [`Producers::reorder_alarms`], and an alarm for each key order check that fails.
-    pub fn order_alarms(&self) -> Vec<String> {
-        let mirror = &self.link.mirror;
-        let mut alarms = self.reorder_alarms();
-        for (id, side) in mirror.unchecked_copies() {
-            let problem = mirror.order_problem(&id, side);
-            alarms.extend(
-                problem.map(|problem| {
-                    format!("{id}: copies of direct writes may have reordered keys: {problem}")
-                }),
-            );
-        }
-        alarms
     }
 
     fn may_write(&self) -> bool {
@@ -208,19 +137,21 @@ impl Producers {
     }
 
     async fn keep_reporting(&self) {
-        let (link, mut reported) = (&self.link, BTreeSet::new());
+        let link = &self.link;
+        let mut reported: BTreeSet<AlarmKey> = BTreeSet::new();
         loop {
             link.env.sleep(CHECK_INTERVAL).await;
-            let alarms = self.alarms();
+            let alarms = self.direct_write_alarms();
             link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
-            link.mirror.metrics.key_order_alarms.set(self.order_alarms().len() as i64);
+            let order_alarms = self.reorder_alarms().len() + self.unchecked_order_alarms().len();
+            link.mirror.metrics.key_order_alarms.set(order_alarms as i64);
             let mut bodies = Vec::new();
-            for (_, sentence) in alarms.iter().filter(|(id, _)| !reported.contains(id)) {
-                tracing::warn!(family = link.family(), "{sentence}");
-                bodies.push(Body::Noted { sentence: sentence.clone() });
+            for alarm in alarms.iter().filter(|alarm| !reported.contains(&alarm.key())) {
+                tracing::warn!(family = link.family(), "{alarm}");
+                bodies.push(Body::Noted { sentence: alarm.to_string() });
             }
             if bodies.is_empty() || link.ledger.record_signed(None, bodies).await.is_ok() {
-                reported = alarms.into_iter().map(|(id, _)| id).collect();
+                reported = alarms.iter().map(Alarm::key).collect();
             }
             if self.record().has_stale_denials()
                 && let Ok(_held) = self.hold()

@@ -4,15 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::ProducerIds;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Permission, ShortDeleteRetention, is_internal_topic};
-use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{
     describe_producers, describe_topic_configs, list_transactions, recent_producers,
 };
+use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
 use super::Producers;
@@ -115,71 +117,94 @@ impl Producers {
         ids.filter(|id| topics.contains(&id.topic)).collect()
     }
 
-    /// The alarms of the latest poll.
-    pub fn transaction_alarms(&self) -> Vec<String> {
-        self.transaction_alarms.lock().clone()
-    }
-
+    /// A failed poll keeps the alarms. An outage or a missing permission has its own alarm.
     pub(super) async fn watch_transactions(&self) {
         let link = &self.link;
         let mut twins = Twins::default();
+        let mut polled_side = link.mirror.origin();
         loop {
             link.env
                 .sleep(Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL)
                 .await;
-            let alarms = match link.mirror.origin() {
-                Side::Source => {
-                    let running_twice = twins.observe(Box::pin(self.transaction_progress()).await);
-                    Vec::from_iter(running_twice.iter().map(|id| {
-                        format!(
-                            "two instances of the transactional producer {id} are writing, because the one that connects through {} \
-                             does not fence the other; fix: stop the instance that connects to {}",
-                            link.target.name, link.source.name
-                        )
-                    }))
-                }
-                // An outage or a missing permission has its own alarm.
-                Side::Target => match Box::pin(self.short_delete_retention()).await {
-                    Ok(short) => {
-                        Vec::from_iter(short.map(|it| format!("{}; fix: {}", it.reason(), it.fix())))
-                    }
-                    Err(_) => continue,
-                },
+            let side = link.mirror.origin();
+            if side != polled_side {
+                polled_side = side;
+                twins = Twins::default();
+                self.transaction_alarms.lock().clear();
+            }
+            let polled = match side {
+                Side::Source => Box::pin(self.duplicate_producer_alarms(&mut twins)).await,
+                Side::Target => Box::pin(self.delete_retention_alarms()).await,
             };
-            *self.transaction_alarms.lock() = alarms;
+            if let Ok(alarms) = polled {
+                *self.transaction_alarms.lock() = alarms;
+            }
         }
     }
 
-    /// For each transactional ID on the source, a number that changes when it writes. Empty unless a redeploy
-    /// is in progress.
-    async fn transaction_progress(&self) -> BTreeMap<String, i128> {
-        let Some(redeploy) = self.redeploy().filter(|it| !it.direct_topics.is_empty()) else {
-            return BTreeMap::new();
-        };
+    async fn duplicate_producer_alarms(&self, twins: &mut Twins) -> Result<Vec<Alarm>, LinkerError> {
+        // The list of topics is also empty after the target has failed to describe them, so a suspect's topics stay.
+        if twins.suspects.is_empty() {
+            twins.topics.clear();
+        }
+        twins.topics.extend(self.redeploy().into_iter().flat_map(|redeploy| redeploy.direct_topics));
+        let topics = Vec::from_iter(twins.topics.iter().cloned());
+        let progress = self.transaction_progress(&topics).await;
+        let progress = progress.map_err(LinkerError::cluster(Side::Source, "list producers"))?;
+        let (source, target) = (&self.link.source.name, &self.link.target.name);
+        let mut alarms = Vec::new();
+        for id in twins.observe(progress) {
+            let cause = format!(
+                "two instances of the transactional producer {id} are writing, because the one that connects through {target} \
+                 does not fence the other"
+            );
+            let fix = format!("stop the instance that connects to {source}");
+            alarms.push(Alarm::new(AlarmKind::DuplicateProducer, cause, fix).named(id));
+        }
+        Ok(alarms)
+    }
+
+    async fn delete_retention_alarms(&self) -> Result<Vec<Alarm>, LinkerError> {
+        let short = self.short_delete_retention().await?;
+        Ok(Vec::from_iter(
+            short.map(|short| Alarm::new(AlarmKind::ShortDeleteRetention, short.reason(), short.fix())),
+        ))
+    }
+
+    /// For each transactional ID that writes `topics` on the source, a number that changes when it writes.
+    async fn transaction_progress(&self, topics: &[String]) -> Result<BTreeMap<String, i128>, ClientError> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
         let source = &self.link.source.client;
-        let described = describe_producers(source, &self.partitions_of(&redeploy.direct_topics)).await;
+        let described = describe_producers(source, &self.partitions_of(topics)).await?;
         let mut progress: BTreeMap<i64, i128> = BTreeMap::new();
-        for one in
-            described.unwrap_or_default().into_values().flatten().flatten().filter(|one| one.is_transactional)
-        {
-            *progress.entry(one.producer_id).or_default() +=
-                i128::from(one.last_timestamp_ms) + i128::from(one.last_sequence);
+        for producers in described.into_values() {
+            let producers = match producers {
+                Err(error) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => continue,
+                producers => producers?,
+            };
+            for one in producers.iter().filter(|one| one.is_transactional) {
+                *progress.entry(one.producer_id).or_default() +=
+                    i128::from(one.last_timestamp_ms) + i128::from(one.last_sequence);
+            }
         }
         if progress.len() < 2 {
-            return BTreeMap::new();
+            return Ok(BTreeMap::new());
         }
-        let listed =
-            list_transactions(source, &Vec::from_iter(progress.keys().copied())).await.unwrap_or_default();
-        listed
+        let listed = list_transactions(source, &Vec::from_iter(progress.keys().copied())).await?;
+        let by_id = listed
             .into_iter()
-            .filter_map(|one| Some((one.transactional_id, *progress.get(&one.producer_id)?)))
-            .collect()
+            .filter_map(|one| Some((one.transactional_id, *progress.get(&one.producer_id)?)));
+        Ok(by_id.collect())
     }
 }
 
 /// Finds transactional IDs that write to the source both directly and through the target.
 #[derive(Default)]
 struct Twins {
+    /// The topics with direct writes during a redeploy.
+    topics: BTreeSet<String>,
     progress: BTreeMap<String, i128>,
     suspects: BTreeSet<String>,
 }
@@ -195,7 +220,8 @@ impl Twins {
         let suspects: BTreeSet<String> =
             forwarded.filter(|(id, _)| has_written(id)).map(|(id, _)| id.to_owned()).collect();
         let confirmed = suspects.intersection(&self.suspects).cloned().collect();
-        *self = Twins { progress, suspects };
+        self.progress = progress;
+        self.suspects = suspects;
         confirmed
     }
 }

@@ -184,7 +184,12 @@ impl MeasuredFamily {
         let problem =
             worst.map(|score| Problem::new(format!("{}: {}", score.title(), score.reason), &score.fix));
         let outcome = MeasuredOutcome { family: self.name().to_owned(), measurements: scores, cost };
-        Ok(CommandResult { exit_code, problem, outcome: Some(Outcome::Measured(Box::new(outcome))) })
+        Ok(CommandResult {
+            exit_code,
+            problem,
+            overrides: Vec::new(),
+            outcome: Some(Outcome::Measured(Box::new(outcome))),
+        })
     }
 
     /// Records the measurements that say something new. Figures that change all the time count as new only

@@ -13,7 +13,7 @@ mod sample;
 mod texts;
 mod usage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::Request;
 use towpath_env::Env;
 use towpath_plans::Plan;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{Gate, Risk, SchemasObserved, TopicSchemas, Verdict, evaluate_schemas};
 use towpath_plans::model::{Schemas, format_count};
@@ -60,7 +61,7 @@ const ROLLBACK_COMPARISON_MAX: Duration = Duration::from_secs(15);
 const CHANGES_PER_ENTRY: usize = 50;
 const ALARMS_MAX: usize = 5;
 /// How long the alarm about a record that has preceded its schema lasts.
-const LATE_ALARM_FOR: Duration = Duration::from_secs(15 * 60);
+const LATE_ALARM_FOR: Duration = Duration::from_millis(AlarmKind::SchemaLate.lasts_ms());
 
 /// The registries of a plan's two clusters.
 pub struct Registries {
@@ -102,12 +103,12 @@ pub struct FamilySchemas {
     /// Of the source's registry, and of the target's.
     lookups: [tokio::sync::Mutex<Lookups>; 2],
     copier: tokio::sync::Mutex<Copier>,
-    copy_alarms: Mutex<Vec<String>>,
-    check_alarm: Mutex<Option<String>>,
+    copy_alarms: Mutex<Vec<Alarm>>,
+    check_alarm: Mutex<Option<Alarm>>,
     /// Ids that were imported while consumers were on the target, until the next sample.
     late_ids: Mutex<BTreeSet<SchemaRef>>,
     /// With the time at which it ends.
-    late_alarm: Mutex<Option<(String, Duration)>>,
+    late_alarm: Mutex<Option<(Alarm, Duration)>>,
 }
 
 impl FamilySchemas {
@@ -138,7 +139,7 @@ impl FamilySchemas {
     }
 
     /// What cannot be copied, and ids that the clients which have moved cannot resolve.
-    pub fn alarms(&self) -> Vec<String> {
+    pub fn alarms(&self) -> Vec<Alarm> {
         let copying = self.copy_alarms.lock().clone();
         let late = self.late_alarm.lock().clone().filter(|(_, until)| self.registries.env.elapsed() < *until);
         copying
@@ -233,20 +234,13 @@ impl FamilySchemas {
 
     async fn keep_checking(&self) {
         loop {
-            let alarm = if self.journal.with(|recorded| recorded.away(&self.plan.family).is_empty()) {
+            if self.journal.with(|recorded| recorded.away(&self.plan.family).is_empty()) {
+                *self.check_alarm.lock() = None;
                 self.sample().await;
-                None
             } else {
                 let seen = self.observe(Side::Target, &Vec::from_iter(self.mirror.topics())).await;
-                let gate = evaluate_schemas(&self.plan, Side::Target, &seen);
-                (gate.verdict == Verdict::Fail).then(|| {
-                    format!(
-                        "clients on the target cannot resolve every schema: {}; fix: see the gate `schemas`",
-                        gate.reason
-                    )
-                })
-            };
-            *self.check_alarm.lock() = alarm;
+                update_check_alarm(&mut self.check_alarm.lock(), &self.plan, &seen);
+            }
             self.registries.env.sleep(self.pass_interval()).await;
         }
     }
@@ -279,10 +273,11 @@ impl FamilySchemas {
         for topic in self.mirror.topics() {
             let sample = self.sampler.of(&topic, &self.mirror);
             if let Some(id) = ids.iter().find(|id| sample.keys.has(id) || sample.values.has(id)) {
-                let alarm = format!(
-                    "records of {topic} used schema {id} before the target's registry had it; fix: check the target's consumers \
-                     for failed or skipped records, and register schemas before you deploy their producers"
-                );
+                let cause =
+                    format!("records of {topic} used schema {id} before the target's registry had it");
+                let fix = "check the target's consumers for failed or skipped records, and register schemas before you deploy \
+                           their producers";
+                let alarm = Alarm::new(AlarmKind::SchemaLate, cause, fix).of_topic(&topic);
                 *self.late_alarm.lock() = Some((alarm, self.registries.env.elapsed() + LATE_ALARM_FOR));
             }
         }
@@ -363,8 +358,9 @@ impl FamilySchemas {
         if copier.is_released {
             return 0;
         }
-        // By cause, so that an unreachable registry is one alarm.
-        let mut failures = BTreeMap::new();
+        let mut alarms = Vec::new();
+        // Failures with the same error share the alarm of the first, so that an unreachable registry has one.
+        let mut reasons = BTreeSet::new();
         let follows_completion = self.journal.with(|recorded| {
             let mut ended = recorded
                 .families
@@ -379,13 +375,19 @@ impl FamilySchemas {
         let subjects = match self.subjects(&mut round).await {
             Ok(subjects) => &subjects | &copier.subjects(),
             Err(error) => {
-                failures.insert(error.one_line(), "schemas".to_owned());
+                reasons.insert(error.one_line());
+                alarms.push(copy_alarm("schemas", &error));
+                // No subject is copied in this round, so each keeps its alarm.
+                let earlier = self.copy_alarms.lock();
+                alarms.extend(earlier.iter().filter(|alarm| alarm.subject.name.is_some()).cloned());
                 BTreeSet::new()
             }
         };
         for subject in &subjects {
-            if let Err(error) = copier.follow(&round, subject).await {
-                failures.entry(error.one_line()).or_insert_with(|| format!("subject {subject}"));
+            if let Err(error) = copier.follow(&round, subject).await
+                && reasons.insert(error.one_line())
+            {
+                alarms.push(copy_alarm(&format!("subject {subject}"), &error).named(subject));
             }
         }
         let new_ids = std::mem::take(&mut copier.new_ids);
@@ -401,12 +403,13 @@ impl FamilySchemas {
                 .await
                 .map(|()| copier.saved.clone_from(&copied));
         }
-        if let Err(error) = ended.and(saved) {
-            failures.entry(error.one_line()).or_insert_with(|| "schemas".to_owned());
+        if let Err(error) = ended.and(saved)
+            && reasons.insert(error.one_line())
+        {
+            alarms.insert(0, copy_alarm("schemas", &error));
         }
-        let alarms =
-            failures.into_iter().take(ALARMS_MAX).map(|(cause, what)| format!("cannot copy {what}: {cause}"));
-        *self.copy_alarms.lock() = alarms.collect();
+        alarms.truncate(ALARMS_MAX);
+        *self.copy_alarms.lock() = alarms;
         let entries = copier.changes.chunks(CHANGES_PER_ENTRY).map(|changes| Body::Noted {
             sentence: format!("copied to the target's schema registry: {}", changes.join("; ")),
         });
@@ -418,7 +421,63 @@ impl FamilySchemas {
     }
 }
 
+fn copy_alarm(what: &str, error: &LinkerError) -> Alarm {
+    let (cause, fix) = error.message_and_fix();
+    Alarm::new(AlarmKind::SchemaCopy, format!("cannot copy {what}: {cause}"), fix)
+}
+
+/// Raises or ends the alarm about the clients on the target, unless the registries were not compared.
+fn update_check_alarm(alarm: &mut Option<Alarm>, plan: &Plan, seen: &SchemasObserved) {
+    if seen.problem.is_some() {
+        return;
+    }
+    let gate = evaluate_schemas(plan, Side::Target, seen);
+    if gate.verdict != Verdict::Fail {
+        *alarm = None;
+        return;
+    }
+    let target = &plan.target;
+    let import = format!("import these schemas with their ids into the registry of {target}");
+    let fix = if seen.topics.iter().any(|topic| !topic.different.is_empty()) {
+        format!(
+            "give the clients of {target} a registry or context without these ids, and set it as \
+             clusters.{target}.schema_registry.url"
+        )
+    } else if seen.topics.iter().any(|topic| topic.needs_export) {
+        format!("{import}, with Apicurio's /admin/export and /admin/import")
+    } else if plan.schemas == Schemas::Copy {
+        format!("resolve the alarms about copying schemas, or {import}")
+    } else {
+        format!("{import}, or set `schemas: copy` in the plan and link it again")
+    };
+    let cause = format!("clients on the target cannot resolve every schema: {}", gate.reason);
+    *alarm = Some(Alarm::new(AlarmKind::SchemasUnresolved, cause, fix));
+}
+
 /// The side that a move leads to.
 pub(crate) fn destination(verb: MoveKind) -> Side {
     if verb == MoveKind::Cutover { Side::Target } else { Side::Source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registry_that_does_not_respond_keeps_the_alarm_about_a_missing_schema() {
+        let plan = Plan::new("views", "legacy", "modern");
+        let topic = TopicSchemas {
+            topic: "views".into(),
+            missing: ["7".to_owned()].into(),
+            ..TopicSchemas::default()
+        };
+        let lacking = SchemasObserved { topics: vec![topic], ..SchemasObserved::default() };
+        let problem = Some(("no response".to_owned(), "start the registry".to_owned()));
+        let unobserved = SchemasObserved { problem, ..SchemasObserved::default() };
+        let mut alarm = None;
+        for (seen, is_raised) in [(lacking, true), (unobserved, true), (SchemasObserved::default(), false)] {
+            update_check_alarm(&mut alarm, &plan, &seen);
+            assert_eq!(alarm.is_some(), is_raised, "{seen:?}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 //! Called by the HTTP API and by programs that embed it. Decisions are journaled before they take effect; a
 //! restarted service resumes from the journal.
 
+mod alarms;
 mod history;
 mod scans;
 mod standby;
@@ -27,11 +28,13 @@ use towpath_linker_base::cluster::reachability::{ObservedBrokers, Reachability};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::BundleStream;
+use towpath_linker_base::metrics::AlarmGauge;
 use towpath_linker_base::operation::Operations;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
+use towpath_plans::alarms::StartTimes;
 use towpath_plans::evidence::{Line, PublicKey};
 
 use self::history::History;
@@ -71,6 +74,8 @@ pub struct Service {
     reachability: Arc<Reachability>,
     clusters: Arc<ClusterWatch>,
     scans: Arc<Scans>,
+    alarm_gauge: AlarmGauge,
+    alarm_starts: parking_lot::Mutex<StartTimes>,
     pub(crate) measuring: Arc<Measuring>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) locks: Arc<FamilyLocks>,

@@ -11,6 +11,7 @@ use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::{former_signer, signer};
+use towpath_linker_base::metrics::AlarmGauge;
 use towpath_linker_base::operation::Operations;
 use towpath_linker_base::outage::OutageGauges;
 use towpath_linker_base::safeguard::Safeguard;
@@ -52,6 +53,7 @@ pub(crate) struct Prepared {
     former_signer: Option<Arc<Signer>>,
     reachability: Arc<Reachability>,
     outage_gauges: OutageGauges,
+    alarm_gauge: AlarmGauge,
     undelivered: Undelivered,
     freshness_metrics: FreshnessMetrics,
     table_metrics: TableMetrics,
@@ -101,6 +103,8 @@ impl Prepared {
                 .map_err(|error| LinkerError::Bug(format!("metrics of tables: {error}")))?,
             freshness_metrics: FreshnessMetrics::register(&registry)
                 .map_err(|error| LinkerError::Bug(format!("metrics of freshness: {error}")))?,
+            alarm_gauge: AlarmGauge::register(&registry, "")
+                .map_err(|error| LinkerError::Bug(format!("metrics of alarms: {error}")))?,
             config,
             env,
             store,
@@ -131,6 +135,7 @@ impl Prepared {
         service.tasks.spawn(async move { watching.watch_journal().await });
         service.tasks.spawn(async move { renewing.lease.keep(renewing.tasks.stop()).await });
         service.clusters.watch_clusters();
+        service.export_alarms();
         service.scans.repeat_scans();
         service.supervisor.spawn_tasks();
         if Safeguard::ArmedResumed.is_on() {
@@ -187,6 +192,8 @@ impl Prepared {
         Arc::new(Service {
             history: History::new(&shared),
             scans: Scans::new(&shared),
+            alarm_gauge: self.alarm_gauge,
+            alarm_starts: parking_lot::Mutex::default(),
             checker: PlanChecker::new(&shared, supervisor.surveys.clone()),
             clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
             runner: Runner::new(&shared),

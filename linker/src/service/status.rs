@@ -2,20 +2,15 @@
 
 use towpath_api::{OperationState, ServiceStatus, TableState, UnderWay};
 use towpath_linker_base::files;
+use towpath_plans::alarms::Alarm;
 
 use super::Service;
-use crate::link::other_topics::unclaimed_alarms;
 use crate::status::{ended_family, family_with};
 
 /// The status of everything that is linked, as of now.
 pub fn status(service: &Service) -> ServiceStatus {
     let open_files = files::alarm(service.env().now_ms());
-    let unclaimed = unclaimed_alarms(service.families().iter().map(|running| &running.link.other_topics));
-    let mut sources = service.families();
-    sources.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));
-    sources.dedup_by(|left, right| left.link.source.name == right.link.source.name);
-    let switches = sources.iter().flat_map(|running| running.source_switch_alarms());
-    let own = service.journal().store_alarm().into_iter().chain(service.supervisor.overload.alarm());
+    let alarms = service.alarms(open_files.clone());
     ServiceStatus {
         service: service.config().name.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -29,7 +24,8 @@ pub fn status(service: &Service) -> ServiceStatus {
             .filter(|it| it.state != TableState::Removed)
             .collect(),
         outages: service.outages(),
-        alarms: own.chain(switches).chain(unclaimed).collect(),
+        alarms: alarms.iter().map(Alarm::to_string).collect(),
+        alarm_details: alarms,
         under_way: service
             .operations()
             .views(Some(OperationState::Running))

@@ -57,7 +57,7 @@ impl Supervisor {
             let reserved = self.capacity.reserve(&linked.plan.family, &checked.source, &checked.target)?;
             let warnings = reserved.check_connections(&checked.source, &checked.target).boxed().await?;
             checked.warnings.extend(warnings);
-            checked.warnings.extend(self.overload.alarm());
+            checked.warnings.extend(self.overload.alarm().map(|alarm| alarm.to_string()));
             resources = Some(reserved);
         }
         let members = self.members_at_target(checked).await?;
@@ -356,7 +356,7 @@ fn not_started(family: &str, error: &LinkerError) -> CommandResult<()> {
              retries"
         ),
     );
-    CommandResult { exit_code: exit::RUNNING, problem: Some(problem), outcome: None }
+    CommandResult { exit_code: exit::RUNNING, problem: Some(problem), overrides: Vec::new(), outcome: None }
 }
 
 /// The plan is active, and its start was stopped by `cancel` or by the end of the service.
@@ -368,7 +368,7 @@ fn start_stopped(family: &str) -> CommandResult<()> {
         ),
         "check `towpath status`; a restarted service resumes from that state",
     );
-    CommandResult { exit_code: exit::UNKNOWN, problem: Some(problem), outcome: None }
+    CommandResult { exit_code: exit::UNKNOWN, problem: Some(problem), overrides: Vec::new(), outcome: None }
 }
 
 /// The first digits of a hash, as people compare them.

@@ -1,20 +1,17 @@
-//! Records the beginning and the end of a family's alarms and outages in the evidence.
+//! Exports a family's alarms as a gauge, and records their beginnings and ends in the evidence.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use towpath_plans::evidence::{Body, PseudonymKind};
+use towpath_plans::alarms::{Alarm, AlarmKey, ENDED_AFTER_MS};
+use towpath_plans::evidence::Body;
 
 use crate::family::Running;
-use crate::status::alarms_for_evidence;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// An alarm that returns within this time has not ended. This limits the entries of a flapping alarm.
-const ENDED_AFTER_MS: i64 = 60_000;
 /// The time for the last write when the family stops.
 const LAST_WRITE_MAX: Duration = Duration::from_secs(2);
 /// Entries that wait for the store; further entries are dropped.
@@ -26,11 +23,11 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let (link, history) = (&running.link, Mutex::new(AlarmHistory::default()));
     let poll = async {
         while stop.run_until_cancelled(link.env.sleep(POLL_INTERVAL)).await.is_some() {
-            let pseudonym = |host: &str| link.ledger.pseudonym(PseudonymKind::Host, host.as_bytes());
-            let alarms = alarms_for_evidence(&running);
-            history
-                .lock()
-                .observe(alarms.iter().map(|alarm| without_hosts(alarm, pseudonym)), link.env.now_ms());
+            // Counting the open files takes too long to do for every family. The service exports that alarm.
+            let alarms = running.alarms_with(None);
+            link.mirror.metrics.alarms.observe(&alarms);
+            let alarms = alarms.into_iter().map(|alarm| running.without_hosts(alarm)).collect();
+            history.lock().observe(alarms, link.env.now_ms());
         }
         link.env.sleep(LAST_WRITE_MAX).await;
     };
@@ -61,47 +58,55 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
 
 #[derive(Default)]
 struct AlarmHistory {
-    /// By their text without numbers, which change while an alarm lasts.
-    active: BTreeMap<String, Active>,
+    active: BTreeMap<AlarmKey, Active>,
     unwritten: Vec<Body>,
 }
 
 struct Active {
-    sentence: String,
-    since_ms: i64,
+    /// The alarm when it began, or at its worst starvation.
+    alarm: Alarm,
+    /// The groups that an entry has named as starving.
+    recorded_groups: BTreeSet<String>,
     absent_since_ms: Option<i64>,
 }
 
 impl AlarmHistory {
-    fn observe(&mut self, alarms: impl Iterator<Item = String>, now_ms: i64) {
-        let alarms: BTreeMap<String, String> = alarms.map(|alarm| (without_numbers(&alarm), alarm)).collect();
+    /// An alarm gets an entry when it begins, whenever a further group starves because of it, and when it ends.
+    fn observe(&mut self, alarms: Vec<Alarm>, now_ms: i64) {
+        let alarms: BTreeMap<AlarmKey, Alarm> =
+            alarms.into_iter().map(|alarm| (alarm.key(), alarm)).collect();
         for (key, active) in &mut self.active {
             active.absent_since_ms =
                 (!alarms.contains_key(key)).then(|| active.absent_since_ms.unwrap_or(now_ms));
         }
-        for (key, sentence) in alarms {
-            self.active.entry(key).or_insert_with(|| {
-                self.unwritten.push(Body::Alarm {
-                    sentence: sentence.clone(),
-                    since_ms: now_ms,
-                    until_ms: None,
-                });
-                Active { sentence, since_ms: now_ms, absent_since_ms: None }
+        for (key, alarm) in alarms {
+            let is_new = !self.active.contains_key(&key);
+            let active = self.active.entry(key).or_insert_with(|| Active {
+                alarm: alarm.clone(),
+                recorded_groups: BTreeSet::new(),
+                absent_since_ms: None,
             });
+            let groups_before = active.recorded_groups.len();
+            if let Some(starvation) = &alarm.starvation {
+                active.recorded_groups.extend(starvation.groups.iter().cloned());
+            }
+            let has_further_groups = active.recorded_groups.len() > groups_before;
+            if has_further_groups || starved_ms(&alarm) > starved_ms(&active.alarm) {
+                active.alarm = Alarm { since_ms: active.alarm.since_ms, ..alarm };
+            }
+            if is_new || has_further_groups {
+                self.unwritten.push(entry(&active.alarm, None));
+            }
         }
         self.end_absent(now_ms - ENDED_AFTER_MS);
     }
 
     /// Ends the alarms that have been absent since `at_ms` or earlier.
     fn end_absent(&mut self, at_ms: i64) {
-        self.active.retain(|_, Active { sentence, since_ms, absent_since_ms }| {
-            let until_ms = absent_since_ms.filter(|absent_ms| *absent_ms <= at_ms);
+        self.active.retain(|_, active| {
+            let until_ms = active.absent_since_ms.filter(|absent_ms| *absent_ms <= at_ms);
             if until_ms.is_some() {
-                self.unwritten.push(Body::Alarm {
-                    sentence: sentence.clone(),
-                    since_ms: *since_ms,
-                    until_ms,
-                });
+                self.unwritten.push(entry(&active.alarm, until_ms));
             }
             until_ms.is_none()
         });
@@ -109,47 +114,67 @@ impl AlarmHistory {
     }
 }
 
-/// Drops the words that begin with a digit: counts, offsets, durations and times. Names such as `views-3`
-/// stay.
-pub(crate) fn without_numbers(alarm: &str) -> String {
-    alarm.split(' ').filter(|word| !word.starts_with(|first: char| first.is_ascii_digit())).collect()
+fn starved_ms(alarm: &Alarm) -> u64 {
+    alarm.starvation.as_ref().map_or(0, |starvation| starvation.age_ms)
 }
 
-/// Brokers report the host of a client as an IP address, usually after a slash. The addresses of brokers have
-/// a port, and stay.
-fn without_hosts(alarm: &str, pseudonym: impl Fn(&str) -> String) -> String {
-    let words = alarm.split(' ').map(|word| {
-        let host = word.trim_start_matches('(').trim_end_matches([',', ';', ':', '.', ')']);
-        match host.trim_start_matches('/').parse::<IpAddr>() {
-            Ok(_) => word.replacen(host, &pseudonym(host), 1),
-            Err(_) => word.to_owned(),
-        }
-    });
-    words.collect::<Vec<_>>().join(" ")
+fn entry(alarm: &Alarm, until_ms: Option<i64>) -> Body {
+    Body::Alarm {
+        sentence: alarm.to_string(),
+        since_ms: alarm.since_ms,
+        until_ms,
+        alarm: Some(Box::new(alarm.clone())),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use towpath_plans::alarms::{AlarmKind, Starvation};
+
     use super::*;
 
-    #[test]
-    fn an_alarm_that_flaps_and_changes_its_numbers_has_one_beginning_and_one_end() {
-        let mut history = AlarmHistory::default();
-        for (second, alarm) in
-            [(1, Some("down for 1s")), (2, None), (3, Some("down for 3s")), (4, None), (63, None)]
-        {
-            history.observe(alarm.map(str::to_owned).into_iter(), second * 1_000);
-        }
-        let entry = |until_ms| Body::Alarm { sentence: "down for 1s".into(), since_ms: 1_000, until_ms };
-        assert_eq!(history.unwritten, [entry(None)]);
-        history.observe(std::iter::empty(), 64_000);
-        assert_eq!(history.unwritten, [entry(None), entry(Some(4_000))]);
+    fn outage(cause: &str) -> Alarm {
+        Alarm::new(AlarmKind::ClusterUnreachable, cause, "start it").of_cluster("legacy").since(1_000)
     }
 
     #[test]
-    fn hosts_of_clients_become_pseudonyms() {
-        let alarm = "a at /10.0.0.1, b at /0:0:0:0:0:0:0:1; fix: use 10.0.0.9:9092";
-        let redacted = without_hosts(alarm, |host| format!("host:{}", host.len()));
-        assert_eq!(redacted, "a at host:9, b at host:16; fix: use 10.0.0.9:9092");
+    fn an_alarm_that_flaps_and_changes_its_text_has_one_beginning_and_one_end() {
+        let mut history = AlarmHistory::default();
+        for (second, cause) in
+            [(1, Some("refused")), (2, None), (3, Some("timed out")), (4, None), (63, None)]
+        {
+            history.observe(Vec::from_iter(cause.map(outage)), second * 1_000);
+        }
+        assert_eq!(history.unwritten, [entry(&outage("refused"), None)]);
+        history.observe(Vec::new(), 64_000);
+        assert_eq!(history.unwritten[1..], [entry(&outage("refused"), Some(4_000))]);
+    }
+
+    #[test]
+    fn groups_whose_names_begin_with_a_digit_have_an_entry_each() {
+        let stopped = |group: &str| Alarm::new(AlarmKind::GroupStopped, "stopped", "").of_group(group);
+        let mut history = AlarmHistory::default();
+        history.observe(vec![stopped("1-eu"), stopped("2-us")], 1_000);
+        assert_eq!(history.unwritten, [entry(&stopped("1-eu"), None), entry(&stopped("2-us"), None)]);
+    }
+
+    #[test]
+    fn the_evidence_has_the_beginning_of_a_starvation_and_ends_with_its_worst_figures() {
+        let starving = |records, age_ms| {
+            let (groups, topics) = (vec!["ranker".into()], vec!["views".into()]);
+            Alarm { starvation: Some(Starvation { groups, topics, records, age_ms }), ..outage("refused") }
+        };
+        let mut history = AlarmHistory::default();
+        for alarm in [outage("refused"), starving(10, 60_000), starving(90, 200_000), outage("refused")] {
+            history.observe(vec![alarm], 1_000);
+        }
+        history.observe(Vec::new(), 2_000);
+        history.end_absent(i64::MAX);
+        let expected = [
+            entry(&outage("refused"), None),
+            entry(&starving(10, 60_000), None),
+            entry(&starving(90, 200_000), Some(2_000)),
+        ];
+        assert_eq!(history.unwritten, expected);
     }
 }

@@ -3,7 +3,7 @@
 
 pub(crate) mod activate;
 mod adopt;
-pub(crate) mod alarms;
+mod alarms;
 mod end;
 pub(crate) mod hold;
 mod imports;
@@ -108,6 +108,7 @@ impl Supervisor {
     /// Starts the families of the journal, and the tasks that serve all of them.
     pub fn spawn_tasks(self: &Arc<Self>) {
         self.surveys.survey_sources();
+        self.surveys.watch_starvation();
         self.start_recorded();
         self.claims.keep_claims();
         let sheets =

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use towpath_api::Outage;
 use towpath_env::Env;
 use towpath_linker_base::cluster::reachability::{ASK_EVERY, Change, Reachability};
+use towpath_linker_base::cluster::rejected_logins::RejectedLogins;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::outage::{self, OutageGauges};
 use towpath_linker_base::state::journal::Journal;
@@ -27,6 +28,7 @@ pub(crate) struct ClusterWatch {
     tasks: Tasks,
     reachability: Arc<Reachability>,
     outage_gauges: OutageGauges,
+    rejected_logins: RejectedLogins,
 }
 
 impl ClusterWatch {
@@ -43,6 +45,7 @@ impl ClusterWatch {
             tasks: shared.tasks.clone(),
             reachability,
             outage_gauges,
+            rejected_logins: RejectedLogins::new(&shared.config.data),
         })
     }
 
@@ -117,6 +120,7 @@ impl ClusterWatch {
                 None => {}
             }
             self.outage_gauges.observe(self.used_clusters(), &outages);
+            self.rejected_logins.publish(&outages, self.env.now_ms());
             tokio::join!(self.env.sleep(ASK_EVERY), self.reachability.describe_brokers(cluster));
         }
     }

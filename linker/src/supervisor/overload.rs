@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::Env;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 
 use crate::family::Families;
 
@@ -22,8 +23,13 @@ const BEGINS_AT: Duration = Duration::from_millis(100);
 const ENDS_BELOW: Duration = Duration::from_millis(50);
 
 /// Has no figures, because the CLI combines only identical warnings of several families.
-const ALARM: &str = "the linking service is overloaded: its tasks run late, so links and moves may stall; \
-                     fix: give the service more CPU cores, or divide the families among several services";
+fn alarm() -> Alarm {
+    Alarm::new(
+        AlarmKind::Overload,
+        "the linking service is overloaded: its tasks run late, so links and moves may stall",
+        "give the service more CPU cores, or divide the families among several services",
+    )
+}
 
 #[derive(Default)]
 pub(crate) struct Overload(Mutex<Delays>);
@@ -35,8 +41,8 @@ struct Delays {
 }
 
 impl Overload {
-    pub fn alarm(&self) -> Option<String> {
-        self.0.lock().is_overloaded.then(|| ALARM.to_owned())
+    pub fn alarm(&self) -> Option<Alarm> {
+        self.0.lock().is_overloaded.then(alarm)
     }
 
     /// Runs until the future is dropped.
@@ -61,7 +67,7 @@ impl Overload {
         delays.is_overloaded = is_overloaded;
         let mean_delay_ms = mean.as_millis() as u64;
         if is_overloaded {
-            tracing::warn!(families, mean_delay_ms, "{ALARM}");
+            tracing::warn!(families, mean_delay_ms, "{}", alarm());
         } else {
             tracing::info!(families, mean_delay_ms, "the overload alarm of the linking service has ended");
         }

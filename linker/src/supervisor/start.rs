@@ -38,6 +38,7 @@ use crate::link::{Link, offsets};
 use crate::moves::{FamilyGroups, Mover};
 use crate::producers::{self, Producers};
 use crate::schemas::{FamilySchemas, Registries};
+use crate::starvation::StarvationWatch;
 
 /// The interval between the holders' heartbeats while a new link waits for the target's quota.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -136,6 +137,7 @@ impl Supervisor {
             self.owning_links.clone(),
             access.clone(),
             self.reachability.clone(),
+            self.surveys.of(&link.source.name),
         );
         self.owning_links.add(link.clone(), diff.clone());
         let tasks = self.tasks.child();
@@ -169,7 +171,11 @@ impl Supervisor {
         mirror_guard.disarm();
         let follows_name = !self.reachability.addresses.of_clients(&link.source.name).is_empty();
         let producers = Producers::new(link.clone(), self.store.clone(), follows_name);
+        let starvation =
+            StarvationWatch::new(link.clone(), diff.clone(), movers.clone(), self.reachability.clone());
         let running = Arc::new(Running {
+            starvation: Arc::new(starvation),
+            alarm_starts: parking_lot::Mutex::default(),
             blockers: parking_lot::Mutex::default(),
             survey: self.surveys.of(&link.source.name),
             unplanned_on_target: parking_lot::Mutex::default(),

@@ -9,6 +9,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Halt, LinkEvent, LinkRecord, LinkRefused, link_transition};
+use towpath_wire::client::TopicPartition;
 
 use crate::family::Running;
 use crate::link::Link;
@@ -56,6 +57,10 @@ async fn record_changes(running: &Running) -> Result<(), LinkerError> {
         if known.is_none() {
             change(link, &running.record(), LinkEvent::Halted(halt.clone())).await?;
             let Halt { topic, partition, reason, fix, .. } = halt.clone();
+            // The evidence has the fix that people saw at the time. The journal's fix must be true in every phase.
+            let placed = link.mirror.partition(&TopicPartition::new(topic.as_str(), partition));
+            let fix =
+                placed.and_then(|placed| link.halt_of(&placed.replicator)).map_or(fix, |shown| shown.fix);
             link.ledger
                 .record_signed(None, vec![Body::PartitionHalted { topic, partition, reason, fix }])
                 .await?;

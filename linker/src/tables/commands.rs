@@ -76,7 +76,7 @@ impl ManagedTable {
                 Problem::new(format!("aborted: {reason}"), "check `towpath table status`; retrying is safe"),
             ),
         };
-        CommandResult { exit_code, problem: Some(problem), outcome: None }
+        CommandResult { exit_code, problem: Some(problem), overrides: Vec::new(), outcome: None }
     }
 
     pub(super) async fn record_request(&self, verb: &str, request: &Request) -> Result<()> {
@@ -349,7 +349,7 @@ impl Execution {
 
 /// The command prints this result, so a step with the same sentence would repeat it.
 fn dry(would: &str) -> CommandResult {
-    CommandResult::done(Outcome::DryRun(DryRunOutcome { dry_run: true, would: would.into() }))
+    CommandResult::done(Outcome::DryRun(DryRunOutcome::new(would)))
 }
 
 fn concluded(outcome: TableOutcome, verdict: Verdict, findings: &[TableFinding]) -> CommandResult {
@@ -367,5 +367,10 @@ fn concluded(outcome: TableOutcome, verdict: Verdict, findings: &[TableFinding])
             fixes: several.iter().map(|it| it.fix.clone()).collect(),
         },
     });
-    CommandResult { exit_code, problem, outcome: Some(Outcome::Table(Box::new(outcome))) }
+    CommandResult {
+        exit_code,
+        problem,
+        overrides: Vec::new(),
+        outcome: Some(Outcome::Table(Box::new(outcome))),
+    }
 }

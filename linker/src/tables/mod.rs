@@ -1,6 +1,7 @@
 //! Topics as Iceberg tables. `towpath_tables` writes a table; this module decides when, and connects it to
 //! the clusters, the journal and the evidence.
 
+mod alarms;
 mod apply;
 mod batches;
 mod commands;

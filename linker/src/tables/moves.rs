@@ -13,7 +13,7 @@ use towpath_linker_base::state::Linked;
 use towpath_linker_base::state::tables::{TableActivity, TableChange};
 use towpath_plans::Side;
 use towpath_plans::evidence::TableMove;
-use towpath_plans::gates::{Risk, Verdict};
+use towpath_plans::gates::{Acceptance, Risk, Verdict};
 use towpath_plans::table::{Format, TableFile};
 use towpath_plans::transition::MoveKind;
 use towpath_tables::diff::{Resumption, rewind};
@@ -37,6 +37,8 @@ const TABLES_AT_ONCE: usize = 8;
 pub(crate) struct FamilyTables {
     pub notes: Vec<String>,
     pub obstacles: Vec<Problem>,
+    /// The values of `--accept` that the fixes of the obstacles offer.
+    pub overrides: Vec<Acceptance>,
 }
 
 impl Tables {
@@ -85,10 +87,13 @@ impl Tables {
                             result.obstacles.push(Problem::new(error.message, error.fix));
                         }
                     }
-                    Err(error) => result.obstacles.push(Problem::new(
-                        format!("table {name} cannot move to {destination}: {}", error.message),
-                        format!("{}; or pass --accept tables to leave it on {left}", error.fix),
-                    )),
+                    Err(error) => {
+                        result.obstacles.push(Problem::new(
+                            format!("table {name} cannot move to {destination}: {}", error.message),
+                            format!("{}; or pass --accept tables to leave it on {left}", error.fix),
+                        ));
+                        result.overrides.push(Risk::Tables.into());
+                    }
                 }
             }
             result

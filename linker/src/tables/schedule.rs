@@ -35,6 +35,18 @@ pub(super) enum Job {
 impl Job {
     const ALL: [Job; 6] = [Job::Write, Job::Mask, Job::Erase, Job::Maintain, Job::DeleteOrphans, Job::Sample];
 
+    /// Identifies the job in the subject of its alarm.
+    pub fn name(self) -> &'static str {
+        match self {
+            Job::Write => "write",
+            Job::Mask => "mask",
+            Job::Erase => "erase",
+            Job::Maintain => "maintain",
+            Job::DeleteOrphans => "delete_orphans",
+            Job::Sample => "sample",
+        }
+    }
+
     /// How an alarm about the job begins.
     pub fn failure(self) -> &'static str {
         match self {
@@ -90,24 +102,28 @@ impl Schedule {
 impl ManagedTable {
     pub(super) fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let env = &self.context.env;
-            let started = env.elapsed();
-            loop {
-                for job in Job::ALL {
-                    if self.due(job, started).is_some_and(|at| at <= env.elapsed()) {
-                        self.attempt(job).await;
-                    }
-                }
-                let next = Job::ALL.into_iter().filter_map(|job| self.due(job, started)).min();
-                // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown
-                // notifies nobody.
-                let wait = next.map_or(MINUTE, |at| at.saturating_sub(env.elapsed()).min(MINUTE));
-                tokio::select! {
-                    () = env.sleep(wait) => {}
-                    () = self.changed.notified() => {}
+            tokio::join!(self.run_jobs(), self.keep_alarm_starts());
+        })
+    }
+
+    async fn run_jobs(&self) {
+        let env = &self.context.env;
+        let started = env.elapsed();
+        loop {
+            for job in Job::ALL {
+                if self.due(job, started).is_some_and(|at| at <= env.elapsed()) {
+                    self.attempt(job).await;
                 }
             }
-        })
+            let next = Job::ALL.into_iter().filter_map(|job| self.due(job, started)).min();
+            // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown
+            // notifies nobody.
+            let wait = next.map_or(MINUTE, |at| at.saturating_sub(env.elapsed()).min(MINUTE));
+            tokio::select! {
+                () = env.sleep(wait) => {}
+                () = self.changed.notified() => {}
+            }
+        }
     }
 
     /// On the monotonic clock, on which the table's task has `started`.

@@ -1,15 +1,12 @@
-//! What the service has observed of a table, and the status and the alarms that follow from it.
+//! What the service has observed of a table, and the status that follows from it.
 
 use std::collections::BTreeSet;
 
 use towpath_api::{TableMisfits, TableState, TableStatus};
-use towpath_linker_base::state::tables::{TableActivity, TableRecord};
-use towpath_linker_base::text::second;
+use towpath_linker_base::state::tables::TableActivity;
+use towpath_plans::alarms::{Alarm, StartTimes};
 use towpath_plans::evidence::{TableDiff, TableFinding};
-use towpath_plans::gates::Verdict;
-use towpath_plans::model::format_count;
-use towpath_plans::table::{Format, Mode};
-use towpath_tables::rows::describe_misfits;
+use towpath_plans::table::Mode;
 use towpath_tables::{ErrorKind, Result, Status, Written};
 
 use super::ManagedTable;
@@ -25,6 +22,7 @@ pub(super) struct Observed {
     pub committed: Option<Status>,
     pub schedule: Schedule,
     pub mask_obstacles: Vec<TableFinding>,
+    pub alarm_starts: StartTimes,
     /// The latest sample, if it is newer than the diff in the journal.
     pub sample: Option<TableDiff>,
     /// In offsets.
@@ -99,113 +97,12 @@ impl Observed {
             _ => TableState::Backfilling,
         }
     }
-
-    fn alarms(&self, record: &TableRecord, now_ms: i64) -> Vec<String> {
-        let (name, mut alarms) = (&record.file.table, Vec::new());
-        let mut raise = |cause: String, fix: &str| alarms.push(format!("{cause}; fix: {fix}"));
-        for (job, error) in self.schedule.failures() {
-            raise(format!("{}: {}", job.failure(), error.message), &error.fix);
-        }
-        for obstacle in &self.mask_obstacles {
-            raise(format!("files from before the stricter mask remain: {}", obstacle.message), &obstacle.fix);
-        }
-        if let Some((hashed, kept)) = record.file.exposed_hash() {
-            raise(
-                format!("the mask hashes {hashed} but keeps {kept}, which has the same values"),
-                &format!("move {kept} to mask.hash, and apply the table's file"),
-            );
-        }
-        if record.file.keeps_any_event_type() && self.committed.as_ref().is_some_and(|it| it.rows > 0) {
-            raise(
-                "the mask would keep its fields in any new event type".to_owned(),
-                "apply the table's file again, which limits the mask to the topic's event types",
-            );
-        }
-        if let Some(family) = &record.left_behind_by {
-            raise(
-                format!(
-                    "the link of {family} has ended, so {} may receive no more records",
-                    record.file.cluster
-                ),
-                &format!(
-                    "run `towpath table move {name} --to CLUSTER`, or `towpath table resume {name}` to stay there"
-                ),
-            );
-        }
-        let invalid = self
-            .committed
-            .as_ref()
-            .map_or(0, |it| it.state.invalid)
-            .saturating_sub(record.invalid_acknowledged);
-        if invalid > 0 {
-            let or_new = if record.file.event_types().is_some() {
-                ", or had an event type that the mask does not list"
-            } else {
-                ""
-            };
-            raise(
-                format!("{} could not be decoded{or_new}", format_count(invalid, "record")),
-                &format!(
-                    "query `_kafka.error` of the rows whose `_kafka.kind` is 'invalid', then run `towpath table resume {name}`"
-                ),
-            );
-        }
-        if let Some(Status { state, .. }) = &self.committed
-            && let Some(last) = &state.last_mistyped
-            && state.mistyped > record.mistyped_acknowledged
-        {
-            let records = format_count(state.mistyped - record.mistyped_acknowledged, "record");
-            raise(
-                format!("the mask dropped a listed field of another type from {records}, last {last}"),
-                &format!(
-                    "correct the producer, or the field in `columns` or `mask`, then run `towpath table resume {name}`"
-                ),
-            );
-        }
-        if let Some(Status { state, .. }) = &self.committed
-            && state.has_new_key_schema
-        {
-            let ids = state.key_schemas.join(", ");
-            // A tombstone would also erase the person's current row.
-            let first = if record.file.erase.tombstones { "turn off erase.tombstones, " } else { "" };
-            raise(
-                format!(
-                    "the keys have several schema IDs ({ids}), and a record replaces or deletes only a row with its own ID"
-                ),
-                &format!(
-                    "{first}produce a tombstone with the old key and the partition of each outdated row, then run `towpath table resume {name}`"
-                ),
-            );
-        }
-        if let Some(committed) = &self.committed {
-            let change = if record.file.format == Format::Json {
-                "correct the producer or `columns` (see docs/guides/tables.md#values-that-miss-their-column)"
-            } else {
-                "correct the producer or its schema"
-            };
-            for cause in describe_misfits(&committed.misfits, record.misfits_acknowledged) {
-                raise(cause, &format!("{change}, then run `towpath table resume {name}`"));
-            }
-        }
-        if record.diff.as_ref().is_some_and(|diff| diff.verdict == Verdict::Fail) {
-            raise(
-                "the table differs from its topic".to_owned(),
-                &format!("run `towpath table diff {name}` for the details"),
-            );
-        }
-        if let Some(due_ms) = record.erasure_due_ms().filter(|due_ms| *due_ms < now_ms) {
-            raise(
-                format!("an erasure is overdue since {}", second(due_ms)),
-                &format!("run `towpath table erase {name} --now`"),
-            );
-        }
-        alarms
-    }
 }
 
 impl ManagedTable {
     pub fn status(&self) -> Result<TableStatus> {
         let (record, now_ms) = (self.record()?, self.context.env.now_ms());
+        let alarms = self.alarms(&record);
         let (file, observed) = (&record.file, self.observed.lock());
         let (committed, state) = (observed.committed.as_ref(), observed.state(record.activity));
         let metadata_location = committed.map(|it| it.metadata_location.clone());
@@ -251,7 +148,8 @@ impl ManagedTable {
             erasure: record.erasures.last.clone(),
             erasures_pending: record.erasures.pending.len() as u64,
             erasure_due_ms: record.erasure_due_ms(),
-            alarms: if state == TableState::Removed { Vec::new() } else { observed.alarms(&record, now_ms) },
+            alarms: alarms.iter().map(Alarm::to_string).collect(),
+            alarm_details: alarms,
         })
     }
 

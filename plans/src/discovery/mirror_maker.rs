@@ -84,7 +84,7 @@ impl MirrorMakerFacts {
                 "add {offsets} to `topics`, or to `uses` if another plan mirrors it; if that replication flow is retired, add the \
                  topic to `ignored_topics`"
             );
-            missing.push(MissingOffsets { message, fix });
+            missing.push(MissingOffsets { offsets_topic: offsets, message, fix });
         }
         missing
     }
@@ -93,6 +93,7 @@ impl MirrorMakerFacts {
 /// Why a plan must also mirror an offsets topic.
 #[derive(Debug)]
 pub struct MissingOffsets {
+    pub offsets_topic: String,
     pub message: String,
     pub fix: String,
 }

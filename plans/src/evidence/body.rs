@@ -7,6 +7,7 @@ use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
 use super::table::TableEvent;
+use crate::alarms::Alarm;
 use crate::diff::{DifferenceCounts, DigestKind, OffsetAccount};
 use crate::gates::Verdict;
 use crate::readiness::Measurement;
@@ -300,14 +301,18 @@ pub enum Body {
         /// The ranges before those end offsets that were not compared.
         uncompared: Vec<UncomparedRange>,
     },
-    /// The family's status showed an alarm or an outage.
+    /// The family's status showed an alarm or an outage. A later entry with the same kind, subject and start
+    /// is about the same alarm: further groups starve, or the alarm has ended.
     Alarm {
-        /// The text of the alarm when it began, with pseudonyms for the hosts of clients.
+        /// The text of the alarm when it began, or at its worst starvation, with pseudonyms for the hosts of clients.
         sentence: String,
         /// When the service first observed it, in milliseconds since the epoch.
         since_ms: i64,
         /// When the service first observed that it had ended; `None` in the entry for its beginning.
         until_ms: Option<i64>,
+        /// The same alarm as data; `None` in the entries of version 0.4 and earlier.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        alarm: Option<Box<Alarm>>,
     },
     /// The gates of a verb were evaluated.
     GatesEvaluated {
@@ -370,7 +375,7 @@ pub enum Body {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         held: Vec<MemberTrace>,
     },
-    /// The fence at the source was down.
+    /// The fence on the source, or the hold on a Kafka target, has expired.
     FenceLapsed {
         /// The group.
         group: String,
@@ -378,10 +383,13 @@ pub enum Body {
         from_ms: i64,
         /// Stands again, ms since the epoch.
         to_ms: i64,
-        /// Whether someone committed meanwhile.
+        /// Whether a client committed on the source meanwhile. On the target, commits are always assumed.
         moved: bool,
         /// Most records that may have been delivered twice.
         repeated_max: u64,
+        /// Whether the hold on the target has expired, and not the fence on the source.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_on_target: bool,
     },
     /// The target was lost, and a person let the group read on at the source without it.
     TargetLost {
@@ -530,6 +538,14 @@ pub enum Body {
         sequence: u64,
         /// Its hash, hexadecimal.
         head: String,
+    },
+    /// Members were removed from a group before they could commit, or may have been. Their uncommitted records
+    /// are redelivered.
+    MembersEvicted {
+        /// The group.
+        group: String,
+        /// Which members, and on which side.
+        sentence: String,
     },
     /// Anything worth keeping that has no kind of its own yet.
     Noted {

@@ -71,7 +71,11 @@ impl Evaluator<'_> {
             fixes.push(permission.grant.clone());
         }
         if !reasons.is_empty() {
-            return Finding::fail(observed, reasons.join("; "), fixes.join("; "));
+            let finding = Finding::fail(observed, reasons.join("; "), fixes.join("; "));
+            if to == Side::Source && !without_password.is_empty() {
+                return finding.offering(Risk::Access);
+            }
+            return finding;
         }
         match other_logins.is_empty() {
             true => Finding::pass(observed),

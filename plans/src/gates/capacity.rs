@@ -2,7 +2,7 @@
 //! cutover.
 
 use super::evaluate::Finding;
-use super::{Gate, GateName};
+use super::{Gate, GateName, Risk};
 use crate::model::format_size;
 
 /// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a
@@ -130,7 +130,8 @@ impl CapacityObserved {
                     "{client} writes {rate}/s to {partition}, but could sustain only {sustained}/s on the target"
                 ),
                 format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix(load)),
-            ),
+            )
+            .offering(Risk::Capacity),
         };
         let (requests, batch_bytes) = load.assumed_window();
         let limit = format!("the rate with an assumed {requests} × {} in flight", format_size(batch_bytes));
@@ -196,7 +197,8 @@ pub(super) fn kafkajs(clients: &[String]) -> Option<Gate> {
             "KafkaJS can lose records without an error when a broker fails, and these producers use it: {named}"
         ),
         format!("replace the client library; or {KAFKAJS_FIX}, and then pass --accept kafkajs"),
-    );
+    )
+    .offering(Risk::Kafkajs);
     (!clients.is_empty()).then(|| finding.gate(GateName::Kafkajs, "no KafkaJS producer".into()))
 }
 

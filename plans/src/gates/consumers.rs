@@ -2,7 +2,7 @@
 
 use super::evaluate::{Evaluator, Finding};
 use super::observe::{MemberlessObserved, Observations};
-use super::{Gate, GateName};
+use super::{Gate, GateName, Risk};
 use crate::model::format_rounded;
 use crate::transition::MoveKind;
 
@@ -77,7 +77,7 @@ impl Evaluator<'_> {
             MoveKind::Cutover => ("cut over", &plan.source, &plan.target),
             MoveKind::Rollback => ("roll back", &plan.target, &plan.source),
         };
-        Some(Finding::catching_up(
+        let finding = Finding::catching_up(
             format!("0 members, and the committed offsets advanced {} ago", format_rounded(last_ago_ms)),
             format!(
                 "a consumer commits offsets of {group} without joining the group (assign(), as in Flink); a {verb} \
@@ -89,6 +89,7 @@ impl Evaluator<'_> {
                  offsets",
                 format_rounded(stopped_after_ms),
             ),
-        ))
+        );
+        Some(finding.offering(Risk::Memberless))
     }
 }

@@ -2,7 +2,7 @@
 //! kept.
 
 use super::evaluate::Finding;
-use super::{Gate, GateName, Verdict, quoted};
+use super::{Gate, GateName, Risk, Verdict, quoted};
 use crate::model::format_count;
 
 /// The maximum number of topics that the gate lists.
@@ -181,11 +181,12 @@ impl DurabilityObserved {
         }
         let listed = listed.join(", ");
         let fix = format!("{}; or pass --accept durability", fixes.join("; "));
-        if weak.iter().any(|(_, found)| found.is_certain) {
+        let finding = if weak.iter().any(|(_, found)| found.is_certain) {
             Finding::fail(observed, format!("less durable on the target: {listed}"), fix)
         } else {
             Finding::of(Verdict::Inconclusive, observed, format!("cannot be compared: {listed}"), fix)
-        }
+        };
+        finding.offering(Risk::Durability)
     }
 }
 

@@ -1,12 +1,15 @@
 //! Evaluates the gates, one function for each.
 
 use super::observe::{MembersObserved, Observations, Observed, TransactionObserved};
+use super::{Acceptance, OutputObserved, Risk};
 use super::{Gate, GateName, GateReport, Verdict};
-use super::{OutputObserved, Risk};
 use crate::model::{
     FenceMode, Gates, GroupPlan, Plan, Security, format_count, format_duration, format_rounded,
 };
 use crate::transition::MoveKind;
+
+/// Kafka's default of `group.initial.rebalance.delay.ms`, assumed for a source that does not report its own.
+pub const DEFAULT_REBALANCE_DELAY_MS: u64 = 3_000;
 
 /// What the gates are evaluated for.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +89,7 @@ pub(super) struct Finding {
     observed: String,
     reason: String,
     fix: String,
+    overrides: Vec<Acceptance>,
     catching_up: bool,
 }
 
@@ -96,6 +100,7 @@ impl Finding {
             observed: observed.into(),
             reason: "the limit is met".into(),
             fix: String::new(),
+            overrides: Vec::new(),
             catching_up: false,
         }
     }
@@ -107,7 +112,7 @@ impl Finding {
         fix: impl Into<String>,
     ) -> Self {
         let (observed, reason, fix) = (observed.into(), reason.into(), fix.into());
-        Self { verdict, observed, reason, fix, catching_up: false }
+        Self { verdict, observed, reason, fix, overrides: Vec::new(), catching_up: false }
     }
 
     /// Fails because something lags, which may catch up by itself.
@@ -127,6 +132,12 @@ impl Finding {
         Self::of(Verdict::Fail, observed, reason, fix)
     }
 
+    /// Declares that the fix names this value of `--accept`.
+    pub(super) fn offering(mut self, risk: Risk) -> Self {
+        self.overrides.push(risk.into());
+        self
+    }
+
     /// The gate with this finding, observed just now.
     pub(super) fn gate(self, name: GateName, limit: String) -> Gate {
         Gate {
@@ -137,6 +148,7 @@ impl Finding {
             verdict: self.verdict,
             reason: self.reason,
             fix: self.fix,
+            overrides: self.overrides,
             accepted: false,
             catching_up: self.catching_up,
         }
@@ -324,7 +336,7 @@ impl Evaluator<'_> {
                 let fix = format!("{fix}, or cut over with --accept members-ready");
                 let waiting = format_count(needed(members.live) - members.held, "member");
                 let reason = format!("{waiting} without a replacement on the target");
-                return Finding::fail(observed, reason, fix);
+                return Finding::fail(observed, reason, fix).offering(Risk::MembersReady);
             }
             Finding::pass(observed)
         });
@@ -446,32 +458,48 @@ impl Evaluator<'_> {
         let now = Observed { value: (), at_ms: self.context.now_ms };
         let limit_ms = group.pause_max_ms.saturating_add(seen.extra_pause_ms);
         self.gate(GateName::Pause, format!("a pause of {}", format_duration(limit_ms)), Some(&now), |()| {
-            let Some(delay_ms) = seen.rebalance_delay_ms else {
-                return Finding::pass("the source does not report how long it delays a join");
-            };
             let has_members = seen.members.as_ref().is_some_and(|members| members.value.live > 0);
             // The initial delay does not apply if the members stay in the group.
-            let stay = seen.members.as_ref().is_some_and(|members| self.holds(&members.value));
-            let delay_ms = if stay && has_members { 0 } else { delay_ms };
+            if has_members && seen.members.as_ref().is_some_and(|members| self.holds(&members.value)) {
+                return Finding::pass("no setting delays the move");
+            }
+            if let Some(failure) = &seen.rebalance_delay_failure {
+                let reason = format!("cannot read the source's group.initial.rebalance.delay.ms: {failure}");
+                let fix = "make the source's brokers reachable from the linking service, then retry";
+                return Finding::of(Verdict::Inconclusive, "unknown", reason, fix);
+            }
+            let is_reported = seen.rebalance_delay_ms.is_some();
+            let delay_ms = seen.rebalance_delay_ms.unwrap_or(DEFAULT_REBALANCE_DELAY_MS);
+            let delay = format_duration(delay_ms);
             // `overlap_wait` applies to evicted members only.
             let evicts = group.fence == FenceMode::Evict && has_members;
             let least_ms = delay_ms + if evicts { group.overlap_wait_ms } else { 0 };
-            let observed = match least_ms {
-0 => "no setting delays the move".to_owned(),
-_ => format!("settings delay the move by {}", format_duration(least_ms)),
-};
-            if delay_ms > 0 && least_ms >= limit_ms {
+            let mut observed = match least_ms {
+                0 => "no setting delays the move".to_owned(),
+                _ => format!("settings delay the move by {}", format_duration(least_ms)),
+            };
+            if !is_reported {
+                observed += &format!(", assuming Kafka's default join delay of {delay}");
+            }
+            if delay_ms == 0 || least_ms < limit_ms {
+                return Finding::pass(observed);
+            }
+            if !is_reported {
                 let reason = format!(
-                    "the source delays the first join of an empty group by {} (group.initial.rebalance.delay.ms)",
-                    format_duration(delay_ms)
+                    "the source does not report group.initial.rebalance.delay.ms, whose default delays the first join of \
+                     an empty group by {delay}"
                 );
-                let fix = format!(
-                    "set that config to 0 on the source's brokers, or raise groups[{}].pause_max well above it",
-                    group.name
-                );
+                let fix = format!("raise groups[{}].pause_max well above {}", group.name, format_duration(least_ms));
                 return Finding::fail(observed, reason, fix);
             }
-            Finding::pass(observed)
+            let reason = format!(
+                "the source delays the first join of an empty group by {delay} (group.initial.rebalance.delay.ms)"
+            );
+            let fix = format!(
+                "set that config to 0 on the source's brokers, or raise groups[{}].pause_max well above it",
+                group.name
+            );
+            Finding::fail(observed, reason, fix)
         })
     }
 
@@ -536,6 +564,7 @@ fn unknown(
         verdict: Verdict::Inconclusive,
         reason,
         fix,
+        overrides: Vec::new(),
         accepted: false,
         catching_up: false,
     }

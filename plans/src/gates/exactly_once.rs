@@ -51,6 +51,7 @@ impl Evaluator<'_> {
             fix: format!(
                 "restart the instances on the {side}; pass --accept fenced-producers if they recover by themselves, or no longer use these IDs"
             ),
+            overrides: vec![Risk::FencedProducers.into()],
             accepted: self.context.accepted.contains(&Risk::FencedProducers),
             ..gate
         }
@@ -117,7 +118,7 @@ impl Evaluator<'_> {
                     "set groups[{name}].keep_idle_producers if the application commits with groupMetadata() and its KIP-848 consumers \
                      have a rebalance listener; or list its transactional_ids and move all partitions; or pass --accept exactly-once"
                 );
-                return Finding::fail(observed, reason, fix);
+                return Finding::fail(observed, reason, fix).offering(Risk::ExactlyOnce);
             }
             observed += "; without keep_idle_producers, its producers are fenced and need a restart";
         }
@@ -136,13 +137,13 @@ impl Evaluator<'_> {
                 "stop all instances at {leaves} cleanly, repeat this command when the group is empty, then start them at \
                  {enters}; producers of the input may keep running. Or pass --accept exactly-once"
             );
-            return Finding::fail(observed, reason, fix);
+            return Finding::fail(observed, reason, fix).offering(Risk::ExactlyOnce);
         }
         if !behind.is_empty() {
             let reason =
                 format!("{enters} lacks records that {name} has consumed from {}", behind.join(", "));
             let fix = "wait until the link has copied them, or pass --accept exactly-once";
-            return Finding::catching_up(observed, reason, fix);
+            return Finding::catching_up(observed, reason, fix).offering(Risk::ExactlyOnce);
         }
         if !redelivered.is_empty() {
             let reason = format!(
@@ -153,7 +154,7 @@ impl Evaluator<'_> {
                 "pause the producers of its input, run the application at {leaves} until it has no lag, stop it, and repeat this \
                  command. Or pass --accept exactly-once"
             );
-            return Finding::fail(observed, reason, fix);
+            return Finding::fail(observed, reason, fix).offering(Risk::ExactlyOnce);
         }
         Finding::pass(observed)
     }

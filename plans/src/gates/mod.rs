@@ -36,7 +36,7 @@ pub use capacity::{CapacityObserved, KAFKAJS_FIX, ProducerLoad};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
 pub use durability::{Durability, DurabilityObserved, TopicDurability};
-pub use evaluate::{GateContext, evaluate};
+pub use evaluate::{DEFAULT_REBALANCE_DELAY_MS, GateContext, evaluate};
 pub use observe::{
     AccessObserved, ClockSkewObserved, DiffObserved, LagObserved, MemberlessObserved, MembersObserved,
     Observations, Observed, OpenFilesObserved, OutputObserved, OutsideObserved, Permission,
@@ -253,6 +253,8 @@ pub enum GateName {
     Positions,
     /// Checks that the source's `group.initial.rebalance.delay.ms` fits into the group's pause. The delay
     /// applies when the fence joins an empty group, so it does not affect a group whose members are held.
+    /// If the source never reports the config, the gate assumes Kafka's default of 3 s. If the request fails,
+    /// the gate is inconclusive.
     ///
     /// - Applies to: cutover.
     /// - Limit: the delay, plus `groups[].overlap_wait` if members are evicted, is less than
@@ -308,7 +310,7 @@ pub enum GateName {
     /// Counts the alarms of a group from an earlier wave.
     ///
     /// - Applies to: soak.
-    /// - Limit: no alarms.
+    /// - Limit: no alarm that stops a migration.
     /// - Fix: Resolve the alarms that `towpath status FAMILY` lists.
     Alarms,
     /// Checks that a group from an earlier wave is consuming on the target.
@@ -447,6 +449,10 @@ pub struct Gate {
     pub reason: String,
     /// What to do; empty when it passes.
     pub fix: String,
+    /// The values of `--accept` that the fix offers; absent if it offers none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub overrides: Vec<Acceptance>,
     /// Whether a person accepted it whatever the verdict.
     pub accepted: bool,
     /// Whether it fails only because something still catches up.
@@ -508,6 +514,11 @@ impl GateReport {
             self.gates.iter().filter(|gate| !gate.accepted && gate.verdict != Verdict::Pass).collect();
         refusing.sort_by_key(|gate| std::cmp::Reverse(gate.verdict));
         refusing
+    }
+
+    /// The overrides that the blocking gates offer.
+    pub fn overrides(&self) -> Vec<Acceptance> {
+        self.refusing().into_iter().flat_map(|gate| gate.overrides.clone()).collect()
     }
 
     /// Whether every blocking gate may pass soon, because it is inconclusive or still catching up.

@@ -276,6 +276,9 @@ pub struct Observations {
     pub positions: Option<Observed<PositionsObserved>>,
     /// How long the source's coordinators delay the first join of an empty group, ms; `None`: not known.
     pub rebalance_delay_ms: Option<u64>,
+    /// Why the request for that delay has failed. `None` also if the source never reports the delay.
+    #[serde(default)]
+    pub rebalance_delay_failure: Option<String>,
     /// How far the move may exceed `pause_max` because the group has already stopped, in milliseconds.
     #[serde(default)]
     pub extra_pause_ms: u64,

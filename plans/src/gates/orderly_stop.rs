@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::evaluate::Finding;
-use super::{Gate, GateName, Obstacle};
+use super::{Gate, GateName, Obstacle, Risk};
 use crate::model::format_count;
 
 const LIMIT: &str = "no member is removed while it consumes";
@@ -43,7 +43,8 @@ pub fn evaluate_stop(seen: &StopObserved) -> Option<Gate> {
             ),
             "shut these workers down gracefully before the move, which makes them commit; or pass --accept orderly-stop if \
              their input is stopped or their updates are idempotent",
-        );
+        )
+        .offering(Risk::OrderlyStop);
         return Some(finding.gate(GateName::OrderlyStop, "no record is applied to a table twice".into()));
     }
     let finding = match &seen.obstacle {
@@ -53,7 +54,8 @@ pub fn evaluate_stop(seen: &StopObserved) -> Option<Gate> {
                 "members would be removed while they consume, and their uncommitted records would be redelivered: {reason}"
             ),
             format!("{fix}; or stop these consumers before the move; or pass --accept orderly-stop"),
-        ),
+        )
+        .offering(Risk::OrderlyStop),
         None => Finding::pass(format!(
             "the assignor {} has data of its own, so held members wait in a rebalance; a client that gives up after its maximum poll \
              interval, as Faust does, needs a restart before the group returns",
@@ -69,7 +71,8 @@ pub fn evaluate_rebalancing() -> Gate {
         "the group is rebalancing",
         "Kafka does not show the assignor of a rebalancing group, so it is unknown whether its members can be stopped in order",
         "wait until the group is stable, or pass --accept orderly-stop",
-    );
+    )
+    .offering(Risk::OrderlyStop);
     finding.gate(GateName::OrderlyStop, LIMIT.into())
 }
 
@@ -83,7 +86,8 @@ pub fn evaluate_waiting(waiting_on_source: usize) -> Gate {
             observed,
             "no instance would resume on the source; an instance that still runs there has stopped rejoining the group",
             "restart the instances on the source, or pass --accept members-ready",
-        ),
+        )
+        .offering(Risk::MembersReady),
         _ => Finding::pass(observed),
     };
     finding.gate(GateName::MembersReady, "one waiting member".into())

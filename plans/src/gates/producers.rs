@@ -3,7 +3,7 @@
 use super::capacity::{CapacityObserved, kafkajs};
 use super::evaluate::Finding;
 use super::observe::{LagObserved, Permission};
-use super::{DurabilityObserved, Gate, GateName, GateReport, QuietPeriod};
+use super::{DurabilityObserved, Gate, GateName, GateReport, QuietPeriod, Risk};
 use crate::model::{Plan, format_count, format_duration, format_rounded};
 use crate::transition::MoveKind;
 
@@ -232,6 +232,7 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                     plan.family
                 ),
             )
+            .offering(Risk::DirectWriters)
         }
     };
     let period_ms = seen
@@ -267,7 +268,8 @@ fn returning_transactions(seen: &ProducersObserved) -> Gate {
             format!("these transactions could not be forwarded to the source: {}", causes.join("; ")),
             "grant a missing permission; list an application's output under `writes` of its group; or stop the producer and \
              pass --accept stranded-transactions (a stopped producer is listed for 5 minutes)",
-        ),
+        )
+        .offering(Risk::StrandedTransactions),
     };
     finding.gate(GateName::OpenTransactions, "no transactional producer that cannot return".into())
 }

@@ -1,7 +1,7 @@
 //! The gate that requires domains of the scorecard before the producer cutover and before completion.
 
 use super::evaluate::Finding;
-use super::{Gate, GateName, Verdict};
+use super::{Gate, GateName, Risk, Verdict};
 use crate::readiness::{DomainScore, Readiness, Scorecard};
 
 /// `None` if the plan requires no domain. With attested domains the gate stays inconclusive, and counts as
@@ -24,7 +24,7 @@ pub fn evaluate_readiness(scorecard: &Scorecard) -> Option<Gate> {
                 "{} (see `towpath scorecard {}`), or add --accept readiness",
                 check.fix, scorecard.family
             );
-            (Finding::of(verdict, observed, reason, fix), false)
+            (Finding::of(verdict, observed, reason, fix).offering(Risk::Readiness), false)
         }
         None => (Finding::of(verdict, observed, "attested by a person, not measured", ""), true),
     };

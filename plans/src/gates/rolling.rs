@@ -18,11 +18,12 @@ impl Evaluator<'_> {
             if self.limits.members_ready && redeployed < direct {
                 let reason = format!("the cutover would leave {direct} of {instances} without partitions");
                 let fix = "redeploy the consumers with the target's bootstrap.servers, or cut over with --accept members-ready";
-                return Finding::fail(observed, reason, fix);
+                return Finding::fail(observed, reason, fix).offering(Risk::MembersReady);
             }
             if members.forwarded > 0 && members.cannot_stay {
                 let reason = "the members cannot be held, so the cutover would wait until the redeployed instances stop too";
-                return Finding::fail(observed, reason, "apply the fix of the gate `members`, or pass --accept members-ready and stop all instances");
+                let fix = "apply the fix of the gate `members`, or pass --accept members-ready and stop all instances";
+                return Finding::fail(observed, reason, fix).offering(Risk::MembersReady);
             }
             if direct > 0 {
                 observed += &format!("; {direct} will be held until redeployed");
@@ -51,7 +52,8 @@ pub fn evaluate_return(seen: &ReturnObserved) -> Gate {
             observed,
             format!("the instances on the target would stop consuming, because {reason}"),
             format!("{fix}; or pass --accept members-ready"),
-        ),
+        )
+        .offering(Risk::MembersReady),
         _ => Finding::pass(observed),
     };
     finding.gate(GateName::MembersReady, "each instance is forwarded or replaced".into())

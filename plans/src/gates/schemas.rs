@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::evaluate::Finding;
-use super::{Gate, GateName, Verdict};
+use super::{Gate, GateName, Risk, Verdict};
 use crate::Side;
 use crate::model::{Plan, Schemas, format_count};
 
@@ -57,7 +57,11 @@ pub struct TopicSchemas {
 /// Evaluates the gate for a move to the side `to`.
 pub fn evaluate_schemas(plan: &Plan, to: Side, seen: &SchemasObserved) -> Gate {
     let limit = format!("each schema id resolves to the same schema on the {to}");
-    finding(plan, to, seen).gate(GateName::Schemas, limit)
+    let mut gate = finding(plan, to, seen).gate(GateName::Schemas, limit);
+    if gate.verdict != Verdict::Pass {
+        gate.overrides.push(Risk::Schemas.into());
+    }
+    gate
 }
 
 fn finding(plan: &Plan, to: Side, seen: &SchemasObserved) -> Finding {

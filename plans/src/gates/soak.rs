@@ -3,6 +3,7 @@
 use super::evaluate::{Evaluator, Finding, GateContext};
 use super::observe::{Observations, Observed};
 use super::{Gate, GateName, GateReport};
+use crate::alarms::Alarm;
 use crate::model::{format_count, format_duration, format_rounded};
 
 /// The observations of a moved group during a soak.
@@ -10,7 +11,7 @@ use crate::model::{format_count, format_duration, format_rounded};
 pub struct MovedObserved {
     /// Whether the journal has it on the target.
     pub is_on_target: bool,
-    pub alarms: Vec<String>,
+    pub alarms: Vec<Alarm>,
     /// Members that read on the target.
     pub members: u32,
     /// Whether the group should have members: it had members, has held members on the source, or is the
@@ -53,15 +54,12 @@ impl Evaluator<'_> {
     }
 
     fn alarms(&self, moved: Option<&Observed<MovedObserved>>) -> Gate {
-        self.gate(GateName::Alarms, "none".into(), moved, |moved| match moved.alarms.as_slice() {
-            [] => Finding::pass("none"),
-            [first, ..] => {
-                let observed = format_count(moved.alarms.len(), "alarm");
-                // A request that failed once is an alarm until the next round.
-                let fix =
-                    format!("resolve the alarms that `towpath status {}` lists", self.context.plan.family);
-                Finding::catching_up(observed, first, fix)
-            }
+        self.gate(GateName::Alarms, "none".into(), moved, |moved| {
+            let stopping: Vec<&Alarm> = moved.alarms.iter().filter(|alarm| alarm.stops_migration()).collect();
+            let Some(first) = stopping.first() else { return Finding::pass("none") };
+            let fix = format!("resolve the alarms that `towpath status {}` lists", self.context.plan.family);
+            // A request that failed once is an alarm until the next round.
+            Finding::catching_up(format_count(stopping.len(), "alarm"), first.problem(), fix)
         })
     }
 

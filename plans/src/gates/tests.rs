@@ -70,6 +70,7 @@ fn well() -> Observations {
         }),
         positions: now(positions()),
         rebalance_delay_ms: Some(3_000),
+        rebalance_delay_failure: None,
         extra_pause_ms: 0,
         group_size_max: Some(5),
         seats: None,
@@ -112,7 +113,18 @@ fn permission(granted: bool) -> Permission {
 
 fn judge(verb: MoveKind, plan: &Plan, seen: &Observations) -> GateReport {
     let group = &plan.groups[0];
-    evaluate(&GateContext { plan, group, verb, now_ms: NOW_MS, accepted: &[], is_share: false }, seen)
+    let report =
+        evaluate(&GateContext { plan, group, verb, now_ms: NOW_MS, accepted: &[], is_share: false }, seen);
+    report.gates.iter().for_each(assert_fix_names_its_overrides);
+    report
+}
+
+fn assert_fix_names_its_overrides(gate: &Gate) {
+    for spec in RISKS {
+        let is_named = gate.fix.contains(&format!("--accept {}", spec.name));
+        let is_offered = gate.overrides.iter().any(|offered| offered.risk == spec.risk);
+        assert_eq!(is_named, is_offered, "--accept {}: {gate:#?}", spec.name);
+    }
 }
 
 /// The one gate that stands in the way of a cutover.
@@ -350,6 +362,53 @@ fn a_join_that_the_source_holds_for_longer_than_the_pause_may_last_is_found_befo
         seen.rebalance_delay_ms = delay_ms;
         assert_eq!(judge(MoveKind::Cutover, &plan(), &seen).verdict, Verdict::Pass);
     }
+}
+
+#[test]
+fn a_failed_request_for_the_join_delay_blocks_only_a_group_that_the_delay_affects() {
+    let rebalance_delay_failure = Some("timed out".to_owned());
+    let mut seen = Observations { rebalance_delay_ms: None, rebalance_delay_failure, ..well() };
+    assert_eq!(judge(MoveKind::Cutover, &plan(), &seen).verdict, Verdict::Pass);
+    seen.members.as_mut().unwrap().value.live = 0;
+    let gate = refusing(&plan(), &seen);
+    assert_eq!((gate.name, gate.verdict), (GateName::Pause, Verdict::Inconclusive));
+}
+
+#[test]
+fn a_source_that_never_reports_its_join_delay_is_evaluated_with_the_default_of_kafka() {
+    let mut seen = Observations { rebalance_delay_ms: None, ..well() };
+    seen.members.as_mut().unwrap().value.live = 0;
+    let report = judge(MoveKind::Cutover, &plan(), &seen);
+    assert_eq!(report.verdict, Verdict::Pass);
+    let gate = report.gates.iter().find(|gate| gate.name == GateName::Pause).unwrap();
+    assert!(gate.observed.as_ref().unwrap().contains("assuming Kafka's default"), "{gate:?}");
+    let mut hurried = plan();
+    hurried.groups[0].pause_max_ms = 3_000;
+    let gate = refusing(&hurried, &seen);
+    assert_eq!((gate.name, gate.verdict), (GateName::Pause, Verdict::Fail));
+}
+
+#[test]
+fn a_soak_counts_only_the_alarms_that_stop_a_migration() {
+    use crate::alarms::{Alarm, AlarmKind};
+    let plan = plan();
+    let verdict = |kind| {
+        let moved = now(MovedObserved { alarms: vec![Alarm::new(kind, "", "")], ..MovedObserved::default() });
+        let context = GateContext {
+            plan: &plan,
+            group: &plan.groups[0],
+            verb: MoveKind::Cutover,
+            now_ms: moved.as_ref().unwrap().at_ms,
+            accepted: &[],
+            is_share: false,
+        };
+        let report = evaluate_soak(&context, &well(), moved.as_ref());
+        report.gates.iter().find(|gate| gate.name == GateName::Alarms).unwrap().verdict
+    };
+    assert_eq!(
+        [AlarmKind::HoldExpired, AlarmKind::KeysReordered].map(verdict),
+        [Verdict::Fail, Verdict::Pass]
+    );
 }
 
 #[test]

@@ -46,4 +46,4 @@ steps:
   - finish: { load: load }
   - delete_topic: { on: legacy, topic: views }
   - topic: { on: legacy, name: views, partitions: 4 }
-  - towpath: { run: "status views", within_s: 30, says: ["ranker: 1 redeployed instance cannot keep up", "has halted"] }
+  - towpath: { run: "status views --json", within_s: 30, json: { alarm_details: { $contains: { kind: mirror_halted, subject: { topic: views } } } } }

@@ -241,6 +241,11 @@ async fn a_kafka_target_needs_identical_offsets_and_the_producer_cutover_before_
 
     estate.name.switch(&target.address.to_string());
     status_when(&service, |status| mentions(&status.alarms, "new does not forward producers")).await;
+    let closed = Port::reserve().unwrap();
+    estate.name.switch(&closed.address());
+    let unobserved = switch_when(&service, |switch| switch.leads_to.is_none()).await;
+    assert!(mentions(&unobserved.alarms, "new does not forward producers"), "{:?}", unobserved.alarms);
+    estate.name.switch(&target.address.to_string());
     let moving = service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request()).await;
     assert_done(&moving.unwrap().ended().await);
     status_when(&service, |status| status.alarms.is_empty()).await;

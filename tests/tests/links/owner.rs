@@ -26,6 +26,7 @@ async fn group_with_idle_owner(sides: &Sides) -> (Arc<Mover>, Owner) {
         OwningLinks::default(),
         None,
         reachability,
+        Arc::default(),
     );
     let (link, group) = (&running.link, late_group(sides));
     let features = TargetFeatures::of(&link.target.client).await.unwrap();

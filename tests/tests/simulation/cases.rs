@@ -3,6 +3,7 @@
 
 use towpath_api::FamilyStatus;
 use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::MoveKind;
 
@@ -13,7 +14,7 @@ use crate::ledger::LEDGER;
 use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
 use crate::world::{self, Host, NEVER, sleep};
-use crate::{checker, faults, producer, seed, storage};
+use crate::{checker, expired_holds, faults, producer, seed, storage};
 
 const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
@@ -38,6 +39,8 @@ pub enum Case {
     RestartWithoutTarget,
     /// The store fails between the last journal entry of a producer cutover and its evidence.
     OutageBeforeEvidence,
+    /// The service is suspended in the middle of a move, for longer than its holds last.
+    HoldsExpire,
 }
 
 impl Case {
@@ -53,6 +56,7 @@ impl Case {
             CrashWithUnsavedMap,
             RestartWithoutTarget,
             OutageBeforeEvidence,
+            HoldsExpire,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -96,6 +100,7 @@ impl Case {
             }
             Case::RestartWithoutTarget => restart_without_target(operator).await,
             Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
+            Case::HoldsExpire => expired_holds::run(operator).await,
         }
     }
 }
@@ -162,7 +167,9 @@ async fn outage_before_evidence(operator: &mut Operator) {
     operator.deployments.deploy_producer_for_cutover().await;
     run_with_fault(PRODUCER_CUTOVER, "producers:cutover:ended", |service| storage::deny(service, NEVER))
         .await;
-    let has_alarm = |it: &FamilyStatus| it.alarms.iter().any(|alarm| alarm.contains("the evidence lacks"));
+    // Once the service has noticed the outage, only that cause is listed.
+    let kinds = [AlarmKind::EvidenceUnwritten, AlarmKind::StoreUnavailable];
+    let has_alarm = |it: &FamilyStatus| it.alarm_details.iter().any(|alarm| kinds.contains(&alarm.kind));
     assert!(has_alarm(&status().await), "no alarm reports the missing evidence");
     storage::restore(active_host());
     until("the alarm does not end", |it| !has_alarm(it)).await;

@@ -24,9 +24,7 @@ type Log = BTreeMap<RecordId, i64>;
 const CATCH_UP_MS: u64 = 60_000;
 
 pub async fn check() {
-    for group in &ESTATE.groups {
-        until("a group lacks a record", |_| LEDGER.lock().first_undelivered(group.name).is_none()).await;
-    }
+    await_deliveries().await;
     let mut records = 0;
     for topic in ESTATE.topics() {
         let source = complete_log(Side::Source, topic).await;
@@ -50,6 +48,22 @@ pub async fn check() {
         assert_eq!(reported.state, Some(GroupState::OnTarget), "the evidence lacks the last move");
         check_one_side_commits(group, &reported);
         check_redeliveries(group, &reported);
+    }
+}
+
+/// After a cancel, the clusters differ. Only the guarantees for the groups remain.
+pub async fn check_cancelled() {
+    await_deliveries().await;
+    let evidence = evidence().await;
+    for group in &ESTATE.groups {
+        check_redeliveries(group, &Reported::of(group, &evidence));
+    }
+}
+
+/// Waits until every group has received every acknowledged record.
+pub async fn await_deliveries() {
+    for group in &ESTATE.groups {
+        until("a group lacks a record", |_| LEDGER.lock().first_undelivered(group.name).is_none()).await;
     }
 }
 
@@ -145,6 +159,7 @@ struct Reported {
 impl Reported {
     fn of(subject: &Group, evidence: &[Body]) -> Reported {
         let mut reported = Reported::default();
+        let mut has_direct_writes = false;
         for body in evidence {
             match body {
                 Body::GroupChanged { group, to, .. } if group == subject.name => {
@@ -156,7 +171,8 @@ impl Reported {
                 Body::Resumed { group, redelivery: Some(redelivery), alarms, .. }
                     if group == subject.name =>
                 {
-                    if alarms.iter().any(|alarm| alarm.contains("direct write")) {
+                    // A move warns when it repeats records so that the group skips no direct write.
+                    if has_direct_writes && !alarms.is_empty() {
                         reported.repeated += redelivery.records_max;
                     } else if redelivery.basis != RedeliveryBasis::InOrder {
                         reported.uncommitted += redelivery.records_max;
@@ -172,16 +188,11 @@ impl Reported {
                     reported.has_expired_hold = true;
                     reported.repeated += repeated_max;
                 }
-                Body::Noted { sentence } if sentence.contains(subject.name) => {
-                    // An expired hold on a Kafka target is reported without a number.
-                    if sentence.contains("delivered on both clusters")
-                        && ESTATE.services == Services::ShortHolds
-                    {
-                        reported.has_expired_hold = true;
-                        reported.repeated += u64::from(u32::MAX);
-                    }
-                    reported.has_uncounted_removal |= sentence.contains("uncommitted records");
+                Body::MembersEvicted { group, .. } if group == subject.name => {
+                    reported.has_uncounted_removal = true
                 }
+                // The producer changes to a Kafka target, or back, only after its move.
+                Body::ProducersChanged { .. } => has_direct_writes = ESTATE.target == Target::Kafka,
                 _ => {}
             }
         }

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use towpath_api::{FamilyStatus, MigrateBody, OperationState, OperationView, Request, exit};
+use futures::future::BoxFuture;
+use towpath_api::{
+    FamilyStatus, MigrateBody, OperationState, OperationView, Request, WHEN_READY_DEFAULT_MS, exit,
+};
 use towpath_linker::producers::Direct;
 use towpath_linker::service::{self, Service};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, FixAction, FixCommand};
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
@@ -21,28 +25,26 @@ use crate::world::{now, sleep, within};
 #[derive(Clone, Copy, Debug)]
 pub enum Command {
     Link,
-    Move {
-        verb: MoveKind,
-        group: &'static str,
-        partitions: Option<i32>,
-    },
+    Move { verb: MoveKind, group: &'static str, partitions: Option<i32> },
     MoveProducers(MoveKind),
     RollbackWithoutTarget,
     Migrate,
-    /// `migrate --resume`, which acknowledges the alarms about past events.
-    ResumeMigration,
     Pause,
     Resume,
     Diff,
 }
 
+pub struct Failure {
+    /// `None` if the service has rejected the request, or is down.
+    pub exit_code: Option<u8>,
+    pub problem: String,
+}
+
+type Begun = Result<Arc<Operation>, LinkerError>;
+
 impl Command {
-    async fn begin(self, service: &Arc<Service>) -> Result<Arc<Operation>, LinkerError> {
-        let mut request = Request::by(Actor {
-            name: "operator".into(),
-            authenticated: false,
-            role: "unauthenticated".into(),
-        });
+    async fn begin(self, service: &Arc<Service>) -> Begun {
+        let mut request = operator_request();
         match self {
             Command::Link => service.link("plan.yaml", &ESTATE.plan(), &request).await,
             Command::Move { verb, group, partitions } => {
@@ -59,11 +61,6 @@ impl Command {
             }
             Command::RollbackWithoutTarget => service.leave_lost_target(FAMILY, None, true, &request).await,
             Command::Migrate => service.migrate(FAMILY, &MigrateBody::default(), &request).await,
-            Command::ResumeMigration => {
-                service
-                    .migrate(FAMILY, &MigrateBody { paused: Some(false), ..MigrateBody::default() }, &request)
-                    .await
-            }
             Command::Pause => service.pause(FAMILY, &request).await,
             Command::Resume => service.resume(FAMILY, Vec::new(), &request).await,
             Command::Diff => service.diff(FAMILY, true, &request).await,
@@ -72,27 +69,15 @@ impl Command {
 
     /// Returns the operation if it has succeeded. A migration is detached.
     pub async fn run(self) -> Option<OperationView> {
-        note(format_args!("runs {self:?}"));
-        let is_detached = matches!(self, Command::Migrate | Command::ResumeMigration);
-        let running = call(move |service| {
-            async move {
-                let operation = self.begin(&service).await.map_err(|error| error.one_line())?;
-                Ok::<_, String>(if is_detached { operation.view() } else { operation.ended().await })
-            }
-            .boxed()
-        });
-        let ended = within(300_000, running).await.unwrap_or_else(|| panic!("{self:?} never ends"));
-        let problem = match ended {
-            Some(Ok(view)) if view.exit_code.is_none_or(|code| code == exit::DONE) => {
-                note("the command has succeeded");
-                return Some(view);
-            }
-            Some(Ok(view)) => view.problem.unwrap_or_default().replace('\n', "; "),
-            Some(Err(problem)) => problem,
-            None => "the service is down".to_owned(),
-        };
-        note(format_args!("the command has failed: {problem}"));
-        None
+        self.try_run().await.ok()
+    }
+
+    pub async fn try_run(self) -> Result<OperationView, Failure> {
+        let is_detached = matches!(self, Command::Migrate);
+        execute(format!("{self:?}"), is_detached, move |service| {
+            async move { self.begin(&service).await }.boxed()
+        })
+        .await
     }
 
     pub async fn repeat_until_done(self) -> OperationView {
@@ -107,6 +92,82 @@ impl Command {
     }
 }
 
+fn operator_request() -> Request {
+    Request::by(Actor { name: "operator".into(), authenticated: false, role: "unauthenticated".into() })
+}
+
+/// Runs the command of a fix, with exactly its options.
+pub async fn run_fix(command: FixCommand) -> Result<OperationView, Failure> {
+    let description = format!("`{command}`");
+    let is_detached = command.action == FixAction::ResumeMigration;
+    execute(description, is_detached, move |service| begin_fix(command, service).boxed()).await
+}
+
+async fn begin_fix(command: FixCommand, service: Arc<Service>) -> Begun {
+    let mut request = operator_request();
+    for acceptance in &command.accept {
+        request = request.allowing(acceptance.clone());
+    }
+    request.when_ready_ms = command.when_ready.then_some(WHEN_READY_DEFAULT_MS);
+    let (family, group) = (command.name.as_str(), command.group.as_deref());
+    let direct = Direct { accept: request.allows(Risk::DirectWriters), ..Direct::default() };
+    match command.action {
+        FixAction::Cutover => service.move_groups(MoveKind::Cutover, family, group, &request).await,
+        FixAction::Rollback => service.move_groups(MoveKind::Rollback, family, group, &request).await,
+        FixAction::CutoverProducers => {
+            service.move_producers(MoveKind::Cutover, family, direct, &request).await
+        }
+        FixAction::RollbackProducers => {
+            service.move_producers(MoveKind::Rollback, family, direct, &request).await
+        }
+        FixAction::Resume => service.resume(family, Vec::new(), &request).await,
+        FixAction::ResumeMigration => {
+            let body = MigrateBody { paused: Some(false), ..MigrateBody::default() };
+            service.migrate(family, &body, &request).await
+        }
+        FixAction::Cancel => service.cancel(family, &request).await,
+        FixAction::Complete => service.complete_family(family, &request).await,
+        FixAction::CopyDirectWrites => service.copy_strays(family, &request).await,
+        FixAction::ReleaseFence => service.release_fence(family, group.unwrap_or_default(), &request).await,
+        FixAction::RollbackTargetLost
+        | FixAction::Diff
+        | FixAction::TableResume
+        | FixAction::TableDiff
+        | FixAction::TableErase => panic!("the operator has no model for `{command}`"),
+    }
+}
+
+/// Begins an operation in the active service, and waits for its end unless it is detached.
+async fn execute(
+    description: String,
+    is_detached: bool,
+    begin: impl FnOnce(Arc<Service>) -> BoxFuture<'static, Begun> + Send + 'static,
+) -> Result<OperationView, Failure> {
+    note(format_args!("runs {description}"));
+    let running = call(move |service| {
+        async move {
+            let operation = begin(service).await.map_err(|error| error.one_line())?;
+            Ok::<_, String>(if is_detached { operation.view() } else { operation.ended().await })
+        }
+        .boxed()
+    });
+    let ended = within(300_000, running).await.unwrap_or_else(|| panic!("{description} never ends"));
+    let failure = match ended {
+        Some(Ok(view)) if view.exit_code.is_none_or(|code| code == exit::DONE) => {
+            note("the command has succeeded");
+            return Ok(view);
+        }
+        Some(Ok(view)) => Failure {
+            exit_code: view.exit_code,
+            problem: view.problem.unwrap_or_default().replace('\n', "; "),
+        },
+        Some(Err(problem)) => Failure { exit_code: None, problem },
+        None => Failure { exit_code: None, problem: "the service is down".to_owned() },
+    };
+    note(format_args!("the command has failed: {}", failure.problem));
+    Err(failure)
+}
+
 /// `towpath abort` for every operation in progress.
 pub async fn abort_all() {
     note("aborts the operations");
@@ -119,12 +180,12 @@ pub async fn abort_all() {
     .await;
 }
 
-/// Waits until the family runs.
+/// Waits until the family runs, unless it has ended.
 pub async fn status() -> FamilyStatus {
     let deadline = now() + 90_000;
     loop {
         let mut status = call(|service| async move { service::status(&service) }.boxed()).await;
-        if let Some(family) = status.as_mut().and_then(|it| it.families.pop()) {
+        if let Some(family) = status.as_mut().and_then(|it| it.families.pop().or_else(|| it.ended.pop())) {
             return family;
         }
         assert!(now() < deadline, "the family does not start: {:?}", status.map(|it| it.starting));
@@ -143,7 +204,30 @@ pub fn is_at_rest(status: &FamilyStatus) -> bool {
 
 /// What the status says about a family that makes no progress.
 pub fn explain(status: &FamilyStatus) -> String {
-    let groups: Vec<_> = status.groups.iter().map(|it| (it.record.state, &it.alarms)).collect();
-    let waits = status.next.as_ref().map(|it| &it.waiting_for);
-    format!("groups: {groups:?}; alarms: {:?}; waiting for: {waits:?}", status.alarms)
+    let mut groups = Vec::new();
+    for group in &status.groups {
+        let record = &group.record;
+        groups.push(format!(
+            "{} is {:?} (share: {:?}) with {} members on the source, and {} active and {} held on the target",
+            record.group,
+            record.state,
+            record.share,
+            group.source_members,
+            group.target_members,
+            group.held_members
+        ));
+    }
+    format!(
+        "link: {}; producers: {}; groups: {groups:?}; alarms: {}; next: {:?}; {:?}",
+        status.link.state,
+        producers_side(status),
+        describe_alarms(&status.alarm_details),
+        status.next,
+        *ESTATE
+    )
+}
+
+pub fn describe_alarms(alarms: &[Alarm]) -> String {
+    let described: Vec<String> = alarms.iter().map(|alarm| format!("{:?}: {alarm}", alarm.kind)).collect();
+    format!("{described:?}")
 }

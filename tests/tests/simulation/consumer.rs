@@ -21,7 +21,7 @@ use crate::assignor;
 use crate::client::{Client, Fetched, Offsets, Result, check, text};
 use crate::estate::{Group, INPUT, Kind, OUTPUT, Protocol};
 use crate::history::note;
-use crate::ledger::{LEDGER, TenureId};
+use crate::ledger::{Fetch, LEDGER, TenureId};
 use crate::producer::Producer;
 use crate::seed::noise;
 use crate::world::{now, sleep};
@@ -41,6 +41,8 @@ pub struct Consumer {
     /// The member epoch with KIP-848.
     generation: i32,
     must_join: bool,
+    /// The coordinator has confirmed that the member has left the group.
+    has_left: bool,
     topic_id: Uuid,
     assigned: Vec<i32>,
     /// The assigned partitions whose committed offsets have been fetched.
@@ -66,6 +68,7 @@ impl Consumer {
             member_id: StrBytes::default(),
             generation: 0,
             must_join: true,
+            has_left: false,
             topic_id: Uuid::nil(),
             assigned: Vec::new(),
             positions: BTreeMap::new(),
@@ -75,6 +78,7 @@ impl Consumer {
         if group.protocol == Protocol::Kip848 {
             consumer.member_id = text(&consumer.client.env.uuid().to_string());
         }
+        LEDGER.lock().add_member(group.name, side);
         consumer
     }
 
@@ -87,14 +91,18 @@ impl Consumer {
         if self.commit().await.is_ok() {
             self.positions.clear();
         }
+        self.leave().await;
+    }
+
+    async fn leave(&mut self) {
         if self.group.protocol == Protocol::Kip848 {
             let request = self.heartbeat_request().with_member_epoch(-1);
-            let _ = self.client.send(1, &request).await;
+            self.has_left = self.client.send(1, &request).await.is_ok_and(|it| it.error_code == 0);
         } else {
             let request = LeaveGroupRequest::default()
                 .with_group_id(text(self.group.name))
                 .with_member_id(self.member_id.clone());
-            let _ = self.client.send(2, &request).await;
+            self.has_left = self.client.send(2, &request).await.is_ok_and(|it| it.error_code == 0);
         }
     }
 
@@ -136,6 +144,9 @@ impl Consumer {
             }
             NetworkException | NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress => {
                 self.excuse();
+                if self.generation > 0 || error == NetworkException {
+                    LEDGER.lock().lose_member(self.group.name, self.client.side);
+                }
                 sleep(400).await;
             }
             _ if error.is_retriable() => sleep(200).await,
@@ -251,9 +262,12 @@ impl Consumer {
         if self.positions.is_empty() {
             return Ok(());
         }
+        let sent_at = now();
         let fetched = self.client.fetch(INPUT, &self.offsets()).await?;
         for Fetched { partition, records, next_offset } in &fetched {
             let position = self.positions.get_mut(partition).unwrap();
+            let fetch = Fetch { side: self.client.side, sent_at, was_empty: position.next == *next_offset };
+            LEDGER.lock().add_fetch(self.group.name, *partition, fetch);
             position.next = *next_offset;
             records.iter().for_each(|(_, id)| LEDGER.lock().deliver(position.tenure, *id));
         }
@@ -327,5 +341,10 @@ impl Drop for Consumer {
     /// The member was killed, or has closed without a commit.
     fn drop(&mut self) {
         self.excuse();
+        let mut ledger = LEDGER.lock();
+        ledger.remove_member(self.group.name, self.client.side);
+        if !self.has_left {
+            ledger.lose_member(self.group.name, self.client.side);
+        }
     }
 }

@@ -13,6 +13,7 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 
+use crate::alarm_watch;
 use crate::estate::{ESTATE, SHORT_HOLD_MS, Services, Target};
 use crate::history::note;
 use crate::network::address;
@@ -62,9 +63,11 @@ async fn broker(side: Side) {
 async fn service(host: Host) -> Result<(), LinkerError> {
     let text = format!(
         "clusters: {{ old: {{ bootstrap: '{}' }}, new: {{ bootstrap: '{}' }} }}\n\
-         store: 'memory://service'\ndata: {host:?}\nsigning_key: 'file:key.pem'\nlimits: {{ fetch_wait_ms: 2000 }}\n",
+         store: 'memory://service'\ndata: {host:?}\nsigning_key: 'file:key.pem'\n\
+         limits: {{ fetch_wait_ms: 2000, topic_check_ms: {} }}\n",
         address(Side::Source),
         address(Side::Target),
+        ESTATE.topic_check_ms(),
     );
     let config = ServiceConfig::parse(&text, "service.yaml").unwrap();
     let service = if ESTATE.services == Services::Standby {
@@ -74,6 +77,7 @@ async fn service(host: Host) -> Result<(), LinkerError> {
     };
     note("is active");
     *ACTIVE.lock() = Some((host, Handle::current(), Arc::downgrade(&service)));
+    tokio::spawn(alarm_watch::run(Arc::downgrade(&service)));
     tokio::select! {
         error = service.superseded() => Err(error),
         error = service.failed() => panic!("{error}"),

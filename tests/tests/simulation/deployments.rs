@@ -8,9 +8,10 @@ use tokio_util::sync::CancellationToken;
 use towpath_plans::Side;
 
 use crate::consumer::Consumer;
-use crate::estate::{ESTATE, Group, Kind, Target};
+use crate::estate::{ESTATE, Group, INPUT, Kind, Target};
 use crate::history::note;
-use crate::producer;
+use crate::ledger::{Fate, LEDGER};
+use crate::producer::{self, Producer};
 use crate::world::within;
 
 #[derive(Default)]
@@ -18,6 +19,8 @@ pub struct Deployments {
     consumers: BTreeMap<(&'static str, Side, usize), Instance>,
     producer: Option<(Side, Instance)>,
     stream: usize,
+    /// The producer whose transaction stays open.
+    abandoned: Option<Producer>,
 }
 
 struct Instance {
@@ -67,6 +70,22 @@ impl Deployments {
         }
     }
 
+    pub async fn stop_group(&mut self, group: &'static Group, side: Side) {
+        for slot in 0..group.members {
+            self.stop_member(group, side, slot).await;
+        }
+    }
+
+    pub async fn stop_groups(&mut self, side: Side) {
+        for group in &ESTATE.groups {
+            self.stop_group(group, side).await;
+        }
+    }
+
+    pub fn has_all_members(&self, group: &'static Group, side: Side) -> bool {
+        (0..group.members).all(|slot| self.consumers.contains_key(&(group.name, side, slot)))
+    }
+
     pub fn kill_consumers(&mut self, side: Side) {
         note(format_args!("the consumers on the {side} are killed"));
         self.consumers.extract_if(.., |key, _| key.1 == side).for_each(|(_, instance)| instance.task.abort());
@@ -91,6 +110,22 @@ impl Deployments {
     pub async fn deploy_producer_for_cutover(&mut self) {
         if ESTATE.target == Target::Bundled {
             self.deploy_producer(Side::Target).await;
+        }
+    }
+
+    /// A second producer writes a record to the first partition, and never commits it.
+    pub async fn abandon_transaction(&mut self, side: Side) {
+        note(format_args!("a transaction is left open on the {side}"));
+        let record = LEDGER.lock().add(0, self.stream);
+        LEDGER.lock().settle(record, Fate::Aborted);
+        let mut producer = Producer::new(side, "abandoned", true);
+        producer.write(INPUT, 0, &[record]).await.unwrap();
+        self.abandoned = Some(producer);
+    }
+
+    pub async fn abort_abandoned_transaction(&mut self) {
+        if let Some(mut producer) = self.abandoned.take() {
+            producer.initialize().await.unwrap();
         }
     }
 

@@ -2,7 +2,12 @@
 
 use std::sync::LazyLock;
 
-use crate::seed::{below, choose, one_in};
+use towpath_linker_base::config::Limits;
+use towpath_plans::Side;
+
+use crate::mishaps::Mishap;
+use crate::operator::Ending;
+use crate::seed::{below, choose, choose_for_ending, is_named, one_in};
 
 pub const FAMILY: &str = "shop";
 pub const INPUT: &str = "events";
@@ -10,6 +15,8 @@ pub const INPUT: &str = "events";
 pub const OUTPUT: &str = "results";
 /// `group.max.session.timeout.ms` with [`Services::ShortHolds`].
 pub const SHORT_HOLD_MS: u64 = 30_000;
+/// The starvation limit is a multiple of `limits.topic_check_ms`.
+const FREQUENT_TOPIC_CHECK_MS: u64 = 1_000;
 
 pub static ESTATE: LazyLock<Estate> = LazyLock::new(Estate::choose);
 
@@ -21,6 +28,8 @@ pub struct Estate {
     pub partitions: i32,
     pub groups: Vec<Group>,
     pub initial_rebalance_delay_ms: u64,
+    /// See [`Ending::Fixes`].
+    pub ends_with_fixes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +78,22 @@ pub enum Protocol {
     Kip848,
 }
 
+/// The cluster's name in the service configuration.
+pub fn cluster_name(side: Side) -> &'static str {
+    if side == Side::Source { "old" } else { "new" }
+}
+
+/// Few runs end this way, because they wait for the starvation limit and for a quiet period.
+fn ends_with_fixes() -> bool {
+    if is_named(&Ending::Fixes) || Mishap::named().is_some() {
+        return true;
+    }
+    if is_named(&Ending::Commands) || is_named(&Ending::Migrate) {
+        return false;
+    }
+    choose_for_ending(&[true, false, false, false, false, false])
+}
+
 impl Estate {
     fn choose() -> Estate {
         let target = choose(&[Target::Bundled, Target::Kafka]);
@@ -100,7 +125,13 @@ impl Estate {
             partitions: 2 + below(2) as i32,
             groups,
             initial_rebalance_delay_ms: choose(&[0, 0, 1_000]),
+            ends_with_fixes: ends_with_fixes(),
         }
+    }
+
+    /// Frequent checks cost time, so only the runs with a [`Mishap`] have them.
+    pub fn topic_check_ms(&self) -> u64 {
+        if self.ends_with_fixes { FREQUENT_TOPIC_CHECK_MS } else { Limits::default().topic_check_ms }
     }
 
     pub fn is_exactly_once(&self) -> bool {

@@ -131,6 +131,14 @@ pub fn mark_struck() {
     LAST_END.fetch_max(now(), Relaxed);
 }
 
+/// Blocks both directions between the active service and a cluster.
+pub fn cut_off(cluster: Host, for_ms: u64) {
+    let service = daemons::active_host();
+    network::disturb(service, cluster, Disturbance::Blocked, for_ms);
+    network::disturb(cluster, service, Disturbance::Blocked, for_ms);
+    LAST_END.fetch_max(now() + for_ms, Relaxed);
+}
+
 pub fn disarm() {
     TRAPS.lock().clear();
 }
@@ -141,6 +149,11 @@ pub fn have_struck() -> bool {
 
 pub fn have_ended() -> bool {
     now() >= LAST_END.load(Relaxed)
+}
+
+/// When the last fault has ended, or will end; 0 if none has struck.
+pub fn last_end() -> u64 {
+    LAST_END.load(Relaxed)
 }
 
 /// `None` is a private API.

@@ -1,12 +1,17 @@
 //! What the applications have observed. The ledger knows nothing of the service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 use towpath_plans::Side;
 
-use crate::world::now;
+use crate::world::{self, Host, now};
+
+/// A member that owns a partition fetches it at least this often, in milliseconds.
+const FETCH_INTERVAL_MAX_MS: u64 = 2_000;
+/// The longest session of a member, after which its coordinator reassigns its partitions.
+const SESSION_MAX_MS: u64 = 45_000;
 
 pub static LEDGER: LazyLock<Mutex<Ledger>> = LazyLock::new(Mutex::default);
 
@@ -18,6 +23,32 @@ pub struct Ledger {
     pub records: Vec<Record>,
     pub tenures: Vec<Tenure>,
     delivered: BTreeSet<(&'static str, RecordId)>,
+    /// By group and partition.
+    last_fetches: BTreeMap<(&'static str, i32), Fetch>,
+    members: BTreeMap<(&'static str, Side), Members>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    pub side: Side,
+    pub sent_at: u64,
+    /// The partition had nothing more that a `read_committed` consumer can receive.
+    pub was_empty: bool,
+}
+
+/// The members of one group that connect to one side.
+#[derive(Clone, Copy, Debug, Default)]
+struct Members {
+    running: usize,
+    /// When a member last lost its coordinator, or ended without leaving the group.
+    lost_at: Option<u64>,
+}
+
+/// An acknowledged record that a group cannot receive, although the group has running members.
+#[derive(Clone, Copy, Debug)]
+pub struct Starving {
+    pub record: RecordId,
+    pub since: u64,
 }
 
 pub struct Record {
@@ -25,6 +56,8 @@ pub struct Record {
     /// The order of a partition's records is guaranteed within a stream.
     pub stream: usize,
     pub fate: Fate,
+    /// When the producer learned the fate.
+    settled_at: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +85,31 @@ pub struct Tenure {
 
 impl Ledger {
     pub fn add(&mut self, partition: i32, stream: usize) -> RecordId {
-        self.records.push(Record { partition, stream, fate: Fate::Unknown });
+        self.records.push(Record { partition, stream, fate: Fate::Unknown, settled_at: now() });
         self.records.len() - 1
+    }
+
+    pub fn settle(&mut self, id: RecordId, fate: Fate) {
+        let record = &mut self.records[id];
+        record.fate = fate;
+        record.settled_at = now();
+    }
+
+    pub fn add_member(&mut self, group: &'static str, side: Side) {
+        self.members.entry((group, side)).or_default().running += 1;
+    }
+
+    pub fn remove_member(&mut self, group: &'static str, side: Side) {
+        self.members.entry((group, side)).or_default().running -= 1;
+    }
+
+    /// The coordinator may wait for a member that no longer exists under that ID.
+    pub fn lose_member(&mut self, group: &'static str, side: Side) {
+        self.members.entry((group, side)).or_default().lost_at = Some(now());
+    }
+
+    pub fn add_fetch(&mut self, group: &'static str, partition: i32, fetch: Fetch) {
+        self.last_fetches.insert((group, partition), fetch);
     }
 
     pub fn begin_tenure(&mut self, group: &'static str, partition: i32, side: Side) -> TenureId {
@@ -114,5 +170,76 @@ impl Ledger {
         self.delivered
             .range((group, since)..(group, RecordId::MAX))
             .any(|(_, id)| self.records[*id].partition == partition)
+    }
+
+    /// The record that the group has been unable to receive for the longest time.
+    pub fn starving(&self, group: &'static str) -> Option<Starving> {
+        self.acknowledged()
+            .filter(|id| !self.delivered.contains(&(group, *id)))
+            .filter_map(|id| Some(Starving { record: id, since: self.unavailable_since(group, id)? }))
+            .min_by_key(|starving| starving.since)
+    }
+
+    /// `None` if the group is only slow, has no member, or may be waiting for a session to expire.
+    fn unavailable_since(&self, group: &'static str, id: RecordId) -> Option<u64> {
+        let record = &self.records[id];
+        let last_fetch = self.last_fetches.get(&(group, record.partition));
+        if let Some(fetch) = last_fetch.filter(|fetch| fetch.is_recent()) {
+            let is_missing = fetch.was_empty && fetch.sent_at > record.settled_at;
+            return is_missing.then_some(record.settled_at);
+        }
+        if self.sides_with_members(group) == 0 {
+            return None;
+        }
+        // Members run, and none of them has the partition.
+        let mut since = record.settled_at.max(last_fetch.map_or(0, |fetch| fetch.sent_at));
+        for side in [Side::Source, Side::Target] {
+            if let Some(lost_at) = self.members_on(group, side).lost_at {
+                // A coordinator that restarts begins every session again.
+                since = since.max(lost_at.max(world::runs_from(Host::of(side))) + SESSION_MAX_MS);
+            }
+        }
+        (since <= now()).then_some(since)
+    }
+
+    /// Whether the group fetches nothing while all its members connect to one side.
+    pub fn waits_on_one_side(&self, group: &'static str) -> bool {
+        let is_fetching =
+            self.last_fetches.iter().any(|((name, _), fetch)| *name == group && fetch.is_recent());
+        self.sides_with_members(group) == 1 && !is_fetching
+    }
+
+    /// What the ledger knows of the group's members, and of a record that the group lacks.
+    pub fn explain(&self, group: &'static str, id: RecordId) -> String {
+        let Record { partition, settled_at, .. } = self.records[id];
+        let last_fetch = match self.last_fetches.get(&(group, partition)) {
+            Some(Fetch { side, sent_at, was_empty }) => {
+                format!("at {sent_at} ms on the {side} (empty: {was_empty})")
+            }
+            None => "never".to_owned(),
+        };
+        format!(
+            "record {id} of partition {partition} was acknowledged at {settled_at} ms; the last fetch was \
+             {last_fetch}; on the source: {:?}; on the target: {:?}",
+            self.members_on(group, Side::Source),
+            self.members_on(group, Side::Target)
+        )
+    }
+
+    fn members_on(&self, group: &'static str, side: Side) -> Members {
+        self.members.get(&(group, side)).copied().unwrap_or_default()
+    }
+
+    fn sides_with_members(&self, group: &'static str) -> usize {
+        [Side::Source, Side::Target]
+            .into_iter()
+            .filter(|side| self.members_on(group, *side).running > 0)
+            .count()
+    }
+}
+
+impl Fetch {
+    fn is_recent(&self) -> bool {
+        now() < self.sent_at + FETCH_INTERVAL_MAX_MS
     }
 }

@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout)]
 
+mod alarm_watch;
 mod assignor;
 mod cases;
 mod checker;
@@ -14,9 +15,12 @@ mod consumer;
 mod daemons;
 mod deployments;
 mod estate;
+mod expired_holds;
 mod faults;
+mod fixes;
 mod history;
 mod ledger;
+mod mishaps;
 mod network;
 mod operator;
 mod producer;

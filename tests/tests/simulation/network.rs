@@ -106,6 +106,22 @@ pub fn disturb(sender: Host, receiver: Host, disturbance: Disturbance, for_ms: u
     NETWORK.lock().disturbances.insert((sender, receiver), (disturbance, now() + for_ms));
 }
 
+/// Whether a disturbance lasts in either direction.
+pub fn is_disturbed(one: Host, other: Host) -> bool {
+    let network = NETWORK.lock();
+    let lasts =
+        |hosts: (Host, Host)| network.disturbances.get(&hosts).is_some_and(|(_, until)| now() < *until);
+    lasts((one, other)) || lasts((other, one))
+}
+
+pub fn is_lossy() -> bool {
+    let network = NETWORK.lock();
+    network
+        .disturbances
+        .values()
+        .any(|(disturbance, until)| matches!(disturbance, Disturbance::Lossy) && now() < *until)
+}
+
 /// Closes the host's connections. Its requests in flight arrive, but their responses are lost.
 pub fn disconnect(host: Host) {
     let mut network = NETWORK.lock();

@@ -6,13 +6,16 @@ use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 use towpath_wire::client::admin::{NewTopic, create_topic};
 use towpath_wire::client::{Client, ClientConfig};
 
+use crate::alarm_watch::{self, WITHOUT_FAULTS};
 use crate::cases::Case;
 use crate::commands::{self, Command, explain, is_at_rest, producers_side, status};
 use crate::deployments::Deployments;
 use crate::estate::{ESTATE, Group, Kind, Protocol, Services, Target};
 use crate::faults::{self, Fault};
+use crate::fixes::{self, Goal};
 use crate::history::{cover, note};
 use crate::ledger::LEDGER;
+use crate::mishaps::Mishap;
 use crate::seed::{below, choose, one_in};
 use crate::world::{self, Host, NEVER, now, sleep, within};
 use crate::{checker, daemons, network, producer};
@@ -21,7 +24,8 @@ use crate::{checker, daemons, network, producer};
 const GROUP_FAILPOINTS: u64 = 34;
 const PRODUCER_FAILPOINTS: u64 = 5;
 /// How long the estate may take to recover after the last fault. It exceeds every session and quiet period.
-const RECOVERY_MS: u64 = 110_000;
+pub const RECOVERY_MS: u64 = 110_000;
+pub const COMPLETED: &str = "complete";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -37,9 +41,12 @@ enum Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+pub enum Ending {
     Commands,
     Migrate,
+    /// A [`Mishap`] strikes, and the operator follows the fixes until the family is completed or cancelled. The
+    /// estate chooses this ending, because it needs another service configuration.
+    Fixes,
 }
 
 #[derive(Default)]
@@ -56,19 +63,39 @@ pub async fn run() {
     let ending = choose(&[Ending::Commands, Ending::Commands, Ending::Commands, Ending::Migrate]);
     match Case::named() {
         Some(case) => Box::pin(case.run(&mut operator)).await,
+        None if Mishap::named().is_some() => {}
         None => operator.take_any(if ending == Ending::Migrate { below(2) } else { 2 + below(3) }).await,
     }
     operator.await_recovery().await;
     operator.deployments.start_groups(Side::Target).await;
     operator.deployments.deploy_producer_for_cutover().await;
-    if ending == Ending::Migrate && !operator.has_rolled_back {
-        migrate().await;
+    if ESTATE.ends_with_fixes {
+        let mishap = Mishap::choose(&status().await);
+        if let Some(mishap) = mishap {
+            Box::pin(mishap.strike(&mut operator)).await;
+        }
+        if mishap == Some(Mishap::RecreatedTopic) {
+            return Box::pin(cancel(&mut operator.deployments)).await;
+        }
+        Box::pin(fixes::follow(&mut operator.deployments, Goal::Moved)).await;
+    } else if ending == Ending::Migrate && !operator.has_rolled_back {
+        Box::pin(migrate(&mut operator.deployments)).await;
     } else {
         cut_over_the_rest().await;
     }
     operator.await_recovery().await;
     operator.deployments.stop_producer().await;
     Box::pin(checker::check()).await;
+    // The checker needs the link, so the completion comes last. In every run, the remaining alarms must end.
+    let goal = if ESTATE.ends_with_fixes { Goal::Completed } else { Goal::Moved };
+    Box::pin(fixes::follow(&mut operator.deployments, goal)).await;
+    if goal == Goal::Completed {
+        checker::evidence().await;
+        cover(COMPLETED);
+    }
+    if !faults::have_struck() {
+        cover(WITHOUT_FAULTS);
+    }
 }
 
 impl Operator {
@@ -148,9 +175,11 @@ impl Operator {
         }
         faults::arm_any(&subject, GROUP_FAILPOINTS);
         if step == Step::PauseLink {
+            alarm_watch::begin_pause();
             Command::Pause.run().await;
             sleep(below(3_000)).await;
             Command::Resume.repeat_until_done().await;
+            alarm_watch::end_pause();
         }
         let (delay_ms, side) = (below(3_000), choose(&[Side::Source, Side::Target]));
         let meanwhile = async {
@@ -196,6 +225,7 @@ impl Operator {
         faults::arm(Fault::LoseTarget, subject, GROUP_FAILPOINTS);
         within(10_000, command.run()).await;
         faults::disarm();
+        faults::mark_struck();
         world::restart(Host::Target, NEVER);
         self.deployments.kill_consumers(Side::Target);
         self.deployments.start_groups(Side::Source).await;
@@ -243,20 +273,21 @@ pub async fn cut_over_the_rest() {
     until("the commands have not moved everything", has_finished).await;
 }
 
-/// The operator starts the migration once, and afterwards only acknowledges alarms.
-async fn migrate() {
+/// The operator starts the migration once, and afterwards only follows the fixes.
+async fn migrate(deployments: &mut Deployments) {
     faults::arm_any(&format!("{:?} migrate", ESTATE.target), GROUP_FAILPOINTS + PRODUCER_FAILPOINTS);
     Command::Migrate.repeat_until_done().await;
-    let acknowledging = async {
-        loop {
-            sleep(30_000).await;
-            Command::ResumeMigration.run().await;
-        }
-    };
-    tokio::select! {
-        _ = until("the migration does not finish", has_finished) => cover(format_args!("migrate ({:?})", ESTATE.target)),
-        _ = acknowledging => {}
-    }
+    fixes::follow(deployments, Goal::Moved).await;
+    cover(format_args!("migrate ({:?})", ESTATE.target));
+}
+
+/// The fixes must lead to a cancel, after which the applications work on the source.
+async fn cancel(deployments: &mut Deployments) {
+    fixes::follow(deployments, Goal::Cancelled).await;
+    await_progress().await;
+    deployments.stop_producer().await;
+    checker::check_cancelled().await;
+    cover("cancel");
 }
 
 async fn await_progress() {
@@ -285,15 +316,15 @@ pub async fn until(problem: &str, condition: impl Fn(&FamilyStatus) -> bool) -> 
     }
 }
 
-fn record_of<'a>(status: &'a FamilyStatus, group: &Group) -> &'a GroupMove {
+pub fn record_of<'a>(status: &'a FamilyStatus, group: &Group) -> &'a GroupMove {
     status.groups.iter().map(|it| &it.record).find(|it| it.group == group.name).unwrap()
 }
 
-fn has_moved(record: &GroupMove) -> bool {
+pub fn has_moved(record: &GroupMove) -> bool {
     record.state == GroupState::OnTarget && record.share.is_none()
 }
 
-fn has_finished(status: &FamilyStatus) -> bool {
+pub fn has_finished(status: &FamilyStatus) -> bool {
     is_at_rest(status)
         && producers_side(status) == Side::Target
         && status.groups.iter().all(|it| has_moved(&it.record))

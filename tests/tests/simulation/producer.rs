@@ -72,7 +72,7 @@ pub async fn run(side: Side, stream: usize, stop: CancellationToken) {
             producer.initialize().await.unwrap();
         }
         tracing::debug!(%side, partition, ?records, ?fate);
-        records.iter().for_each(|id| LEDGER.lock().records[*id].fate = fate);
+        records.iter().for_each(|id| LEDGER.lock().settle(*id, fate));
         sleep(noise(900)).await;
         if now() > BUSY_UNTIL.load(Relaxed) {
             within(5_000, stop.run_until_cancelled(WOKEN.notified())).await;

@@ -61,6 +61,17 @@ impl Runner {
         Run { history, violation }
     }
 
+    /// The seed must pass, and must have covered each of the events.
+    pub fn assert_covers(&self, seed: u64, events: &[&str]) {
+        let run = self.run(seed);
+        let replay = format!("TOWPATH_SEEDS={seed}..{} {ONLY_VARIABLE}={}", seed + 1, self.only);
+        assert_eq!(run.violation, None, "{replay} fails:\n{}", run.history);
+        for event in events {
+            let is_covered = run.history.contains(&format!("{COVERED}{event}\n"));
+            assert!(is_covered, "{replay} does not cover {event:?}:\n{}", run.history);
+        }
+    }
+
     /// Prints the history of each failure, and what the passing seeds have covered.
     pub fn assert_pass(&self, seeds: Range<u64>) {
         let mut covered = BTreeMap::<String, u64>::new();

@@ -3,6 +3,8 @@
 use towpath_linker_base::safeguard::Safeguard::{self, *};
 
 use crate::cases::Case::{self, *};
+use crate::estate::Target;
+use crate::mishaps::Mishap;
 use crate::runner::Runner;
 
 const SEEDS_MAX: u64 = 40;
@@ -57,6 +59,15 @@ fn each_case_passes_only_with_its_safeguard() {
         let violation = runner.run(0).violation.unwrap_or_default();
         assert!(violation.contains(expected), "without {safeguard:?}, the violation is {violation:?}");
     }
+}
+
+/// `mishaps.rs` has the same run with the safeguard.
+#[test]
+fn without_the_starvation_check_a_paused_mirror_fails() {
+    let runner = Runner::new(&Mishap::PausedMirror.choices(Target::Kafka), &format!("{StarvationWatched:?}"));
+    let run = runner.run(0);
+    let violation = run.violation.unwrap_or_default();
+    assert!(violation.contains("no alarm names the starving group"), "{}", run.history);
 }
 
 #[test]

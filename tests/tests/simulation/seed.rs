@@ -19,6 +19,7 @@ pub static ONLY: LazyLock<String> = LazyLock::new(|| variable(ONLY_VARIABLE).unw
 
 static CHOICES: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap(), 0));
 static NOISE: LazyLock<Env> = LazyLock::new(|| Env::seeded(!SEED.unwrap(), 0));
+static ENDINGS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 63), 0));
 
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
@@ -44,7 +45,16 @@ pub fn is_named<T: Debug>(option: &T) -> bool {
 
 /// Chooses among the options that [`ONLY`] names, or among all if it names none of them.
 pub fn choose<T: Copy + Debug>(options: &[T]) -> T {
+    choose_with(&CHOICES, options)
+}
+
+/// As [`choose`], with a sequence of its own, so that the ending does not change a seed's steps and faults.
+pub fn choose_for_ending<T: Copy + Debug>(options: &[T]) -> T {
+    choose_with(&ENDINGS, options)
+}
+
+fn choose_with<T: Copy + Debug>(sequence: &Env, options: &[T]) -> T {
     let named: Vec<T> = options.iter().copied().filter(is_named).collect();
     let options = if named.is_empty() { options } else { &named };
-    options[below(options.len() as u64) as usize]
+    options[(sequence.random_u64() % options.len() as u64) as usize]
 }

@@ -4,11 +4,15 @@ use std::cmp::Reverse;
 
 use axum::response::Response;
 use towpath_api::{EstateProgress, EstateShare};
+use towpath_linker_base::outage;
 use towpath_plans::Side;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::discovery::FindingSeverity;
 use towpath_plans::model::format_rounded;
+use towpath_wording::alarms::{of_service, reports_start_of, severity};
 
-use super::{ROWS, discovered, migration, outage};
+use super::family::cautions;
+use super::{ROWS, alarms, discovered, migration};
 use crate::estate::{Estate, Proposed};
 use crate::family::Family;
 use crate::paths;
@@ -17,8 +21,8 @@ use crate::view::{
 };
 use crate::visit::Visit;
 
-/// Further alarms are on the pages of their families.
-const ALARMS_MAX: usize = 5;
+/// Further operations and cautions are on the pages of their families.
+const NOTICES_MAX: usize = 5;
 const MAPS_PER_PAGE: usize = 24;
 
 fn page(visit: &Visit, tab: &str) -> Page {
@@ -59,14 +63,14 @@ pub async fn families(visit: Visit) -> Response {
     let table =
         |rows: Vec<Row<'_>>| Table::new(&columns).rows(rows.iter().map(|row| row.cells(&visit))).into();
     let operations =
-        estate.status.under_way.iter().filter(|it| it.verb != "migrate").take(ALARMS_MAX).map(|it| {
+        estate.status.under_way.iter().filter(|it| it.verb != "migrate").take(NOTICES_MAX).map(|it| {
             Notice::new(Tone::Active, &it.doing)
                 .about(Link::new(format!("{} {}", it.verb, it.family), paths::operation(&it.operation)))
         });
     visit.show(
         page(&visit, paths::ESTATE)
             .live()
-            .maybe(alarms(&visit, &estate, active))
+            .maybe(notices(&visit, &estate, active))
             .maybe(operations)
             .with(tiles(&estate))
             .with(Card::new("Families").with(visit.list("families", ROWS, rows, Row::text, table)))
@@ -127,27 +131,33 @@ fn producers(family: &Family) -> Cell {
 fn urgency(family: &Family) -> Tone {
     let tones = [family.stage(), family.lag(), family.diff(), family.rollback_window(&family.status.groups)]
         .map(|cell| cell.tone);
-    let alarm = if family.status.alarms.is_empty() {
-        family.alarms().next().map(|_| Tone::Caution)
-    } else {
-        Some(Tone::Bad)
-    };
-    tones.into_iter().chain([alarm]).flatten().filter(|tone| *tone >= Tone::Stale).max().unwrap_or_default()
+    let alarm = severity(&family.status.alarm_details).map(Tone::from);
+    let unplanned = family.unplanned_groups().next().map(|_| Tone::Caution);
+    let tones = tones.into_iter().chain([alarm, unplanned]).flatten();
+    tones.filter(|tone| *tone >= Tone::Stale).max().unwrap_or_default()
 }
 
-fn alarms(visit: &Visit, estate: &Estate, families: &[&Family]) -> Vec<Notice> {
-    let mut notices: Vec<Notice> = estate.status.outages.iter().map(|it| outage(visit, it)).collect();
-    notices.extend(estate.status.alarms.iter().map(|alarm| Notice::alarm(Tone::Bad, alarm)));
-    let first_of_each = families.iter().filter_map(|family| {
-        let mut own = family.alarms();
-        let starting = family.starting.clone().filter(|_| family.status.outages.is_empty());
-        let alarm = starting.or_else(|| own.find(|alarm| !estate.status.alarms.contains(alarm)))?;
-        Some(
-            Notice::alarm(Tone::Caution, &alarm)
-                .about(Link::new(family.name(), paths::family(family.name()))),
-        )
-    });
-    notices.extend(first_of_each.take(ALARMS_MAX));
+fn notices(visit: &Visit, estate: &Estate, families: &[&Family]) -> Vec<Notice> {
+    let link = |family: &str| Link::new(family, paths::family(family));
+    let mut shared: Vec<Alarm> = estate.status.outages.iter().map(outage::alarm).collect();
+    shared.extend(estate.status.alarm_details.iter().cloned());
+    let listed = of_service(&shared, estate.linked.iter().map(|family| &family.status));
+    let mut notices = Vec::new();
+    for owned in &listed.shown {
+        let notice = alarms::notice(visit, owned.alarm);
+        notices.push(match owned.owner {
+            Some(family) => notice.about(link(family)),
+            None => notice,
+        });
+    }
+    if listed.omitted > 0 {
+        let message = format!("The pages of the families list {}.", counted(listed.omitted, "more alarm"));
+        notices.push(Notice::new(Tone::Caution, message));
+    }
+    let unreported = families.iter().filter(|family| !reports_start_of(&shared, family.name()));
+    let first_of_each =
+        unreported.filter_map(|family| Some(cautions(family).into_iter().next()?.about(link(family.name()))));
+    notices.extend(first_of_each.take(NOTICES_MAX));
     notices
 }
 
@@ -181,6 +191,7 @@ fn clusters(visit: &Visit, estate: &Estate) -> Card {
             .iter()
             .filter(|it| !it.has_ended() && [&it.plan.source, &it.plan.target].contains(&name));
         let health = match estate.status.outages.iter().find(|outage| outage.cluster == *name) {
+            Some(outage) if outage.is_login_rejected => Cell::badge(Tone::Bad, "login rejected"),
             Some(outage) => Cell::badge(Tone::Bad, "unreachable")
                 .note(format!("last response {}", age(visit.now_ms, outage.since_ms))),
             None if users.clone().any(|family| family.is_running) => Cell::badge(Tone::Good, "reachable"),
@@ -239,7 +250,7 @@ fn no_scan(visit: &Visit, estate: &Estate) -> Vec<Notice> {
     let waiting = config.clusters.iter().filter_map(|cluster| {
         match visit.service().scans().latest_scan(cluster).err()? {
             Some(problem) => {
-                Some(Notice::alarm(Tone::Caution, &format!("The scan of {cluster} failed: {problem}")))
+                Some(Notice::new(Tone::Caution, format!("The scan of {cluster} failed: {problem}")))
             }
             None => Some(Notice::new(Tone::Active, format!("The first scan of {cluster} is in progress."))),
         }
@@ -273,10 +284,6 @@ impl Row<'_> {
         match self {
             Row::Linked(family) => {
                 let status = &family.status;
-                let alarms = match status.outages.len() + family.alarms().count() {
-                    0 => Cell::none(),
-                    alarms => Cell::badge(Tone::Bad, count(alarms)),
-                };
                 vec![
                     Cell::link(family.name(), paths::family(family.name()))
                         .note(format!("{} → {}", status.source.name, status.target.name)),
@@ -288,7 +295,7 @@ impl Row<'_> {
                     producers(family),
                     family.rollback_window(&status.groups),
                     family.scorecard(visit.service()),
-                    alarms,
+                    alarms::badge(&status.alarm_details),
                 ]
             }
             Row::Unplanned(proposed) => {

@@ -4,11 +4,12 @@ use axum::response::Response;
 use towpath_api::GroupStatus;
 use towpath_linker::moves::PolledMembers;
 use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::transition::{GroupState, Route};
 use towpath_wording::handbook::Advice;
 
 use super::family::recovery;
-use super::{ROWS, not_linked, outage};
+use super::{ROWS, alarms, not_linked};
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::paths;
@@ -56,18 +57,6 @@ pub async fn page(visit: Visit) -> Response {
             ),
         ),
     });
-    // Halted partitions and direct writes keep records from the group, although its own lag is 0.
-    let is_of_group = |alarm: &String| {
-        family
-            .plan
-            .groups
-            .iter()
-            .any(|it| alarm.strip_prefix(&it.name).is_some_and(|rest| rest.starts_with(": ")))
-    };
-    let of_family = family.alarms().take_while(|alarm| !is_of_group(alarm));
-    let of_family = of_family.map(|alarm| {
-        Notice::alarm(Tone::Caution, &alarm).about(Link::new(family.name(), paths::family(family.name())))
-    });
     let tiles = Facts::tiles()
         .with("Consumes from", family.place(group))
         .with("Consumers on the target", family.arrival(group))
@@ -98,15 +87,7 @@ pub async fn page(visit: Visit) -> Response {
             .below("Estate", paths::ESTATE)
             .below(family.name(), paths::family(family.name()))
             .subtitle(format!("This consumer group is {}.", group.record.state))
-            .maybe(family.status.outages.iter().map(|it| outage(&visit, it)))
-            .maybe(
-                group
-                    .alarms
-                    .iter()
-                    .chain(&group.record.trouble)
-                    .map(|alarm| Notice::alarm(Tone::Caution, alarm)),
-            )
-            .maybe(of_family.take(FAMILY_ALARMS_MAX))
+            .maybe(alarm_notices(&visit, &family, group))
             .maybe(stale)
             .maybe(armed)
             .with(tiles)
@@ -119,6 +100,26 @@ pub async fn page(visit: Visit) -> Response {
             .maybe(recovery::sheet(&visit, &family, name))
             .with(Card::new("Share").with(share)),
     )
+}
+
+/// The group's alarms, and those of the whole family: a halted partition, for example, keeps records from the
+/// group although its lag is 0.
+fn alarm_notices(visit: &Visit, family: &Family, group: &GroupStatus) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let mut of_family = 0;
+    for alarm in &family.status.alarm_details {
+        if alarm.groups().contains(group.record.group.as_str()) {
+            notices.push(alarms::notice(visit, alarm));
+        } else if alarm.subject.group.is_none() && of_family < FAMILY_ALARMS_MAX {
+            of_family += 1;
+            let link = Link::new(family.name(), paths::family(family.name()));
+            notices.push(alarms::notice(visit, alarm).about(link));
+        }
+    }
+    if !group.alarm_details.iter().any(|alarm| alarm.kind == AlarmKind::MoveStuck) {
+        notices.extend(group.record.trouble.iter().map(|trouble| Notice::new(Tone::Caution, trouble)));
+    }
+    notices
 }
 
 fn not_planned(visit: &Visit, name: &str) -> Response {

@@ -7,7 +7,7 @@ use super::capitalized;
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::paths;
-use crate::view::{Cell, Field, Form, Html, Link, Notice, Stack, Style, Tone, counted};
+use crate::view::{Cell, Field, Form, Html, Link, Notice, Style, Tone, counted};
 use crate::visit::Visit;
 
 const WAITS_SHOWN_MAX: usize = 5;
@@ -85,17 +85,12 @@ pub fn buttons(visit: &Visit, family: &Family) -> Option<Html> {
         let start = with_limits(button(Verb::Migrate)).style(Style::Primary).disabled(family.unavailable());
         return family.next_stage.is_some().then(|| start.into());
     };
-    let resume = button(Verb::ResumeMigration).disabled(family.unavailable());
     if migration.paused.is_some() {
-        return Some(resume.style(Style::Primary).into());
+        return Some(
+            button(Verb::ResumeMigration).disabled(family.unavailable()).style(Style::Primary).into(),
+        );
     }
-    let mut buttons = vec![button(Verb::PauseMigration)];
-    // An alarm about a past event stops the migration until a resume acknowledges it.
-    let command = Command::new(Verb::ResumeMigration, family.name()).text(false);
-    if family.status.next.iter().flat_map(|next| &next.waiting_for).any(|wait| wait.fix.contains(&command)) {
-        buttons.push(resume);
-    }
-    Some(Stack::of(buttons).into())
+    Some(button(Verb::PauseMigration).into())
 }
 
 fn with_limits(form: Form) -> Form {

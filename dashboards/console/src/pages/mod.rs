@@ -1,5 +1,6 @@
 //! The pages. Each assembles parts of `view` from what the service has observed.
 
+mod alarms;
 pub mod brokers;
 pub mod discovered;
 pub mod downloads;
@@ -18,9 +19,7 @@ pub mod review;
 pub mod tables;
 
 use axum::response::Response;
-use towpath_api::Outage;
 
-use crate::view::{Notice, Tone, age, moment};
 use crate::visit::Visit;
 
 /// The rows of one page of a table.
@@ -35,18 +34,6 @@ fn not_linked(visit: &Visit, family: &str) -> Response {
         format!("The family {family} has never been linked."),
         "select a family on the estate page",
     )
-}
-
-fn outage(visit: &Visit, outage: &Outage) -> Notice {
-    let Outage { cluster, since_ms, reason, fix, families } = outage;
-    let stopped: usize = families.iter().map(|family| family.stopped.len()).sum();
-    let message = format!(
-        "The cluster {cluster} is unreachable. Its last response was at {} ({}). Mirroring has stopped, and {} cannot consume.\n{reason}",
-        moment(*since_ms),
-        age(visit.now_ms, *since_ms),
-        crate::view::counted(stopped, "group"),
-    );
-    Notice::new(Tone::Bad, message).fix(fix)
 }
 
 /// For a sentence that the CLI begins in lowercase.

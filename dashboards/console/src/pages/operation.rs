@@ -46,7 +46,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Response {
             Notice::new(Tone::Caution, "The service stopped before it saved the result of this operation.")
                 .fix("check the family's page for its current state, and the evidence for what was done")
         }
-        Err(error) => Notice::alarm(Tone::Bad, &error.one_line()),
+        Err(error) => Notice::error(&error),
     };
     visit.show(
         heading(&visit, &summary, None)

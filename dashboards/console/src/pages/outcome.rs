@@ -21,50 +21,43 @@ const NOTICES_MAX: usize = 20;
 
 /// What the user must read although the command has succeeded.
 pub fn notices(outcome: &Outcome) -> Vec<Notice> {
-    let mut texts: Vec<String> = Vec::new();
+    let caution = |text: String| Notice::new(Tone::Caution, text);
+    let mut notices = Vec::new();
     for moved in group_outcomes(outcome).filter_map(GroupOutcome::executed) {
-        texts.extend(moved.alarms.iter().map(|alarm| format!("{}: {alarm}", moved.group)));
+        notices.extend(moved.alarms.iter().map(|alarm| caution(format!("{}: {alarm}", moved.group))));
     }
     match outcome {
         Outcome::Link(link) => {
-            texts.extend(link.warnings.iter().cloned());
-            texts.extend(
-                link.unplanned
-                    .iter()
-                    .flat_map(|it| &it.groups)
-                    .map(|group| format!("Not in the plan: {group}")),
-            );
-            texts.extend(
-                link.unplanned
-                    .iter()
-                    .flat_map(|it| &it.incomplete)
-                    .map(|gap| format!("{}; fix: {}", gap.cause, gap.fix)),
-            );
+            notices.extend(link.warnings.iter().cloned().map(caution));
+            let groups = link.unplanned.iter().flat_map(|it| &it.groups);
+            notices.extend(groups.map(|group| caution(format!("Not in the plan: {group}"))));
+            let gaps = link.unplanned.iter().flat_map(|it| &it.incomplete);
+            notices.extend(gaps.map(|gap| caution(gap.cause.clone()).fix(&gap.fix)));
         }
-        Outcome::Migration(migration) => texts.extend(migration.warnings.iter().cloned()),
+        Outcome::Migration(migration) => notices.extend(migration.warnings.iter().cloned().map(caution)),
         Outcome::TargetLost(lost) => match lost.unwritten.as_ref().map(|unwritten| &unwritten.partitions) {
-            Some(Some(partitions)) => texts.extend(partitions.iter().map(|it| {
-                format!(
+            Some(Some(partitions)) => notices.extend(partitions.iter().map(|it| {
+                caution(format!(
                     "Offsets {} to {} of {}-{} exist only on the lost cluster.",
                     it.from,
                     it.to - 1,
                     it.topic,
                     it.partition
-                )
+                ))
             })),
-            Some(None) => texts.push(
+            Some(None) => notices.push(caution(
                 "Records may exist only on the lost cluster. The service has not seen its end offsets."
                     .into(),
-            ),
+            )),
             None => {}
         },
         _ => {}
     }
-    if texts.len() > NOTICES_MAX {
-        let more = texts.split_off(NOTICES_MAX).len();
-        texts.push(format!("There are {} more. The command with --json lists all of them.", count(more)));
+    if notices.len() > NOTICES_MAX {
+        let more = count(notices.split_off(NOTICES_MAX).len());
+        notices.push(caution(format!("There are {more} more. The command with --json lists all of them.")));
     }
-    texts.iter().map(|text| Notice::alarm(Tone::Caution, text)).collect()
+    notices
 }
 
 pub fn cards(visit: &Visit, view: &OperationView) -> Vec<Card> {

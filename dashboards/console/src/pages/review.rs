@@ -1,7 +1,7 @@
 //! What follows a dry run: the real command if it passed, and otherwise the risks that can be accepted.
 
-use towpath_api::{Activity, OperationView, Outcome, exit};
-use towpath_plans::gates::{GateName, Risk};
+use towpath_api::{Activity, FamilyStatus, OperationView, Outcome, exit};
+use towpath_plans::gates::{Acceptance, Gate, GateName, Risk};
 
 use super::gates;
 use crate::command::{Accepted, Command, Verb};
@@ -26,52 +26,56 @@ pub fn cards(visit: &Visit, review: &Review, dry_run: &OperationView) -> Vec<Car
     cards.into_iter().flatten().collect()
 }
 
-/// The options that the fixes of a blocked operation name, and that it has not used yet.
+/// The options that a blocked operation and its gates offer, and that it has not used yet.
 pub fn offered_risks(visit: &Visit, command: &Command, dry_run: &OperationView) -> Vec<Accepted> {
     let evaluations = dry_run.outcome.as_ref().map(gates::evaluations).unwrap_or_default();
     let status = Family::load(visit.service(), &command.family).map(|family| family.status);
-    let blocking = evaluations.iter().flat_map(|it| it.report.refusing());
-    let mut fixes: Vec<&str> = blocking.clone().map(|gate| gate.fix.as_str()).collect();
-    fixes.extend(dry_run.error.iter().filter_map(|error| error.fix.as_deref()));
+    let blocking: Vec<&Gate> = evaluations.iter().flat_map(|it| it.report.refusing()).collect();
+    let is_blocked_by = |name: GateName| blocking.iter().any(|gate| gate.name == name);
+    let overrides = blocking.iter().flat_map(|gate| &gate.overrides).chain(&dry_run.overrides);
+    let mut risks: Vec<Risk> = overrides.map(|it| it.risk).collect();
     // An emergency rollback can override the gate `access`, although its fix does not advertise that.
-    let is_access_blocked = blocking.clone().any(|gate| gate.name == GateName::Access);
-    fixes.extend((command.verb == Verb::Rollback && is_access_blocked).then_some("--accept access"));
-    // The dry run of `resume` passes although such a partition would stay halted.
-    let partitions = status.iter().flat_map(|status| &status.topics).flat_map(|topic| &topic.partitions);
-    fixes.extend(partitions.filter_map(|it| Some(it.halted.as_ref()?.fix.as_str())));
+    if command.verb == Verb::Rollback && is_blocked_by(GateName::Access) {
+        risks.push(Risk::Access);
+    }
     let mut offered = Vec::new();
     for risk in command.risks() {
-        let option = format!("--accept {}", risk.spec().name);
-        if !fixes.iter().any(|fix| fix.contains(&option)) {
-            continue;
-        }
-        offered.extend(risk.spec().value.is_none().then(|| Accepted::Risk(risk.into())));
-        let values: Vec<String> = match (&status, risk) {
-            (Some(status), Risk::Unplanned) => {
-                let groups = status.unplanned.iter().flat_map(|unplanned| &unplanned.groups);
-                groups
-                    .filter(|group| group.activity != Activity::Idle)
-                    .map(|group| group.group.clone())
-                    .collect()
-            }
-            (Some(status), Risk::Loss) => (status.topics.iter())
-                .flat_map(|topic| {
-                    topic
-                        .partitions
-                        .iter()
-                        .filter(|it| it.halted.as_ref().is_some_and(|halt| halt.fix.contains(&option)))
-                        .map(|it| format!("{}-{}", topic.name, it.index))
-                })
-                .collect(),
+        let acceptances = match (risk, &status) {
+            // The dry run of `resume` passes although such a partition would stay halted.
+            (Risk::Loss, Some(status)) => acceptable_losses(status),
+            (Risk::Unplanned, Some(status)) if risks.contains(&risk) => active_unplanned_groups(status),
+            _ if risks.contains(&risk) && risk.spec().value.is_none() => vec![risk.into()],
             _ => Vec::new(),
         };
-        offered.extend(values.into_iter().map(|value| Accepted::Risk(risk.of(value))));
+        offered.extend(acceptances.into_iter().map(Accepted::Risk));
     }
-    if command.verb == Verb::CutoverProducers && fixes.iter().any(|fix| fix.contains("--deny-direct")) {
+    if command.verb == Verb::CutoverProducers && is_blocked_by(GateName::DirectWriters) {
         offered.push(Accepted::DenyDirect);
     }
     offered.retain(|risk| command.accepted.iter().all(|accepted| accepted.text() != risk.text()));
     offered
+}
+
+/// One override for each halted partition whose fix accepts the loss of records.
+fn acceptable_losses(status: &FamilyStatus) -> Vec<Acceptance> {
+    let mut losses = Vec::new();
+    for topic in &status.topics {
+        for partition in &topic.partitions {
+            let loss = || Risk::Loss.of(format!("{}-{}", topic.name, partition.index));
+            let command = partition.halted.as_ref().and_then(|halt| halt.command.as_ref());
+            if command.is_some_and(|command| command.accept.contains(&loss())) {
+                losses.push(loss());
+            }
+        }
+    }
+    losses
+}
+
+/// The status lists all groups outside the plan, whereas an error names only the first ones.
+fn active_unplanned_groups(status: &FamilyStatus) -> Vec<Acceptance> {
+    let groups = status.unplanned.iter().flat_map(|unplanned| &unplanned.groups);
+    let active = groups.filter(|group| group.activity != Activity::Idle);
+    active.map(|group| Risk::Unplanned.of(&group.group)).collect()
 }
 
 fn acceptance(visit: &Visit, review: &Review, dry_run: &OperationView) -> Option<Card> {
@@ -111,8 +115,12 @@ fn confirmation(visit: &Visit, review: &Review, dry_run: &OperationView) -> Card
         value: dry_run.request.reason.clone(),
         is_required: false,
     };
+    let label = match &dry_run.outcome {
+        Some(Outcome::DryRun(outcome)) if outcome.only_acknowledges => "Acknowledge the alarms".to_owned(),
+        _ => command.label(),
+    };
     let form = visit
-        .form(&format!("{}/run", paths::operation(&dry_run.id)), &command.label())
+        .form(&format!("{}/run", paths::operation(&dry_run.id)), &label)
         .field(reason)
         .style(Style::Primary)
         .command(command.text(false))

@@ -4,8 +4,9 @@ use axum::extract::Path;
 use axum::response::Response;
 use towpath_api::{TableState, TableStatus};
 use towpath_plans::gates::Verdict;
+use towpath_wording::alarms::{of_tables, table_order};
 
-use super::{ROWS, history};
+use super::{ROWS, alarms, history};
 use crate::paths;
 use crate::view::{
     Card, Cell, Code, Facts, Link, Links, Notice, Page, Section, Table, Tone, age, count, counted, duration,
@@ -17,7 +18,7 @@ const ALARMS_MAX: usize = 10;
 
 pub async fn index(visit: Visit) -> Response {
     let mut tables = visit.service().tables().statuses();
-    tables.sort_by_key(|it| (it.alarms.is_empty(), it.state == TableState::Removed));
+    tables.sort_by_key(table_order);
     let page = Page::new("Tables")
         .section(Section::Tables)
         .live()
@@ -27,8 +28,9 @@ pub async fn index(visit: Visit) -> Response {
         return visit
             .show(page.with(none.fix("begin with `towpath table draft --cluster CLUSTER --topic TOPIC`")));
     }
-    let notices = tables.iter().flat_map(|it| {
-        alarms(it).map(move |alarm| alarm.about(Link::new(&it.table, paths::table(&it.table))))
+    let notices = of_tables(&tables).into_iter().map(|owned| {
+        let table = owned.owner.unwrap_or_default();
+        alarms::notice(&visit, owned.alarm).about(Link::new(table, paths::table(table)))
     });
     let text = |it: &&TableStatus| format!("{} {} {} {}", it.table, it.topic, it.cluster, it.state.as_str());
     let list = visit.list("tables", ROWS, &tables, text, |shown| {
@@ -83,7 +85,7 @@ pub async fn page(visit: Visit, Path(name): Path<String>) -> Response {
                 "Topic {} on {}, mode {}, in catalog {}.",
                 table.topic, table.cluster, table.mode, table.catalog
             ))
-            .maybe(alarms(&table))
+            .maybe(table.alarm_details.iter().map(|alarm| alarms::notice(&visit, alarm)))
             .with(figures)
             .maybe(table.query.clone().map(|query| Card::new("Read it with DuckDB").with(Code(query))))
             .with(
@@ -93,10 +95,6 @@ pub async fn page(visit: Visit, Path(name): Path<String>) -> Response {
             )
             .with(Card::new("Operations").with(history::list(&visit, ROWS, operations))),
     )
-}
-
-fn alarms(table: &TableStatus) -> impl Iterator<Item = Notice> {
-    table.alarms.iter().map(|alarm| Notice::alarm(Tone::Bad, alarm))
 }
 
 fn state(table: &TableStatus) -> Cell {

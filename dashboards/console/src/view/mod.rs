@@ -13,7 +13,7 @@ use std::fmt;
 use askama::Template;
 use askama::filters::HtmlSafe;
 use towpath_api::Problem;
-use towpath_linker::family::next_step::cause_and_fix;
+use towpath_linker_base::error::LinkerError;
 
 pub use chart::Chart;
 pub use figures::{age, count, counted, duration, moment, size};
@@ -197,18 +197,39 @@ pub struct Notice {
     tone: Tone,
     subject: Option<Link>,
     message: Prose,
+    note: String,
     fix: Option<Prose>,
+    button: Option<Html>,
+    key: String,
 }
 
 impl Notice {
     pub fn new(tone: Tone, message: impl Into<String>) -> Notice {
-        Notice { tone, subject: None, message: Prose(message.into()), fix: None }
+        let message = Prose(message.into());
+        Notice {
+            tone,
+            subject: None,
+            message,
+            note: String::new(),
+            fix: None,
+            button: None,
+            key: String::new(),
+        }
     }
 
-    /// An alarm of the status, which ends with its fix.
-    pub fn alarm(tone: Tone, sentence: &str) -> Notice {
-        let (message, fix) = cause_and_fix(sentence);
-        Notice::new(tone, message).fix(fix)
+    pub fn error(error: &LinkerError) -> Notice {
+        let (message, fix) = error.message_and_fix();
+        Notice::new(Tone::Bad, message).fix(fix)
+    }
+
+    pub fn note(self, note: String) -> Notice {
+        Notice { note, ..self }
+    }
+
+    /// A live page reuses a notice only for one with the same `key`, so the button under the keyboard's focus
+    /// never turns into that of another command.
+    pub fn button(self, key: String, form: Form) -> Notice {
+        Notice { key, button: Some(form.into()), ..self }
     }
 
     pub fn fix(self, fix: impl Into<String>) -> Notice {
@@ -348,7 +369,12 @@ mod tests {
         let cell = || Cell::link(hostile, hostile).note(hostile);
         let parts: [Html; 6] = [
             Card::new(hostile).note(hostile).with(Text(hostile.into())).into(),
-            Notice::new(Tone::Bad, hostile).fix(hostile).about(Link::new(hostile, hostile)).into(),
+            Notice::new(Tone::Bad, hostile)
+                .note(hostile.into())
+                .fix(hostile)
+                .about(Link::new(hostile, hostile))
+                .button(hostile.into(), Form::post(hostile, hostile))
+                .into(),
             Facts::list().with(hostile, cell()).into(),
             Table::new(&["a"]).rows([vec![cell()]]).into(),
             Form::post(hostile, hostile).hidden(hostile, hostile).command(hostile.into()).into(),

@@ -41,6 +41,8 @@ pub struct ObservedAddresses {
     pub clients: BTreeMap<String, Destination>,
     /// The addresses in the bundled broker's `sources` that no longer lead to the source.
     pub switched_in_broker: Vec<String>,
+    /// Where each of these addresses led at the latest check that reached a cluster.
+    pub last_known: BTreeMap<String, Destination>,
 }
 
 /// The latest observations, which all families of two clusters share.
@@ -79,7 +81,14 @@ impl Addresses {
             locate_all(self.of_clients(&source.name), source, target, &before.clients, Side::Source),
             timeout(ATTEMPT_MAX, Box::pin(switched_in_broker(source, target))),
         );
+        let mut last_known = before.last_known.clone();
+        for (address, destination) in of_source.iter().chain(&of_target).chain(&clients) {
+            if !matches!(destination, Destination::Unknown(_)) {
+                last_known.insert(address.clone(), destination.clone());
+            }
+        }
         let observed = Arc::new(ObservedAddresses {
+            last_known,
             source: of_source,
             target: of_target,
             clients,

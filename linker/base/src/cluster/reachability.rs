@@ -2,6 +2,8 @@
 //! connection, so that an outage is detected within seconds even if other requests are blocked. Status,
 //! `/readyz`, metrics, alerts and the log report the result. The same connection queries bundled brokers for
 //! their status.
+//!
+//! An established connection survives the rotation of its password, so some probes also log in again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::Env;
-use towpath_wire::client::{Client, ClientConfig, ClientError};
+use towpath_wire::client::{Client, ClientConfig, ClientError, Sasl, Secret, To};
 use towpath_wire::private::{BrokersStatus, MIRROR_APPEND};
 
 use super::addresses::Addresses;
@@ -22,18 +24,22 @@ use crate::error::{LinkerError, Side};
 pub const ASK_EVERY: Duration = Duration::from_secs(2);
 /// The timeout of a probe on an open connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout of a new connection. TLS and SASL take several round trips, possibly to another continent.
+/// The timeout of a new connection. TLS and SASL take several round trips, possibly to another continent. A
+/// broker also delays its response to a wrong password, the bundled broker by up to 3 s.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A cluster that does not respond for this long has an outage. A quick broker restart does not count.
 const OUTAGE_AFTER: Duration = Duration::from_secs(6);
 /// The limit on addresses that are tried concurrently. A response from any broker suffices.
 const ADDRESSES_MAX: usize = 16;
+/// A probe logs in again once in this many topic checks.
+const TOPIC_CHECKS_PER_LOGIN: u32 = 3;
 
 /// The latest probe results of the configured clusters.
 pub struct Reachability {
     /// Where the bootstrap addresses lead.
     pub addresses: Addresses,
     env: Env,
+    login_interval: Duration,
     clusters: BTreeMap<String, Probed>,
 }
 
@@ -42,8 +48,17 @@ pub struct Reachability {
 pub struct Unreachable {
     /// The time of the last response, or of the first probe if there was none, in ms since the epoch.
     pub since_ms: i64,
-    /// The error of the last probe.
+    /// Why the last probe failed.
+    pub failure: ProbeFailure,
+}
+
+/// The error of a probe.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbeFailure {
     pub reason: String,
+    pub is_login_rejected: bool,
+    /// Present if the cause is a security setting, which a restart of the cluster does not correct.
+    pub fix: Option<String>,
 }
 
 /// What a probe has changed.
@@ -80,6 +95,8 @@ struct ProbeHistory {
     unreachable: Option<Unreachable>,
     /// When the last outage ended.
     back_at: Option<Duration>,
+    /// When a probe last logged in although it had a connection.
+    login_at: Duration,
     brokers: Option<ObservedBrokers>,
 }
 
@@ -90,22 +107,26 @@ impl Reachability {
     /// A cluster's configuration is invalid.
     pub fn new(config: &ServiceConfig, env: &Env) -> Result<Reachability, LinkerError> {
         let asked = |name: &String| -> Result<(String, Probed), LinkerError> {
-            let config = config.client(name)?.with_request_timeout(PROBE_TIMEOUT);
+            let config = config.client(name)?.with_request_timeout(CONNECT_MAX);
             Ok((name.clone(), Probed { config, client: Default::default(), history: Mutex::default() }))
         };
         let clusters = config.clusters.keys().map(asked).collect::<Result<_, LinkerError>>()?;
-        Ok(Reachability { addresses: Addresses::new(config), env: env.clone(), clusters })
+        let login_interval = Duration::from_millis(config.limits.topic_check_ms) * TOPIC_CHECKS_PER_LOGIN;
+        Ok(Reachability { addresses: Addresses::new(config), env: env.clone(), login_interval, clusters })
     }
 
     /// Probes the cluster once. Does nothing if the cluster is not configured.
     pub async fn ask(&self, cluster: &str) -> Option<Change> {
         let asked = self.clusters.get(cluster)?;
         let (at, at_ms) = (self.env.elapsed(), self.env.now_ms());
-        let answer = asked.answer(&self.env).await;
+        let answer = asked.answer(&self.env, self.login_interval).await;
         let mut history = asked.history.lock();
         match answer {
             Ok(()) => history.answer(self.env.elapsed(), self.env.now_ms()),
-            Err(error) => history.record_failure((at, at_ms), self.env.elapsed(), error.to_string()),
+            Err(error) => {
+                let failure = ProbeFailure::of(&error, &asked.config);
+                history.record_failure((at, at_ms), self.env.elapsed(), failure)
+            }
         }
     }
 
@@ -175,12 +196,65 @@ impl Reachability {
     }
 }
 
+impl ProbeFailure {
+    fn of(error: &ClientError, config: &ClientConfig) -> ProbeFailure {
+        let fix = match error {
+            ClientError::Authentication { fix, .. } => {
+                Some(login_fix(config.security.sasl.as_ref().and_then(Sasl::password), fix))
+            }
+            ClientError::Config { fix, .. } | ClientError::Tls { fix, .. } => Some(fix.clone()),
+            _ => None,
+        };
+        ProbeFailure { reason: error.to_string(), is_login_rejected: is_rejected_login(error), fix }
+    }
+}
+
+fn is_rejected_login(error: &ClientError) -> bool {
+    matches!(error, ClientError::Authentication { .. })
+}
+
+/// Only a password file is read again while the service runs. `advice` is the client's own fix.
+fn login_fix(password: Option<&Secret>, advice: &str) -> String {
+    match password {
+        Some(Secret::File(path)) => format!(
+            "write the current password to {}, which the service reads for each new connection; if the password is \
+             correct, {advice}",
+            path.display()
+        ),
+        Some(Secret::Env(name)) => format!(
+            "restart the linking service with the current password in {name}; if the password is correct, {advice}"
+        ),
+        Some(Secret::Literal(_)) => {
+            format!("{advice}; then restart the linking service, which reads that file only at its start")
+        }
+        None => format!("{advice}; if you change the service's configuration or environment, restart it"),
+    }
+}
+
 impl Probed {
-    async fn answer(&self, env: &Env) -> Result<(), ClientError> {
+    /// Fails only if a new connection is due, and the cluster rejects its login.
+    async fn check_login(&self, client: &Client, interval: Duration) -> Result<(), ClientError> {
+        let now = client.env().elapsed();
+        let is_due = now >= self.history.lock().login_at + interval;
+        if !is_due || self.config.security.sasl.is_none() {
+            return Ok(());
+        }
+        self.history.lock().login_at = now;
+        match timeout(CONNECT_MAX, client.connection(To::Any)).await {
+            Ok(Ok(connection)) => connection.close(),
+            Ok(Err(error)) if is_rejected_login(&error) => return Err(error),
+            Ok(Err(_)) | Err(_) => {}
+        }
+        Ok(())
+    }
+
+    async fn answer(&self, env: &Env, login_interval: Duration) -> Result<(), ClientError> {
         let mut client = self.client.lock().await;
         let mut addresses = self.config.bootstrap.clone();
         if let Some(known) = client.take() {
             if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, known.metadata::<&str>(&[])).await {
+                // After a rejection the connection is dropped, so that every later probe has to log in.
+                self.check_login(&known, login_interval).await?;
                 *client = Some(known);
                 return Ok(());
             }
@@ -209,6 +283,8 @@ impl Probed {
                 }
                 // Kafka's own tools connect to a switched address, so only this reason explains the outage.
                 Err(_) if reason.is_other_cluster() => {}
+                // A broker that is down must not hide that the others reject the login.
+                Err(error) if is_rejected_login(&reason) && !error.is_other_cluster() => {}
                 Err(error) => reason = error,
             }
         }
@@ -226,17 +302,22 @@ impl ProbeHistory {
     }
 
     /// Records a failed probe. `asked` is when it was sent, on the monotonic clock and in ms since the epoch.
-    fn record_failure(&mut self, asked: (Duration, i64), now: Duration, reason: String) -> Option<Change> {
+    fn record_failure(
+        &mut self,
+        asked: (Duration, i64),
+        now: Duration,
+        failure: ProbeFailure,
+    ) -> Option<Change> {
         let unanswered = *self.unanswered.get_or_insert(asked.0);
         if let Some(unreachable) = &mut self.unreachable {
-            unreachable.reason = reason;
+            unreachable.failure = failure;
             return None;
         }
         let since_ms = *self.answered_ms.get_or_insert(asked.1);
         if now.saturating_sub(unanswered) < OUTAGE_AFTER {
             return None;
         }
-        self.unreachable = Some(Unreachable { since_ms, reason });
+        self.unreachable = Some(Unreachable { since_ms, failure });
         Some(Change::Lost)
     }
 }
@@ -248,11 +329,18 @@ mod tests {
     /// A probe at this second that fails a moment later.
     fn refused(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {
         let at = Duration::from_secs(at_s);
-        history.record_failure(
-            (at, at.as_millis() as i64),
-            at + Duration::from_millis(1),
-            format!("refused at {at_s}"),
-        )
+        history.record_failure((at, at.as_millis() as i64), at + Duration::from_millis(1), refusal(at_s))
+    }
+
+    fn refusal(at_s: u64) -> ProbeFailure {
+        ProbeFailure { reason: format!("refused at {at_s}"), ..ProbeFailure::default() }
+    }
+
+    #[test]
+    fn only_a_password_file_is_corrected_without_a_restart() {
+        let restarts = |password: Secret| login_fix(Some(&password), "check the user").contains("restart");
+        assert!(!restarts(Secret::File("password".into())));
+        assert!(restarts(Secret::Env("PASSWORD".into())) && restarts(Secret::Literal("pencil".into())));
     }
 
     fn answered(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {
@@ -266,7 +354,7 @@ mod tests {
         assert_eq!([12, 14, 16].map(|at_s| refused(&mut history, at_s)), [None, None, None]);
         assert_eq!(refused(&mut history, 18), Some(Change::Lost));
         assert_eq!(refused(&mut history, 20), None);
-        let unreachable = Unreachable { since_ms: 10_000, reason: "refused at 20".into() };
+        let unreachable = Unreachable { since_ms: 10_000, failure: refusal(20) };
         assert_eq!(history.unreachable, Some(unreachable));
         assert_eq!(answered(&mut history, 22), Some(Change::Back(12_000)));
         assert_eq!((history.unreachable.clone(), answered(&mut history, 24)), (None, None));

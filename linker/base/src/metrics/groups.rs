@@ -2,6 +2,7 @@
 
 use prometheus::{IntGaugeVec, Opts, Registry};
 use towpath_api::GroupStatus;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::{GroupState, Route};
 
 /// The gauges of one family's groups. The fence's series exists only while the group should be fenced, so
@@ -93,8 +94,8 @@ impl GroupGauges {
         }
     }
 
-    /// Exports the group's latest status.
-    pub fn observe(&self, status: &GroupStatus) {
+    /// Exports the group's latest status and its alarms.
+    pub fn observe(&self, status: &GroupStatus, alarms: &[Alarm]) {
         let group = [status.record.group.as_str()];
         let route = match (status.record.state, status.record.route()) {
             (GroupState::Completed, _) => 3,
@@ -107,16 +108,17 @@ impl GroupGauges {
         self.lag_messages.with_label_values(&group).set(lag);
         self.held_members.with_label_values(&group).set(i64::from(status.held_members));
         self.forwarded_members.with_label_values(&group).set(i64::from(status.forwarded_members()));
+        let others = alarms.iter().filter(|alarm| alarm.kind != AlarmKind::GroupStopped).count();
         self.alarms
             .with_label_values(&group)
-            .set(status.alarms.len() as i64 + self.stopped.with_label_values(&group).get());
+            .set(others as i64 + self.stopped.with_label_values(&group).get());
         show(&self.way_back_until, &group, status.way_back_until_ms);
         if status.record.fence.is_none() {
             show(&self.fence_confirmed, &group, None);
         }
     }
 
-    /// The alarm of a stopped group changes between two status polls, and is not part of their results.
+    /// The alarm of a stopped group changes between two status polls, so only this function counts it.
     pub fn set_stopped(&self, group: &str, is_stopped: bool) {
         let stopped = self.stopped.with_label_values(&[group]);
         self.alarms.with_label_values(&[group]).add(i64::from(is_stopped) - stopped.get());
@@ -166,6 +168,7 @@ mod tests {
             way_back_until_ms: Some(90_000),
             way_back_limited_by: None,
             alarms: Vec::new(),
+            alarm_details: Vec::new(),
             recovery_sheet: None,
             hold_timeout_ms: None,
             transactional_ids_expire_ms: None,
@@ -181,11 +184,11 @@ mod tests {
         let text = || TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
         let labels = "{family=\"views\",group=\"ranker\"}";
         gauges.fence_confirmed("ranker", 61_500);
-        gauges.observe(&status(GroupState::OnTarget, true));
+        gauges.observe(&status(GroupState::OnTarget, true), &[]);
         let fence = format!("towpath_linker_fence_confirmed_timestamp_seconds{labels} 61");
         assert!(text().contains(&fence), "{}", text());
         assert!(text().contains(&format!("towpath_linker_group_route{labels} 2")));
-        gauges.observe(&status(GroupState::OnSource, false));
+        gauges.observe(&status(GroupState::OnSource, false), &[]);
         assert!(!text().contains("towpath_linker_fence_confirmed"), "{}", text());
         assert!(text().contains(&format!("towpath_linker_group_route{labels} 0")));
     }

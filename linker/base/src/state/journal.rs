@@ -14,6 +14,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::Mutex;
 use towpath_env::Env;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::transition::GroupMove;
 use towpath_shared_log::{Appended, LogError, SharedLog};
 
@@ -205,7 +206,7 @@ impl Journal {
     }
 
     /// The alarm while [`Journal::check_superseded`] gets no response from the store, or only errors.
-    pub fn store_alarm(&self) -> Option<String> {
+    pub fn store_alarm(&self) -> Option<Alarm> {
         self.inner.store_health.alarm(self.may_be_superseded())
     }
 
@@ -408,7 +409,7 @@ mod tests {
             env.sleep(Duration::from_secs(2)).await;
             let alarm = journal.store_alarm().unwrap();
             assert!(
-                alarm.starts_with("the object store has been unavailable since 1970-01-01 00:00:00Z"),
+                alarm.cause.starts_with("the object store has been unavailable since 1970-01-01 00:00:00Z"),
                 "{alarm}"
             );
             assert!(looking.await.unwrap().is_err() && journal.store_alarm().is_some());

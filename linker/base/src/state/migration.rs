@@ -17,6 +17,9 @@ pub struct Migration {
     pub window: Option<Window>,
     /// Why no move begins until a person resumes the migration.
     pub paused: Option<String>,
+    /// Whether a failed move caused the pause, and not a person.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_paused_itself: bool,
 }
 
 /// A part of a family that moves as a whole.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::Env;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 
 use crate::error::LinkerError;
 use crate::text::second;
@@ -58,7 +59,7 @@ impl StoreHealth {
     }
 
     /// The alarm, during an outage.
-    pub(super) fn alarm(&self, may_be_superseded: bool) -> Option<String> {
+    pub(super) fn alarm(&self, may_be_superseded: bool) -> Option<Alarm> {
         let unanswered = self.unanswered.lock();
         let outage = unanswered.as_ref().filter(|first| self.env.elapsed() - first.since >= OUTAGE_AFTER)?;
         let paused = if may_be_superseded {
@@ -66,11 +67,13 @@ impl StoreHealth {
         } else {
             ""
         };
-        Some(format!(
+        let cause = format!(
             "the object store has been unavailable since {} ({}): no group can move, and neither the journal nor the evidence \
-             can be written{paused}; fix: restore the store that `store:` names in the service configuration",
+             can be written{paused}",
             second(outage.since_ms),
             outage.last_error.as_deref().unwrap_or("no response")
-        ))
+        );
+        let fix = "restore the store that `store:` names in the service configuration";
+        Some(Alarm::new(AlarmKind::StoreUnavailable, cause, fix).since(outage.since_ms))
     }
 }

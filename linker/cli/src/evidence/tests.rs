@@ -1,7 +1,9 @@
 //! What verification reports about a bundle, and what the report shows of its entries.
 
+use towpath_dashboards::report::{ReportModel, Tone};
 use towpath_plans::PlanHash;
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind, Severity, Starvation};
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{
     Actor, Body, Chain, ClusterIdentity, DifferenceSample, GateRecord, Line, MemberTrace, PartitionCompared,
@@ -223,6 +225,21 @@ impl Pen {
         self.changed(9, attempt, verb, GroupState::OnTarget, "verified")
     }
 
+    fn alarm(&mut self, alarm: &Alarm, until_ms: Option<i64>) -> &mut Pen {
+        let (sentence, since_ms) = (alarm.to_string(), alarm.since_ms);
+        self.after(1, Body::Alarm { sentence, since_ms, until_ms, alarm: Some(Box::new(alarm.clone())) })
+    }
+
+    fn restarted(&mut self) -> &mut Pen {
+        self.after(1_000, Body::ClustersSeen { clusters: Vec::new() })
+    }
+
+    /// The report after a diff that passes `ms` later.
+    fn report_after(&mut self, ms: i64) -> ReportModel {
+        let bundle = self.compared(ms, Verdict::Pass, DifferenceCounts::default(), Vec::new()).bundle();
+        towpath_wording::report::report_model(&bundle, &verify(&bundle, None).unwrap())
+    }
+
     fn finals(&mut self, attempt: u64, verb: MoveKind) {
         let translations = (0..6)
             .map(|partition| Translation {
@@ -271,6 +288,7 @@ fn bad() -> String {
             to_ms: BEGAN_MS + 187_000,
             moved: true,
             repeated_max: 1_240,
+            is_on_target: false,
         },
     );
     pen.after(
@@ -385,8 +403,8 @@ fn what_was_out_of_order_is_reported_first_and_in_red() {
 fn the_verdict_states_what_was_not_compared_and_lists_outages() {
     let mut pen = Pen::new();
     pen.linked().compared(9, Verdict::Pass, DifferenceCounts::default(), Vec::new());
-    let outage =
-        |until_ms| Body::Alarm { sentence: "legacy is unreachable".into(), since_ms: BEGAN_MS, until_ms };
+    let sentence = || "legacy is unreachable".to_owned();
+    let outage = |until_ms| Body::Alarm { sentence: sentence(), since_ms: BEGAN_MS, until_ms, alarm: None };
     let open = page(&pen.after(1, outage(None)).bundle(), None);
     let verdict = between(&open, "<section class=\"verdict ", "</section>");
     assert!(verdict.starts_with("caution\"") && verdict.contains("1 without a recorded end"), "{verdict}");
@@ -402,6 +420,102 @@ fn the_verdict_states_what_was_not_compared_and_lists_outages() {
     assert!(verdict.contains("Alarms and outages, listed below: 1."), "{verdict}");
     assert_eq!(ended.matches("legacy is unreachable").count(), 1);
     assert!(between(&ended, "<h2>Not compared</h2>", "</table>").contains("not written back"));
+}
+
+fn raised(kind: AlarmKind, cause: &str) -> Alarm {
+    Alarm::new(kind, cause, "act").since(BEGAN_MS)
+}
+
+fn starving(alarm: Alarm) -> Alarm {
+    let (groups, topics) = (vec!["ranker".into()], vec!["product-views".into()]);
+    let starvation = Some(Starvation { groups, topics, records: 993, age_ms: 104_000 });
+    Alarm { severity: Severity::Critical, starvation, ..alarm }
+}
+
+fn rows(report: &ReportModel) -> Vec<&str> {
+    report.alarms.iter().map(|row| row.sentence.as_str()).collect()
+}
+
+#[test]
+fn an_alarm_has_one_row_with_its_effect_and_limits_the_verdict_only_until_it_ends() {
+    let acls = raised(AlarmKind::AccessNotCopied, "an ACL is missing");
+    let transaction = raised(AlarmKind::OpenTransaction, "till is open");
+    let starved = starving(raised(AlarmKind::OpenTransaction, "till is still open"));
+    let mut pen = Pen::new();
+    let open =
+        pen.linked().alarm(&acls, None).alarm(&transaction, None).alarm(&starved, None).report_after(9);
+    assert_eq!(open.verdict.tone, Tone::Bad);
+    assert!(open.verdict.sentence.ends_with("no difference. A critical alarm has no recorded end."));
+
+    let until_ms = Some(BEGAN_MS + 120_000);
+    assert_eq!(pen.alarm(&starved, until_ms).report_after(9).verdict.tone, Tone::Caution);
+    let ended = pen.alarm(&acls, until_ms).report_after(9);
+    assert_eq!(ended.verdict.tone, Tone::Good);
+    let expected = [
+        "critical (open_transaction), ended after 2 min: till is still open; effect: group ranker cannot \
+         receive 993 records, the oldest for 1 min 44 s",
+        "warning (access_not_copied), ended after 2 min: an ACL is missing",
+    ];
+    assert_eq!(rows(&ended), expected);
+}
+
+#[test]
+fn an_alarm_that_may_have_cost_records_is_a_fault_after_its_end() {
+    let rejected = raised(AlarmKind::RejectedWrites, "the target rejected writes");
+    let report = Pen::new().linked().alarm(&rejected, None).alarm(&rejected, Some(BEGAN_MS)).report_after(9);
+    assert_eq!(report.verdict.tone, Tone::Bad);
+    assert!(report.verdict.sentence.ends_with("but faults occurred."), "{report:?}");
+}
+
+#[test]
+fn an_event_with_its_own_entry_gets_no_second_row_from_its_alarm() {
+    let (topic, group) = (String::from("product-views"), String::from("ranker"));
+    let mut pen = Pen::new();
+    pen.linked().alarm(&starving(raised(AlarmKind::MirrorHalted, "halted").of_topic(&topic)), None);
+    pen.after(1, Body::PartitionHalted { topic, partition: 0, reason: "re-created".into(), fix: "f".into() });
+    pen.after(
+        1,
+        Body::FenceLapsed { group, from_ms: 0, to_ms: 1, moved: false, repeated_max: 0, is_on_target: false },
+    );
+    for group in ["ranker", "audit"] {
+        pen.alarm(&raised(AlarmKind::HoldExpired, "expired").of_group(group), None);
+    }
+    let report = pen.report_after(9);
+    let [halt, _, without_entry] = rows(&report)[..] else { panic!("{:?}", report.alarms) };
+    assert!(halt.contains("re-created") && halt.contains("cannot receive 993 records"), "{halt}");
+    assert!(without_entry.contains("audit: expired"), "{without_entry}");
+}
+
+#[test]
+fn an_alarm_that_is_raised_again_after_a_restart_keeps_its_row_and_can_end() {
+    let before = raised(AlarmKind::ConnectorFailed, "to-s3 has failed");
+    let after = before.clone().since(BEGAN_MS + 30_000);
+    let mut pen = Pen::new();
+    pen.linked().alarm(&before, None).restarted().alarm(&after, None);
+    assert_eq!(pen.report_after(600_000).verdict.tone, Tone::Bad);
+    let report = pen.alarm(&after, Some(BEGAN_MS + 660_000)).report_after(60_000);
+    assert_eq!(rows(&report), ["critical (connector_failed), ended after 11 min: to-s3 has failed"]);
+    assert_eq!(report.verdict.tone, Tone::Good);
+}
+
+#[test]
+fn an_alarm_that_a_restarted_family_does_not_raise_is_over_without_an_observed_end() {
+    let mut pen = Pen::new();
+    pen.linked().alarm(&raised(AlarmKind::ClusterUnreachable, "legacy is unreachable"), None).restarted();
+    assert_eq!(pen.report_after(9).verdict.tone, Tone::Bad);
+    let report = pen.report_after(300_000);
+    assert_eq!(report.verdict.tone, Tone::Good);
+    assert!(rows(&report)[0].contains("end was not observed"), "{:?}", report.alarms);
+}
+
+#[test]
+fn a_critical_alarm_that_outlasts_its_link_is_neither_a_pass_nor_a_fault() {
+    let mut pen = Pen::new();
+    pen.linked().alarm(&raised(AlarmKind::ConnectorFailed, "to-s3 has failed"), None);
+    let (from, to) = (LinkState::Mirroring, LinkState::Completed);
+    let report = pen.after(1, Body::LinkChanged { from, to, reason: String::new() }).report_after(9);
+    assert_eq!(report.verdict.tone, Tone::Caution);
+    assert!(rows(&report)[0].contains("still active when the link ended"), "{:?}", report.alarms);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use syn::visit::{self, Visit};
 use syn::{Expr, Pat, Stmt, Token};
 use towpath_broker::Broker;
 use towpath_env::Env;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 
 use super::markdown::{code, code_list, description, table};
 use super::source;
@@ -77,7 +78,11 @@ impl<'a> Calls<'a> {
             Some(Expr::Call(options)) => &options.args,
             _ => arguments,
         };
-        let first = arguments.first().filter(|first| matches!(first, Expr::Lit(_) | Expr::Path(_)));
+        let first = match arguments.first() {
+            Some(Expr::MethodCall(call)) if call.method == "const_label" => Some(&*call.receiver),
+            first => first,
+        };
+        let first = first.filter(|first| matches!(first, Expr::Lit(_) | Expr::Path(_)));
         let name = first.and_then(|first| self.strings(first).into_iter().next()).filter(is_name);
         let Some(name) = name.filter(|_| CONSTRUCTORS.iter().any(|word| function.contains(word))) else {
             return;
@@ -102,8 +107,9 @@ impl<'a> Calls<'a> {
             false if self.in_histogram || function.contains("seconds") => "histogram",
             false => "gauge",
         };
-        let labels = strings.iter().filter(|text| is_name(text) && **text != name).cloned().collect();
-        self.found.entry(full_name).or_insert(Metric { kind, labels, help });
+        // Options in a variable are found before the call that adds their labels.
+        let metric = self.found.entry(full_name).or_insert(Metric { kind, labels: BTreeSet::new(), help });
+        metric.labels.extend(strings.iter().filter(|text| is_name(text) && **text != name).cloned());
     }
 }
 
@@ -186,10 +192,9 @@ async fn the_page_agrees_with_what_the_daemons_export() {
     let config = serde_json::from_value(json!({ "clusters": {}, "store": "", "data": "" })).unwrap();
     towpath_linker::http::Api::new(&config, &registry, crate::evidence::report).unwrap();
     towpath_linker_mirror::diff::DiffMetrics::register(&registry, "views").unwrap();
-    towpath_linker_base::metrics::LinkMetrics::register(&registry, "views")
-        .unwrap()
-        .groups
-        .fence_confirmed("ranker", 1);
+    let link = towpath_linker_base::metrics::LinkMetrics::register(&registry, "views").unwrap();
+    link.groups.fence_confirmed("ranker", 1);
+    link.alarms.observe(&[Alarm::new(AlarmKind::Overload, "", "")]);
     exported += &TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
 
     let documented: BTreeMap<String, Metric> = ["broker", "linker"].into_iter().flat_map(of_daemon).collect();

@@ -1,6 +1,7 @@
 //! What results look like: text of at most 100 columns, the verdict first, the next command last. Nothing
 //! here prints.
 
+mod alarms;
 pub mod connectors;
 pub mod cost;
 pub mod discovery;

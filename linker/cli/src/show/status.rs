@@ -6,14 +6,17 @@ use towpath_api::{
     Difference, ExtraAcl, FamilyStatus, GroupStatus, NextStep, PartitionStatus, ServiceStatus, TopicStatus,
     UnplannedGroups,
 };
-use towpath_linker::family::next_step::cause_and_fix;
 use towpath_linker_base::outage;
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, Severity};
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{format_duration, format_rounded};
 use towpath_plans::transition::{GroupMove, GroupState, Route};
+use towpath_wording::alarms::{of_service, reports_start_of, severity};
 
-use super::{NOTHING, Tone, at_most, cell, count, counted, date, maybe, numbers, operations, table, trimmed};
+use super::{
+    NOTHING, Tone, alarms, at_most, cell, count, counted, date, maybe, numbers, operations, table, trimmed,
+};
 use crate::rendered::sanitized;
 
 /// Rows of one table; what is beyond is counted, `--partitions` and `--json` show all.
@@ -45,7 +48,9 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
     }
     parts.extend(status.next.as_ref().map(next_step));
     if !status.alarms.is_empty() {
-        parts.push(status.alarms.iter().map(|text| alarm(text)).collect::<Vec<_>>().join("\n"));
+        let mut texts = alarms::sentences(None, &status.alarms, &status.alarm_details);
+        texts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
+        parts.push(texts.join("\n"));
     }
     parts.push(match view.partitions {
         true => partitions(&status.topics, view),
@@ -111,12 +116,6 @@ fn next_steps(families: &[FamilyStatus]) -> String {
     if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }
 }
 
-/// What is wrong, and in a line of its own what to do.
-pub(super) fn alarm(text: &str) -> String {
-    let (cause, fix) = cause_and_fix(text);
-    if fix.is_empty() { format!("! {cause}") } else { format!("! {cause}\n  fix: {fix}") }
-}
-
 /// Given up or ended: the journal's words are all there is.
 fn is_over(status: &FamilyStatus) -> bool {
     matches!(status.link.state.as_str(), "cancelled" | "completed")
@@ -127,14 +126,22 @@ fn verdict(status: &FamilyStatus) -> String {
     let since = link.since_ms.map(|at_ms| format!(" since {}", date(at_ms))).unwrap_or_default();
     let because = if link.reason.is_empty() { String::new() } else { format!(": {}", link.reason) };
     let (source, target) = (&status.source, &status.target);
-    let silent: Vec<&str> = status.outages.iter().map(|outage| outage.cluster.as_str()).collect();
+    let mut silent = Vec::new();
+    let mut rejections = String::new();
+    for outage in &status.outages {
+        if outage.is_login_rejected {
+            rejections.push_str(&format!("; {} rejects the login of the linking service", outage.cluster));
+        } else {
+            silent.push(outage.cluster.as_str());
+        }
+    }
     let (state, unreachable) = match (link.state.as_str(), silent.join(" and ")) {
         (state, silent) if silent.is_empty() => (state, String::new()),
         ("mirroring", silent) => ("not mirroring", format!(": {silent} cannot be reached")),
         (state, silent) => (state, format!("; {silent} cannot be reached")),
     };
     format!(
-        "{}: {state}{since}{because}{unreachable}\nfrom {} ({}) to {} ({}), plan {}{}",
+        "{}: {state}{since}{because}{unreachable}{rejections}\nfrom {} ({}) to {} ({}), plan {}{}",
         status.family,
         source.name,
         source.id,
@@ -476,26 +483,27 @@ pub fn families(status: &ServiceStatus, view: View) -> String {
 
 /// A line per family.
 pub fn service(status: &ServiceStatus, view: View) -> String {
-    // An outage, or an alarm of the service, is an alarm of every family that it concerns, and one alarm
-    // here.
-    let others = status.families.iter().map(|family| {
-        let own = family.alarms.iter().filter(|alarm| !status.alarms.contains(alarm));
-        own.count().saturating_sub(family.outages.len())
-    });
-    let others = others.chain(status.tables.iter().map(|table| table.alarms.len()));
-    let alarms = status.outages.len() + status.alarms.len() + others.sum::<usize>();
+    let mut shared: Vec<Alarm> = status.outages.iter().map(outage::alarm).collect();
+    shared.extend(status.alarm_details.iter().cloned());
+    let listed = of_service(&shared, &status.families);
+    let mut texts: Vec<String> = listed.shown.iter().map(|it| alarms::alarm(it.owner, it.alarm)).collect();
+    texts.extend(alarms::sentences(None, &status.alarms, &status.alarm_details));
+    let of_older_service: usize = status.families.iter().map(|family| own_sentences(family, status)).sum();
+    let of_tables: usize = status.tables.iter().map(|table| table.alarms.len()).sum();
+    let alarms = counted((texts.len() + listed.omitted + of_older_service + of_tables) as u64, "alarm");
     let all = status.families.len() + status.starting.len() + status.ended.len();
-    let (families, alarms) = (counted(all as u64, "family"), counted(alarms as u64, "alarm"));
-    let mut text = format!("{}: {families}, {alarms}\n", status.service);
-    for sentence in status.outages.iter().map(outage::sentence).chain(status.alarms.iter().cloned()) {
-        text.push_str(&format!("\n{}\n", alarm(&sentence)));
+    let mut text = format!("{}: {}, {alarms}\n", status.service, counted(all as u64, "family"));
+    if listed.omitted > 0 {
+        texts.push(format!("… and {} more; `towpath status FAMILY` shows all", listed.omitted));
+    }
+    if !texts.is_empty() {
+        text.push_str(&format!("\n{}\n", texts.join("\n")));
     }
     let heads = ["family", "link", "topics", "behind", "lag", "groups moved", "diff", "alarms"];
     let mut lines = table(&heads, view.colours);
     for family in &status.families {
         let moved = family.groups.iter().filter(|group| group.record.route() == Route::Target).count();
         let lags: Option<Vec<i64>> = family.topics.iter().map(TopicStatus::lag_ms).collect();
-        let alarms = family.alarms.len();
         lines.add_row([
             comfy_table::Cell::new(&family.family),
             link(family),
@@ -507,7 +515,7 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
                 0 => family.diff.verdict.to_string(),
                 found => format!("{} differ", count(found)),
             }),
-            if alarms == 0 { comfy_table::Cell::new(NOTHING) } else { cell(alarms, Tone::Bad) },
+            alarms_cell(family),
         ]);
     }
     for family in status.starting.keys() {
@@ -527,7 +535,9 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     }
     text.push_str(&next_steps(&status.families));
     for (family, why) in &status.starting {
-        text.push_str(&format!("\n{family} is not running yet: {why}\n"));
+        if !reports_start_of(&status.alarm_details, family) {
+            text.push_str(&format!("\n{family} is not running yet: {why}\n"));
+        }
     }
     if !status.tables.is_empty() {
         text.push_str(&format!("\n{}\n", super::tables::overview(&status.tables, view.colours)));
@@ -547,7 +557,28 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     trimmed(&text)
 }
 
+/// The alarms that an older service has sent for a family, apart from the outages and the service's alarms.
+fn own_sentences(family: &FamilyStatus, status: &ServiceStatus) -> usize {
+    if !family.alarm_details.is_empty() {
+        return 0;
+    }
+    let own = family.alarms.iter().filter(|alarm| !status.alarms.contains(alarm));
+    own.count().saturating_sub(family.outages.len())
+}
+
+fn alarms_cell(family: &FamilyStatus) -> comfy_table::Cell {
+    match (family.alarms.len(), severity(&family.alarm_details)) {
+        (0, _) => comfy_table::Cell::new(NOTHING),
+        (alarms, Some(Severity::Critical) | None) => cell(alarms, Tone::Bad),
+        (alarms, Some(Severity::Warning)) => cell(alarms, Tone::Odd),
+        (alarms, Some(Severity::Notice)) => comfy_table::Cell::new(alarms),
+    }
+}
+
 fn link(family: &FamilyStatus) -> comfy_table::Cell {
+    if !family.outages.is_empty() && family.outages.iter().all(|outage| outage.is_login_rejected) {
+        return cell("login rejected", Tone::Bad);
+    }
     let affected = family.outages.iter().flat_map(|outage| &outage.families);
     let sides: BTreeSet<Side> = affected.map(|affected| affected.side).collect();
     match (sides.first(), sides.len()) {
@@ -575,6 +606,7 @@ fn more(all: usize, what: &str) -> String {
 mod tests {
     use serde_json::json;
     use towpath_api::{AccessSeen, LinkSeen, Outage, UnderWay};
+    use towpath_plans::alarms::AlarmKind;
     use towpath_plans::transition::MoveKind;
 
     use super::*;
@@ -623,10 +655,37 @@ mod tests {
             "differences": [
                 { "topic": "views-dlq", "what": "min.insync.replicas: 2 here, 1 there", "outcome": "not followed" },
             ],
-            "alarms": ["views-dlq-0: re-created; fix: cancel"],
+            "alarms": [halt().to_string()], "alarm_details": [halt()],
             "observed_ms": 1,
         });
         serde_json::from_value(status).unwrap()
+    }
+
+    fn halt() -> Alarm {
+        let halt = Alarm::new(AlarmKind::MirrorHalted, "views-dlq-0: re-created", "cancel");
+        halt.of_topic("views-dlq").since(1_795_438_800_000)
+    }
+
+    fn with_alarms(name: &str, alarms: Vec<Alarm>) -> FamilyStatus {
+        let sentences = alarms.iter().map(Alarm::to_string).collect();
+        FamilyStatus { family: name.into(), alarms: sentences, alarm_details: alarms, ..sample() }
+    }
+
+    fn service_of(families: Vec<FamilyStatus>, alarms: Vec<Alarm>) -> ServiceStatus {
+        ServiceStatus {
+            tables: Vec::new(),
+            service: "towpath".into(),
+            version: "0".into(),
+            families,
+            starting: Default::default(),
+            estates: Vec::new(),
+            outages: Vec::new(),
+            alarms: alarms.iter().map(Alarm::to_string).collect(),
+            alarm_details: alarms,
+            under_way: Vec::new(),
+            ended: Vec::new(),
+            observed_ms: 1,
+        }
     }
 
     /// The source has been gone since 13:00.
@@ -643,39 +702,62 @@ mod tests {
 
     #[test]
     fn an_outage_is_reported_before_everything_else_and_counts_once() {
-        let mut seen = sample();
+        let mut seen = with_alarms("product-views", vec![outage::alarm(&outage()), halt()]);
         seen.link = LinkSeen { state: "mirroring".into(), reason: String::new(), since_ms: None };
         seen.outages = vec![outage()];
-        seen.alarms.insert(0, outage::sentence(&outage()));
         let text = family(&seen, View::default());
         assert!(text.starts_with("product-views: not mirroring: legacy cannot be reached\n"), "{text}");
         assert!(text.contains("\n! legacy has been unreachable since 2026-11-23 13:00:00Z ("), "{text}");
         assert!(text.ends_with("\ntowpath status product-views --watch"), "{text}");
         let other = FamilyStatus { family: "carts".into(), ..seen.clone() };
-        let status = ServiceStatus {
-            tables: Vec::new(),
-            service: "towpath".into(),
-            version: "0".into(),
-            families: vec![seen, other],
-            starting: Default::default(),
-            estates: Vec::new(),
-            outages: vec![outage()],
-            alarms: Vec::new(),
-            under_way: Vec::new(),
-            ended: Vec::new(),
-            observed_ms: 1,
-        };
+        let status = ServiceStatus { outages: vec![outage()], ..service_of(vec![seen, other], Vec::new()) };
         let text = service(&status, View::default());
         let first =
             "towpath: 2 families, 3 alarms\n\n! legacy has been unreachable since 2026-11-23 13:00:00Z (";
         assert!(text.starts_with(first), "{text}");
         assert_eq!(text.matches("source down").count(), 2, "{text}");
+    }
 
-        let mut status = ServiceStatus { alarms: vec!["no store; fix: restore it".into()], ..status };
-        status.families.iter_mut().for_each(|family| family.alarms.extend(status.alarms.clone()));
+    #[test]
+    fn a_cluster_that_rejects_the_login_is_not_called_down() {
+        let seen = FamilyStatus { outages: vec![Outage { is_login_rejected: true, ..outage() }], ..sample() };
+        let text = verdict(&seen);
+        assert!(text.contains("; legacy rejects the login") && !text.contains("cannot be reached"), "{text}");
+        assert_eq!(link(&seen).content(), "login rejected");
+    }
+
+    #[test]
+    fn the_most_severe_alarm_is_first_and_one_of_the_service_counts_once_whatever_its_text() {
+        let open_files = |cause: &str| Alarm::new(AlarmKind::OpenFiles, cause, "raise the limit");
+        let families = vec![
+            with_alarms("carts", vec![open_files("30 files are left")]),
+            with_alarms("views", vec![halt(), open_files("29 files are left")]),
+        ];
+        let text = service(&service_of(families, vec![open_files("31 files are left")]), View::default());
+        assert!(text.starts_with("towpath: 2 families, 2 alarms\n\n! views: views-dlq-0: "), "{text}");
+        let second = "\n! 31 files are left\n  warning (open_files)\n  fix: raise the limit\n\n";
+        assert!(text.contains(second), "{text}");
+    }
+
+    #[test]
+    fn the_alarms_of_many_families_are_counted_and_hide_none_of_the_service() {
+        let families = (0..8).map(|index| with_alarms(&format!("family-{index}"), vec![halt()])).collect();
+        let overload = Alarm::new(AlarmKind::Overload, "tasks run late", "add cores");
+        let text = service(&service_of(families, vec![overload]), View::default());
+        assert!(text.starts_with("towpath: 8 families, 9 alarms\n"), "{text}");
+        assert!(text.contains("\n  fix: add cores\n… and 3 more; "), "{text}");
+    }
+
+    #[test]
+    fn the_sentences_of_an_older_service_are_printed_as_they_are() {
+        let store = Alarm::new(AlarmKind::StoreUnavailable, "no store", "restore it");
+        let mut status = service_of(vec![with_alarms("views", vec![store.clone(), halt()])], vec![store]);
+        status.alarm_details.clear();
+        status.families[0].alarm_details.clear();
         let text = service(&status, View::default());
-        assert!(text.starts_with("towpath: 2 families, 4 alarms\n"), "{text}");
-        assert!(text.contains("\n! no store\n  fix: restore it\n"), "{text}");
+        assert!(text.starts_with("towpath: 1 family, 2 alarms\n\n! no store; fix: restore it\n"), "{text}");
+        let text = family(&status.families[0], View::default());
+        assert!(text.contains("\n! views-dlq-0: re-created; fix: cancel\n"), "{text}");
     }
 
     fn cancelled() -> FamilyStatus {
@@ -821,6 +903,7 @@ mod tests {
             }],
             outages: Vec::new(),
             alarms: Vec::new(),
+            alarm_details: Vec::new(),
             under_way: vec![UnderWay {
                 operation: "diff-0123456789ab".into(),
                 verb: "diff".into(),

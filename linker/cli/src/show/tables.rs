@@ -3,9 +3,9 @@
 use comfy_table::Cell;
 use towpath_api::{TableOutcome, TablePreview, TableState, TableStatus};
 use towpath_plans::model::format_rounded;
+use towpath_wording::alarms::{of_tables, table_order};
 
-use super::status::alarm;
-use super::{COLUMNS_MAX, NOTHING, Tone, cell, count, counted, date, numbers, table};
+use super::{COLUMNS_MAX, NOTHING, Tone, alarms, cell, count, counted, date, numbers, table};
 use crate::received::ReceivedOperation;
 use crate::rendered::sanitized;
 
@@ -13,7 +13,7 @@ const ROWS_MAX: usize = 40;
 
 /// The text of `table status`.
 pub fn status(tables: &[TableStatus], colours: bool) -> String {
-    let Some(first) = tables.iter().min_by_key(|one| urgency(one)) else {
+    let Some(first) = tables.iter().min_by_key(|one| table_order(one)) else {
         return "no table has been applied\n\ntowpath table draft --cluster CLUSTER --topic TOPIC".to_owned();
     };
     let alarms: usize = tables.iter().map(|one| one.alarms.len()).sum();
@@ -27,10 +27,10 @@ pub fn status(tables: &[TableStatus], colours: bool) -> String {
     )
 }
 
-/// One line per table, and the alarms. Tables with alarms come first.
+/// One line per table, and the alarms. The tables with the most severe alarms come first.
 pub fn overview(tables: &[TableStatus], colours: bool) -> String {
     let mut shown = Vec::from_iter(tables);
-    shown.sort_by_key(|one| urgency(one));
+    shown.sort_by_key(|one| table_order(one));
     shown.truncate(ROWS_MAX);
     let mut rows = table(&["table", "cluster", "state", "rows", "behind", "invalid", "diff"], colours);
     let known = |text: Option<String>| Cell::new(text.as_deref().unwrap_or(NOTHING));
@@ -54,17 +54,18 @@ pub fn overview(tables: &[TableStatus], colours: bool) -> String {
             let eta = one.eta_ms.map(|ms| format!(", ETA {}", format_rounded(ms))).unwrap_or_default();
             notes.push_str(&format!("\n{}: {} left to read{eta}", one.table, counted(left, "offset")));
         }
-        notes.extend(one.alarms.iter().map(|text| format!("\n{}", alarm(&format!("{}: {text}", one.table)))));
+        for sentence in alarms::sentences(Some(one.table.as_str()), &one.alarms, &one.alarm_details) {
+            notes.push_str(&format!("\n{sentence}"));
+        }
+    }
+    for owned in of_tables(shown) {
+        notes.push_str(&format!("\n{}", alarms::alarm(owned.owner, owned.alarm)));
     }
     numbers(&mut rows, &[3, 4, 5]);
     if tables.len() > ROWS_MAX {
         notes.push_str(&format!("\n… and {} more tables; --json shows all", tables.len() - ROWS_MAX));
     }
     format!("{rows}\n{}", sanitized(&notes)).trim_end().to_owned()
-}
-
-fn urgency(one: &TableStatus) -> (bool, bool) {
-    (one.alarms.is_empty(), one.state == TableState::Removed)
 }
 
 fn details(one: &TableStatus) -> String {
@@ -127,7 +128,10 @@ pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) 
     lines.extend(view.problem.clone());
     let mut table = outcome.table.clone();
     // The table's alarms would repeat the problem.
-    table.alarms.retain(|_| view.problem.is_none());
+    if view.problem.is_some() {
+        table.alarms.clear();
+        table.alarm_details.clear();
+    }
     let query = table
         .query
         .as_ref()

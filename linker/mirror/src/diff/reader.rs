@@ -250,8 +250,7 @@ impl Reader {
                     problem:
                         "the diff consumer cannot represent a record (possibly a header name is not UTF-8)"
                             .into(),
-                    fix: "inspect the record after the last offset that `towpath diff FAMILY` has compared"
-                        .into(),
+                    fix: "inspect the record after the last offset that the diff has compared".into(),
                 }))
             });
             session.client = None;

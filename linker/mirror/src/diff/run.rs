@@ -19,9 +19,11 @@ use towpath_linker_base::operation::Operation;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::Plan;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::diff::{PartitionProgress, verdict_of};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{DiffObserved, Verdict};
+use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
 
 use super::allowance::Allowance;
@@ -230,6 +232,20 @@ impl Diff {
             (placed.replicator.id.clone(), end)
         });
         report_of(&self.link.plan, &partitions, &ends.collect(), &BothEnds::new())
+    }
+
+    /// The alarm while the diff has found differences.
+    pub fn alarm(&self) -> Option<Alarm> {
+        let differences: u64 =
+            self.partitions.lock().values().map(|partition| partition.note.progress.counts.total()).sum();
+        if differences == 0 {
+            return None;
+        }
+        let cause = format!("{} between source and target", format_count(differences, "difference"));
+        let fix = Fix::with(FixAction::Diff.of(self.link.family()), |command| {
+            format!("list the records with {command}")
+        });
+        Some(Alarm::new(AlarmKind::Differences, cause, fix))
     }
 
     /// Whether direct writes or halted partitions make the sides differ although the report has no

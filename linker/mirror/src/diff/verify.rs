@@ -300,10 +300,8 @@ pub(super) fn doubts(diff: &Diff) -> Vec<String> {
         .filter(|_| mirror.produces())
         .filter_map(|placed| placed.replicator.halted());
     let unrepaired = mirror.unchecked_copies().into_iter().filter_map(|(id, side)| {
-        Some(format!(
-            "{id}: copies of direct writes may have reordered keys: {}",
-            mirror.order_problem(&id, side)?
-        ))
+        let (cause, fix) = mirror.order_problem(&id, side)?;
+        Some(format!("{id}: copies of direct writes may have reordered keys: {cause}; fix: {fix}"))
     });
     strays.chain(unrepaired).chain(halts.map(|halt| format!("{}; fix: {}", halt.reason, halt.fix))).collect()
 }

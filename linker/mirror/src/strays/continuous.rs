@@ -42,6 +42,9 @@ enum Job {
     CheckOrder,
 }
 
+/// The cause of a failure, and its fix.
+type CauseAndFix = (String, String);
+
 /// The rounds of one job.
 #[derive(Default)]
 pub(super) struct Rounds {
@@ -50,7 +53,7 @@ pub(super) struct Rounds {
     /// When each current round began, on the monotonic clock.
     running: Mutex<BTreeMap<LogId, Duration>>,
     /// The number of consecutive failures, and the last error.
-    failures: Mutex<BTreeMap<LogId, (u32, String)>>,
+    failures: Mutex<BTreeMap<LogId, (u32, CauseAndFix)>>,
 }
 
 impl Rounds {
@@ -59,7 +62,7 @@ impl Rounds {
         self.requested.notify_one();
     }
 
-    fn failure(&self, id: &LogId) -> Option<String> {
+    fn failure(&self, id: &LogId) -> Option<CauseAndFix> {
         self.failures
             .lock()
             .get(id)
@@ -144,18 +147,21 @@ impl Mirror {
         self.direct_writes.copied_records.load(Ordering::Relaxed)
     }
 
-    /// Why the partition's direct writes are not copied in time.
-    pub fn copy_problem(&self, id: &TopicPartition, side: Side) -> Option<String> {
+    /// Why the partition's direct writes are not copied in time, and the fix.
+    pub fn copy_problem(&self, id: &TopicPartition, side: Side) -> Option<CauseAndFix> {
         let (rounds, id) = (&self.direct_writes.copies, (id.clone(), side));
         let began = rounds.running.lock().get(&id).copied();
         if began.is_some_and(|began| self.env.elapsed() - began > COPIED_WITHIN) {
-            return Some("copying is more than a minute behind; fix: move the busiest producers".into());
+            return Some((
+                "copying is more than a minute behind".into(),
+                "move the busiest producers".into(),
+            ));
         }
         rounds.failure(&id)
     }
 
-    /// Why the order of the partition's copies cannot be checked or repaired.
-    pub fn order_problem(&self, id: &TopicPartition, side: Side) -> Option<String> {
+    /// Why the order of the partition's copies cannot be checked or repaired, and the fix.
+    pub fn order_problem(&self, id: &TopicPartition, side: Side) -> Option<CauseAndFix> {
         self.direct_writes.checks.failure(&(id.clone(), side))
     }
 
@@ -240,7 +246,7 @@ impl DirectWriteLog<'_> {
         if let Err(error) = result {
             let mut failures = rounds.failures.lock();
             let failure = failures.entry(id.clone()).or_default();
-            *failure = (failure.0.saturating_add(1), error.one_line());
+            *failure = (failure.0.saturating_add(1), error.message_and_fix());
         } else {
             rounds.failures.lock().remove(&id);
         }

@@ -13,7 +13,7 @@ use towpath_linker_base::outage::named;
 use towpath_linker_groups::memberless::watch_time;
 use towpath_linker_groups::survey::Denied;
 use towpath_plans::Side;
-use towpath_plans::gates::{Risk, Verdict, quoted};
+use towpath_plans::gates::{Acceptance, Risk, Verdict, quoted};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::Capability;
@@ -43,6 +43,8 @@ pub(crate) struct Checks<'a> {
 #[derive(Default)]
 pub(crate) struct Findings {
     pub obstacles: Vec<Problem>,
+    /// The values of `--accept` that the fixes of the obstacles offer.
+    pub overrides: Vec<Acceptance>,
     /// The dry run of each group on the target; `None` for a group that is blocked.
     groups: Vec<Option<GroupCompletion>>,
     /// What does not block the command, for its steps and the evidence.
@@ -71,6 +73,7 @@ impl Checks<'_> {
         found.notes.extend(self.running.producers.key_order().iter().map(|topic| topic.summary()));
         for ending in groups {
             found.obstacles.extend(ending.problem);
+            found.overrides.extend(ending.overrides);
             found.groups.push(ending.outcome);
         }
         self.evaluate_unplanned(&unplanned, &mut found);
@@ -80,7 +83,8 @@ impl Checks<'_> {
         }
         match self.running.link.readiness_gate(self.request) {
             Some(gate) if gate.verdict != Verdict::Pass && !gate.accepted => {
-                found.obstacles.push(Problem::new(gate.reason, gate.fix))
+                found.obstacles.push(Problem::new(gate.reason, gate.fix));
+                found.overrides.extend(gate.overrides);
             }
             gate => found.notes.extend(
                 gate.and_then(|gate| Some(format!("required domains of the scorecard: {}", gate.observed?))),
@@ -112,6 +116,7 @@ impl Checks<'_> {
             let dry_run = Request { dry_run: true, ..self.request.clone() };
             let tables = self.tables.move_all(self.running.link.family(), Side::Target, &dry_run).await;
             found.obstacles.extend(tables.obstacles);
+            found.overrides.extend(tables.overrides);
             found.notes.extend(tables.notes.into_iter().filter(|_| self.request.dry_run));
         }
         found
@@ -205,12 +210,13 @@ impl Checks<'_> {
             }
             let flags: String =
                 described().map(|group| format!(" --accept unplanned={}", quoted(&group.group))).collect();
-            let unknown = match blocking.iter().any(|group| group.activity == Activity::UnknownTopics) {
-                true => {
-                    "; for groups whose topics are not known, grant the service Describe on all topics, or accept them \
-                     all with --accept unlisted"
-                }
-                false => "",
+            found.overrides.extend(described().map(|group| Risk::Unplanned.of(&group.group)));
+            let unknown = if blocking.iter().any(|group| group.activity == Activity::UnknownTopics) {
+                found.overrides.push(Risk::Unlisted.into());
+                "; for groups whose topics are not known, grant the service Describe on all topics, or accept them \
+                 all with --accept unlisted"
+            } else {
+                ""
             };
             // A job that runs once a day cannot be distinguished from a group that was retired yesterday.
             let bootstrap = self.running.link.source.config.bootstrap.join(",");
@@ -237,14 +243,14 @@ impl Checks<'_> {
             ));
         }
         for why in &unplanned.incomplete {
-            match self.request.allows(Risk::Unlisted) {
-                true => {
-                    found.notes.push(format!("groups outside the plan may have been missed: {}", why.cause))
-                }
-                false => found.obstacles.push(Problem::new(
+            if self.request.allows(Risk::Unlisted) {
+                found.notes.push(format!("groups outside the plan may have been missed: {}", why.cause));
+            } else {
+                found.add_overridable(
+                    Risk::Unlisted.into(),
                     format!("groups outside the plan may be missed: {}", why.cause),
-                    format!("{}; or pass --accept unlisted", why.fix),
-                )),
+                    |option| format!("{}; or pass {option}", why.fix),
+                );
             }
         }
     }
@@ -257,7 +263,19 @@ impl Findings {
         let obstacle = Problem::new(message, fix);
         if !self.obstacles.contains(&obstacle) {
             self.obstacles.push(obstacle);
+            self.overrides.extend(error.overrides());
         }
+    }
+
+    /// Adds an obstacle that `offered` overrides. `fix` receives the option, and places it in the instruction.
+    pub(super) fn add_overridable(
+        &mut self,
+        offered: Acceptance,
+        message: String,
+        fix: impl FnOnce(&str) -> String,
+    ) {
+        self.obstacles.push(Problem::new(message, fix(&offered.option())));
+        self.overrides.push(offered);
     }
 
     /// The result of the command, if there is an obstacle.
@@ -277,7 +295,8 @@ impl Findings {
             let (family, groups) = (family.to_owned(), self.groups.clone());
             Outcome::GroupsCompleted(GroupsCompletedOutcome { family, dry_run: Some(dry_run), groups })
         });
-        Some(CommandResult { exit_code: exit::GATE_FAILED, problem: Some(problem), outcome })
+        let overrides = self.overrides.clone();
+        Some(CommandResult { exit_code: exit::GATE_FAILED, problem: Some(problem), overrides, outcome })
     }
 }
 

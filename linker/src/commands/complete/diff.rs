@@ -175,7 +175,8 @@ fn range(
 }
 
 fn not_verified(problem: String, fix: &str) -> LinkerError {
-    LinkerError::refused(
+    LinkerError::overridable(
+        Risk::Diff,
         problem,
         format!("{fix}; or pass --accept diff to accept that the clusters may differ"),
     )

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_api::{Activity, UnplannedGroups};
-use towpath_env::Problem;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::LinkerError;
@@ -35,10 +34,11 @@ impl Checks<'_> {
                     "MirrorMaker 2 receives no more records of this family from {source} for {alias}"
                 ));
             } else {
-                found.obstacles.push(Problem::new(
+                found.add_overridable(
+                    Risk::Reader.of(&reader),
                     format!("MirrorMaker 2 may copy these topics from {source} to {alias}, which would receive no more records"),
-                    format!("replace that replication flow with one from the target, then pass {}", Risk::Reader.of(&reader).option()),
-                ));
+                    |option| format!("replace that replication flow with one from the target, then pass {option}"),
+                );
             }
         }
         let listing = Listing::of(&link.source.client)
@@ -99,10 +99,11 @@ impl Checks<'_> {
             if reader == EVERYBODY || self.request.allows_for(Risk::Reader, &reader) {
                 remaining.push(reader);
             } else if !of_groups.contains(&reader) {
-                found.obstacles.push(Problem::new(
+                found.add_overridable(
+                    Risk::Reader.of(&reader),
                     format!("{may_read}, but belongs to no known group: a consumer without a group would receive no more records"),
-                    format!("have its owner move it to the target, then run {deny}; or pass {}", Risk::Reader.of(&reader).option()),
-                ));
+                    |option| format!("have its owner move it to the target, then run {deny}; or pass {option}"),
+                );
             } else if of_jobs.contains(&reader) && !self.request.allows(Risk::NoStop) {
                 let fix = if of_unmoved.contains(&reader) {
                     format!(
@@ -111,10 +112,11 @@ impl Checks<'_> {
                 } else {
                     deny
                 };
-                found.obstacles.push(Problem::new(
+                found.add_overridable(
+                    Risk::NoStop.into(),
                     format!("{may_read}, and its group uses assign(), so an old deployment could process records again"),
-                    format!("{fix}; to complete without this check, pass --accept no-stop"),
-                ));
+                    |option| format!("{fix}; to complete without this check, pass {option}"),
+                );
             } else {
                 remaining.push(reader);
             }

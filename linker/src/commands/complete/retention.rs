@@ -8,6 +8,7 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::text::named;
 use towpath_plans::Side;
+use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, first_batch};
 use towpath_wire::client::{ClientError, TopicPartition};
@@ -74,7 +75,8 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
     if lost.is_empty() {
         return Ok(());
     }
-    Err(LinkerError::refused(
+    Err(LinkerError::overridable(
+        Risk::Diff,
         format!(
             "{} has deleted records of {} that {} still retains: {}",
             link.target.name,

@@ -165,7 +165,8 @@ impl SourceLost<'_> {
         let Self { service, request, .. } = *self;
         let (plan, source) = (&record.linked.plan, &record.linked.plan.source);
         if !request.allows(Risk::SourceLost) {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::SourceLost,
                 format!(
                     "{source} is unreachable, so its clients cannot be checked and its records cannot be compared"
                 ),
@@ -176,20 +177,23 @@ impl SourceLost<'_> {
         }
         let unmoved = unmoved(record);
         if !unmoved.is_empty() && !request.allows(Risk::Unmoved) {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::Unmoved,
                 format!("not everything has moved to the target:\n  {}", unmoved.join("\n  ")),
                 format!("restore {source} and move them, or pass --accept unmoved"),
             ));
         }
         let differences = service.family(&plan.family).map_or(0, |running| running.diff.report().differences);
         if differences > 0 && !request.allows(Risk::Diff) {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::Diff,
                 "the diff found differences before the source was lost",
                 format!("review them with `towpath evidence list {}`, then pass --accept diff", plan.family),
             ));
         }
         if !plan.readiness.require.is_empty() && !request.allows(Risk::Readiness) {
-            return Err(LinkerError::refused(
+            return Err(LinkerError::overridable(
+                Risk::Readiness,
                 "the required domains of the scorecard cannot be evaluated without the source",
                 "pass --accept readiness",
             ));

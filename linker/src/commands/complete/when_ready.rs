@@ -10,11 +10,11 @@ use towpath_api::{Request, exit};
 use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::CommandResult;
+use towpath_linker_base::text::without_numbers;
 
 use super::Completion;
 use super::checks::Checks;
 use crate::moves::Mover;
-use crate::supervisor::alarms::without_numbers;
 
 /// The time between two dry runs doubles up to the maximum. Each one surveys the groups of the source.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,24 +55,25 @@ impl Completion<'_> {
         let checks = Checks { running, tables: &service.tables, request: dry_run, operation: &silent };
         let (mut delay, mut reported, mut measured) = (CHECK_INTERVAL, String::new(), None);
         loop {
-            let problem = match group {
-                Some(mover) => mover.complete(dry_run, &silent).await.problem,
+            let CommandResult { problem, overrides, .. } = match group {
+                Some(mover) => mover.complete(dry_run, &silent).await.with(()),
                 None => match service.measuring.measure_if_due(running, &mut measured).await {
-                    Ok(()) => checks
-                        .run()
-                        .boxed()
-                        .await
-                        .blocked(family, false)
-                        .and_then(|blocked| blocked.problem)
-                        .or_else(|| self.armed_obstacle(family)),
-                    Err(error) => Some(error.problem()),
+                    Ok(()) => match checks.run().boxed().await.blocked(family, false) {
+                        Some(blocked) => blocked.with(()),
+                        None => {
+                            CommandResult { problem: self.armed_obstacle(family), ..CommandResult::done(()) }
+                        }
+                    },
+                    Err(error) => CommandResult::failed(&error),
                 },
-            }?;
+            };
+            let problem = problem?;
             let left = until.saturating_sub(service.env.elapsed());
             if left.is_zero() {
                 return Some(CommandResult {
                     exit_code: exit::GATE_FAILED,
                     problem: Some(problem),
+                    overrides,
                     outcome: None,
                 });
             }

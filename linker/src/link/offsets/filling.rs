@@ -16,6 +16,7 @@ use towpath_linker_mirror::Placed;
 use towpath_linker_mirror::filling::Fillers;
 use towpath_linker_mirror::maps::{Alignment, Both};
 use towpath_linker_mirror::replicator::Replicator;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::{Body, FilledRange};
 use towpath_wire::client::TopicPartition;
 
@@ -130,7 +131,7 @@ impl Filling<'_> {
             match Box::pin(self.attempt(&topic)).await {
                 Ok(attempt) => {
                     failures = 0;
-                    link.filling.0.lock().problems.remove(name);
+                    link.filling.0.lock().alarms.remove(name);
                     if attempt == Attempt::Finished {
                         return topic.name;
                     }
@@ -140,11 +141,12 @@ impl Filling<'_> {
                     failures += 1;
                     if failures > FAILURES_WITHOUT_ALARM {
                         let (cause, fix) = error.message_and_fix();
-                        let alarm = format!(
-                            "topic {name} is not mirrored, because its filling cannot continue: {cause}; fix: {fix}; or link the \
-                             plan without `offsets: identical`"
+                        let cause = format!(
+                            "topic {name} is not mirrored, because its filling cannot continue: {cause}"
                         );
-                        link.filling.0.lock().problems.insert(name.clone(), alarm);
+                        let fix = format!("{fix}; or link the plan without `offsets: identical`");
+                        let alarm = Alarm::new(AlarmKind::FillingFailed, cause, fix).of_topic(name);
+                        link.filling.0.lock().alarms.insert(name.clone(), alarm);
                     }
                 }
             }
@@ -235,7 +237,7 @@ impl Filling<'_> {
             if self.is_interrupted(topic) || !self.may_write(topic).await? {
                 return Ok(Attempt::Postponed);
             }
-            link.filling.0.lock().problems.remove(&topic.name);
+            link.filling.0.lock().alarms.remove(&topic.name);
             // After a restart, only its offset map identifies a topic with fillers as the link's.
             mirror.maps.save().await?;
             segments::suspend_rolling(&mirror.target, &topic.name).await?;

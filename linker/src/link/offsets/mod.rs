@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_api::{FillingProgress, OffsetsState, OffsetsStatus, PartedOffsets};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::shell_word;
 use towpath_plans::model::{format_count, format_rounded};
 use towpath_plans::offsets::{AFFECTED, filling_ms};
@@ -21,8 +22,9 @@ use towpath_linker_mirror::Placed;
 use towpath_linker_mirror::maps::Both;
 
 use super::Link;
+use super::alarms::one_for_each_topic;
 
-/// The status lists further ranges without an alarm for each.
+/// The status lists the ranges of further topics without an alarm for each.
 const PARTED_ALARMS_MAX: usize = 10;
 
 /// What the filling of one link reports.
@@ -40,7 +42,7 @@ struct Reported {
     /// The end of the wait for consumers that subscribe by pattern.
     waits_until_ms: i64,
     /// By topic.
-    problems: BTreeMap<String, String>,
+    alarms: BTreeMap<String, Alarm>,
 }
 
 impl Link {
@@ -138,23 +140,37 @@ impl Link {
         (FillingProgress { filled, total, remaining_ms }, summary)
     }
 
-    pub(crate) fn filling_alarms(&self) -> Vec<String> {
-        self.filling.0.lock().problems.values().cloned().collect()
+    pub(super) fn filling_alarms(&self) -> Vec<Alarm> {
+        self.filling.0.lock().alarms.values().cloned().collect()
     }
 
-    /// Each lasts until both clusters have deleted its range.
-    pub(crate) fn parted_alarms(&self, status: Option<&OffsetsStatus>) -> Vec<String> {
-        let parted = status.into_iter().flat_map(|status| &status.parted).take(PARTED_ALARMS_MAX);
-        let alarms = parted.map(|PartedOffsets { topic, partition, source_from, source_to, target_from, target_to }| {
-            format!(
-                "the offsets of {topic}-{partition} differ from {source_from} to {} on the source, and from {target_from} to {} on \
-                 the target; groups are translated, but {AFFECTED}; fix: move such an application after it has passed that range, \
-                 or use `towpath offsets translate {}`",
-                source_to - 1,
-                target_to - 1,
+    /// Each lasts until both clusters have deleted the ranges of its topic.
+    pub(super) fn parted_alarms(&self) -> Vec<Alarm> {
+        if !self.mirror.identical_offsets {
+            return Vec::new();
+        }
+        let mut of_partitions = Vec::new();
+        for Placed { replicator, .. } in self.mirror.partitions() {
+            let parted = replicator.mapping().and_then(|mapping| mapping.lock().parted().cloned());
+            let Some(Both { source, target }) = parted else { continue };
+            let id = &replicator.id;
+            let cause = format!(
+                "the offsets of {id} differ from {} to {} on the source, and from {} to {} on the target; groups are \
+                 translated, but {AFFECTED}",
+                source.start,
+                source.end - 1,
+                target.start,
+                target.end - 1
+            );
+            let fix = format!(
+                "move such an application after it has passed that range, or use `towpath offsets translate {}`",
                 shell_word(self.family())
-            )
-        });
-        alarms.collect()
+            );
+            of_partitions
+                .push(Alarm::new(AlarmKind::OffsetsDiffer, cause, fix).of_partition(&id.topic, id.partition));
+        }
+        let mut alarms = one_for_each_topic(of_partitions);
+        alarms.truncate(PARTED_ALARMS_MAX);
+        alarms
     }
 }

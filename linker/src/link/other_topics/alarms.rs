@@ -11,10 +11,11 @@ use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::text::named;
 use towpath_linker_groups::survey::GroupSurvey;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::mirror_fix;
 use towpath_plans::topics::{is_cluster_topic, is_state_topic};
-use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse};
+use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse, TopicUse};
 
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
@@ -24,8 +25,6 @@ use crate::link::mirror_maker::{Listed, MirrorMakers, is_mirrored_to};
 
 /// Both clusters are listed, and the members described, once in this many topic checks.
 const CHECKS_PER_LISTING: u32 = 6;
-/// The length of an alarm about an error that need not have lost a record.
-const POSSIBLE_LOSS_MS: i64 = 60_000;
 /// Of each kind.
 const ALARMS_MAX: usize = 10;
 
@@ -40,31 +39,27 @@ pub struct OtherTopics {
 
 #[derive(Default)]
 struct Raised {
-    own: Vec<String>,
+    own: Vec<Alarm>,
     /// The topics whose evidence concerns this family.
     claimed: BTreeSet<String>,
     /// The alarms about other topics, by topic.
-    foreign: BTreeMap<String, String>,
+    foreign: BTreeMap<String, Alarm>,
 }
 
 impl Raised {
-    fn own_alarms(&self) -> Vec<String> {
-        self.own.iter().take(ALARMS_MAX).cloned().collect()
-    }
-
-    fn add(&mut self, topic: &str, sentence: String, is_own: bool) {
+    fn add(&mut self, topic: &str, alarm: Alarm, is_own: bool) {
         if is_own {
             self.claimed.insert(topic.to_owned());
-            self.own.push(sentence);
+            self.own.push(alarm);
         } else {
-            self.foreign.insert(topic.to_owned(), sentence);
+            self.foreign.insert(topic.to_owned(), alarm);
         }
     }
 }
 
 /// The alarms that concern none of these families, such as that about a producer that was redeployed before
 /// its topic was linked.
-pub fn unclaimed_alarms<'a>(families: impl Iterator<Item = &'a Arc<OtherTopics>>) -> Vec<String> {
+pub fn unclaimed_alarms<'a>(families: impl Iterator<Item = &'a Arc<OtherTopics>>) -> Vec<Alarm> {
     let (mut claimed, mut alarms) = (BTreeSet::new(), BTreeMap::new());
     for raised in families.flat_map(|family| [&family.rejections, &family.denied_lookups, &family.requests]) {
         let raised = raised.lock();
@@ -91,15 +86,12 @@ impl OtherTopics {
         self.survey.unlinked_topics.lock().clone()
     }
 
-    pub fn alarms(&self) -> Vec<String> {
-        [&self.rejections, &self.denied_lookups, &self.requests]
-            .map(|raised| raised.lock().own_alarms())
-            .concat()
-    }
-
-    /// The alarms about clients that may only be observing.
-    pub fn lookup_alarms(&self) -> Vec<String> {
-        self.denied_lookups.lock().own_alarms()
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
+        for raised in [&self.rejections, &self.denied_lookups, &self.requests] {
+            alarms.extend(raised.lock().own.iter().take(ALARMS_MAX).cloned());
+        }
+        alarms
     }
 
     /// Polls until `stop`. An unreachable cluster has an alarm of its own, and leaves these alarms as they
@@ -138,7 +130,7 @@ impl OtherTopics {
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
         let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
         let (plan, mut raised) = (&link.plan, Raised::default());
-        raised.own.extend(Box::pin(replication_alarms(link, &listing)).await);
+        raised.own.extend(Box::pin(self.replication_alarms(link, &listing)).await);
         if !records_requests(&link.target) {
             let (appeared, mut may_be_own) = (self.appeared(link, &listing).await?, false);
             for group in &plan.groups {
@@ -146,12 +138,13 @@ impl OtherTopics {
                     || (!appeared.is_empty() && Instances::of(link, &group.name).await?.run_on_target());
             }
             for topic in appeared {
-                let sentence = format!(
-                    "topic {topic} was created on the target without the records that it has on the source; fix: {}",
-                    mirror_fix(&topic)
+                let cause = format!(
+                    "topic {topic} was created on the target without the records that it has on the source"
                 );
+                let alarm =
+                    Alarm::new(AlarmKind::UnmirroredTopic, cause, mirror_fix(&topic)).of_topic(&topic);
                 if may_be_own || listing.reserved.contains(&topic) {
-                    raised.add(&topic, sentence, may_be_own);
+                    raised.add(&topic, alarm, may_be_own);
                 }
             }
         }
@@ -159,11 +152,16 @@ impl OtherTopics {
             let owner =
                 plan.groups.iter().find(|group| group.has_output() && is_state_topic(&group.name, topic));
             if let Some(group) = owner.filter(|_| !link.follow.identities().contains_key(topic)) {
-                raised.own.push(format!(
-                    "changelog topic {topic} exists only on the target, so a rollback of group {} would lose that state; fix: \
-                     complete the migration, or accept that and add {topic} to `ignored_topics:`",
+                let cause = format!(
+                    "changelog topic {topic} exists only on the target, so a rollback of group {} would lose that state",
                     group.name
-                ));
+                );
+                let fix = Fix::with(FixAction::Complete.of(link.family()), |command| {
+                    format!(
+                        "complete the migration with {command}, or accept that and add {topic} to `ignored_topics:`"
+                    )
+                });
+                raised.own.push(Alarm::new(AlarmKind::TargetOnlyChangelog, cause, fix).of_topic(topic));
             }
         }
         let response = self.survey.uses(link, interval).await?;
@@ -178,12 +176,13 @@ impl OtherTopics {
         if requests.is_empty() {
             return Ok(raised);
         }
-        let sentence = |request: &TimedUse, of: &str| {
+        let alarm = |request: &TimedUse, of: &str| {
             let (client, topic) = (client_of(&request.what), &request.what.topic);
-            format!(
-                "{client}{of} requested topic {topic} from the target, but no link mirrors it; fix: {}",
-                mirror_fix(topic)
-            )
+            let cause =
+                format!("{client}{of} requested topic {topic} from the target, but no link mirrors it");
+            Alarm::new(AlarmKind::UnmirroredTopic, cause, mirror_fix(topic))
+                .of_topic(topic)
+                .with_hosts([printable(&request.what.client_host)])
         };
         for group in &plan.groups {
             let (instances, mut reported) = (Instances::of(link, &group.name).await?, BTreeSet::new());
@@ -192,115 +191,150 @@ impl OtherTopics {
                 raised.claimed.insert(topic.clone());
                 // A subscription to an unmirrored topic has a gate and alarms of its own.
                 if !instances.subscribe_to(topic) && reported.insert(topic) {
-                    raised.own.push(sentence(
-                        request,
-                        &format!(", which seems to belong to group {},", group.name),
-                    ));
+                    raised
+                        .own
+                        .push(alarm(request, &format!(", which seems to belong to group {},", group.name)));
                 }
             }
         }
         requests.retain(|one| one.age_ms < RECENT_MS && listing.reserved.contains(&one.what.topic));
-        raised.foreign = requests.iter().map(|one| (one.what.topic.clone(), sentence(one, ""))).collect();
+        raised.foreign = requests.iter().map(|one| (one.what.topic.clone(), alarm(one, ""))).collect();
         Ok(raised)
     }
-}
 
-async fn replication_alarms(link: &Link, listing: &TopicListing) -> Vec<String> {
-    let source = Listed { client: &link.source.client, topics: &listing.source };
-    let target = Listed { client: &link.target.client, topics: &listing.target };
-    let flows = listing.mirror_makers.get_or_init(|| MirrorMakers::observe(source, target)).await;
-    let is_mirrored =
-        |topic: &str| link.journal.with(|recorded| is_mirrored_to(&link.target, topic, recorded));
-    let problems = flows
-        .duplicating(&link.plan, is_mirrored)
-        .into_iter()
-        .chain(flows.suspected(&link.plan, is_mirrored));
-    problems.map(|problem| problem.one_line()).collect()
+    async fn replication_alarms(&self, link: &Link, listing: &TopicListing) -> Vec<Alarm> {
+        let source = Listed { client: &link.source.client, topics: &listing.source };
+        let target = Listed { client: &link.target.client, topics: &listing.target };
+        let flows = listing.mirror_makers.get_or_init(|| MirrorMakers::observe(source, target)).await;
+        let is_mirrored =
+            |topic: &str| link.journal.with(|recorded| is_mirrored_to(&link.target, topic, recorded));
+        let mut alarms = flows.duplicating(&link.plan, is_mirrored);
+        alarms.extend(flows.suspected(&link.plan, is_mirrored));
+        for earlier in &self.requests.lock().own {
+            let is_unobserved = earlier.kind == AlarmKind::OtherReplicator && flows.could_not_read(earlier);
+            if is_unobserved && alarms.iter().all(|alarm| alarm.subject != earlier.subject) {
+                alarms.push(earlier.clone());
+            }
+        }
+        alarms
+    }
 }
 
 /// The Java producer splits a batch that is too large (KIP-126), and a denied client resumes as soon as it
 /// has been granted access. An unsupported version is reported only for consumers.
-fn may_be_harmless(code: i16) -> bool {
-    [
-        ResponseError::UnsupportedVersion,
-        ResponseError::MessageTooLarge,
-        ResponseError::TopicAuthorizationFailed,
-    ]
-    .iter()
-    .any(|it| it.code() == code)
+fn kind_of_rejection(code: i16) -> AlarmKind {
+    match ResponseError::try_from_code(code) {
+        Some(ResponseError::UnsupportedVersion) => AlarmKind::OutdatedClient,
+        Some(ResponseError::MessageTooLarge | ResponseError::TopicAuthorizationFailed) => {
+            AlarmKind::WritesRetried
+        }
+        _ => AlarmKind::RejectedWrites,
+    }
+}
+
+fn is_active(kind: AlarmKind, age_ms: i64) -> bool {
+    age_ms < kind.lasts_ms() as i64
+}
+
+fn duration_of(kind: AlarmKind) -> String {
+    match kind.lasts_ms() / 60_000 {
+        1 => "a minute".to_owned(),
+        minutes => format!("{minutes} minutes"),
+    }
+}
+
+fn clients_of(requests: &[&TopicUse]) -> String {
+    let clients = Vec::from_iter(requests.iter().copied().map(client_of));
+    named(&Vec::from_iter(clients.iter().map(String::as_str)))
+}
+
+fn hosts_of(requests: &[&TopicUse]) -> BTreeSet<String> {
+    requests.iter().map(|request| printable(&request.client_host)).collect()
 }
 
 fn denied_lookups(link: &Link, uses: &[TimedUse]) -> Raised {
-    let mut clients: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for TimedUse { what, .. } in
-        uses.iter().filter(|it| it.what.is_denied_lookup && it.age_ms < POSSIBLE_LOSS_MS)
-    {
-        clients.entry(what.topic.as_str()).or_default().push(client_of(what));
+    let kind = AlarmKind::DeniedLookup;
+    let mut by_topic: BTreeMap<&str, Vec<&TopicUse>> = BTreeMap::new();
+    for TimedUse { what, age_ms } in uses {
+        if what.is_denied_lookup && is_active(kind, *age_ms) {
+            by_topic.entry(what.topic.as_str()).or_default().push(what);
+        }
     }
     let mut raised = Raised::default();
-    for (topic, clients) in clients {
-        let sentence = format!(
-            "the target denies {} access to {} (TopicAuthorizationFailed); if that is a producer, records may be on neither cluster; \
-             fix: grant the client the ACLs that it has on the source, and have the owner check the client's log for failed sends; \
-             the alarm ends a minute after the last denial",
-            named(&Vec::from_iter(clients.iter().map(String::as_str))),
+    for (topic, requests) in by_topic {
+        let cause = format!(
+            "the target denies {} access to {} (TopicAuthorizationFailed); if that is a producer, records may be on neither cluster",
+            clients_of(&requests),
             printable(topic)
         );
-        raised.add(topic, sentence, link.plan.mirrors(topic));
+        let fix = format!(
+            "grant the client the ACLs that it has on the source, and have the owner check the client's log for failed sends; \
+             the alarm ends {} after the last denial",
+            duration_of(kind)
+        );
+        let alarm = Alarm::new(kind, cause, fix).of_topic(printable(topic)).with_hosts(hosts_of(&requests));
+        raised.add(topic, alarm, link.plan.mirrors(topic));
     }
     raised
 }
 
 fn rejections(link: &Link, uses: &[TimedUse]) -> Raised {
-    let mut clients: BTreeMap<(&str, i16), Vec<String>> = BTreeMap::new();
+    let mut by_error: BTreeMap<(&str, i16), Vec<&TopicUse>> = BTreeMap::new();
     for TimedUse { what, age_ms } in uses.iter().filter(|it| !it.what.is_denied_lookup) {
-        if let Some(code) =
-            what.rejected_with.filter(|code| *age_ms < POSSIBLE_LOSS_MS || !may_be_harmless(*code))
+        if let Some(code) = what.rejected_with
+            && is_active(kind_of_rejection(code), *age_ms)
         {
-            clients.entry((what.topic.as_str(), code)).or_default().push(client_of(what));
+            by_error.entry((what.topic.as_str(), code)).or_default().push(what);
         }
     }
     let mut raised = Raised::default();
-    for ((topic, code), clients) in clients {
+    for ((topic, code), requests) in by_error {
         let error = ResponseError::try_from_code(code).unwrap_or(ResponseError::UnknownServerError);
-        let is_own = link.plan.mirrors(topic);
-        if error == ResponseError::UnsupportedVersion {
-            let sentence = format!(
-                "{} cannot consume {} on the target, which does not support the protocol before Kafka 0.11; fix: upgrade the client",
-                named(&Vec::from_iter(clients.iter().map(String::as_str))),
-                printable(topic)
+        let kind = kind_of_rejection(code);
+        let clients = clients_of(&requests);
+        let printed = printable(topic);
+        let alarm = if kind == AlarmKind::OutdatedClient {
+            let cause = format!(
+                "{clients} cannot consume {printed} on the target, which does not support the protocol before Kafka 0.11"
             );
-            raised.add(topic, sentence, is_own);
-            continue;
-        }
-        let fix = match error {
-            ResponseError::PolicyViolation if is_cluster_topic(topic) => {
-                "move an application that commits offsets in transactions with `towpath cutover --producers`"
-                    .to_owned()
-            }
-            ResponseError::PolicyViolation if clients.iter().any(|it| it.contains(MIRROR_MAKER_PRODUCER)) => {
-                "exclude the topic from that flow of MirrorMaker 2, or add the flow's offsets topic to the plan".to_owned()
-            }
-            ResponseError::PolicyViolation if is_own => format!(
-                "add {} under `sources:` in the broker configuration; if it is there, put all topics of the transaction into one family",
-                link.source.name
-            ),
-            ResponseError::PolicyViolation => "put all topics of the transaction into one family".to_owned(),
-            ResponseError::TopicAuthorizationFailed
-            | ResponseError::ClusterAuthorizationFailed
-            | ResponseError::TransactionalIdAuthorizationFailed => {
-                "grant the client and the broker what `towpath plan permissions` prints".to_owned()
-            }
-            _ => "correct the records or the topic's configs".to_owned(),
+            Alarm::new(kind, cause, "upgrade the client")
+        } else {
+            let cause = format!(
+                "the target rejected writes of {clients} to {printed} ({error:?}), so records may be on neither cluster"
+            );
+            let fix = format!(
+                "{}, and have the owner check the client's log for failed sends; the alarm ends {} after the last rejection",
+                fix_of_rejection(link, topic, error, &requests),
+                duration_of(kind)
+            );
+            Alarm::new(kind, cause, fix).named(format!("{error:?}"))
         };
-        let duration = if may_be_harmless(code) { "a minute" } else { "15 minutes" };
-        let sentence = format!(
-            "the target rejected writes of {} to {} ({error:?}), so records may be on neither cluster; fix: {fix}, and have the \
-             owner check the client's log for failed sends; the alarm ends {duration} after the last rejection",
-            named(&Vec::from_iter(clients.iter().map(String::as_str))),
-            printable(topic)
-        );
-        raised.add(topic, sentence, is_own);
+        raised.add(topic, alarm.of_topic(printed).with_hosts(hosts_of(&requests)), link.plan.mirrors(topic));
     }
     raised
+}
+
+fn fix_of_rejection(link: &Link, topic: &str, error: ResponseError, requests: &[&TopicUse]) -> String {
+    let is_of_mirror_maker = requests.iter().any(|request| request.client_id.contains(MIRROR_MAKER_PRODUCER));
+    match error {
+        ResponseError::PolicyViolation if is_cluster_topic(topic) => {
+            "move an application that commits offsets in transactions with `towpath cutover --producers`"
+                .to_owned()
+        }
+        ResponseError::PolicyViolation if is_of_mirror_maker => {
+            "exclude the topic from that flow of MirrorMaker 2, or add the flow's offsets topic to the plan"
+                .to_owned()
+        }
+        ResponseError::PolicyViolation if link.plan.mirrors(topic) => format!(
+            "add {} under `sources:` in the broker configuration; if it is there, put all topics of the transaction into one family",
+            link.source.name
+        ),
+        ResponseError::PolicyViolation => "put all topics of the transaction into one family".to_owned(),
+        ResponseError::TopicAuthorizationFailed
+        | ResponseError::ClusterAuthorizationFailed
+        | ResponseError::TransactionalIdAuthorizationFailed => {
+            "grant the client and the broker what `towpath plan permissions` prints".to_owned()
+        }
+        _ => "correct the records or the topic's configs".to_owned(),
+    }
 }

@@ -85,7 +85,7 @@ impl PermissionCheck<'_> {
         )))
     }
 
-    /// What `status` reports.
+    /// What `status` reports of the service's own permissions.
     pub(super) async fn missing_for_status(
         &self,
         is_written_back: bool,
@@ -95,8 +95,17 @@ impl PermissionCheck<'_> {
                 && (is_written_back || !right.is_for_write_back())
         };
         let mut evaluated = self.check(is_reported).await?;
+        evaluated.retain(CheckedPermission::is_missing);
+        Ok(evaluated)
+    }
+
+    /// What `status` reports of the permissions that the bundled broker checks.
+    pub(super) async fn missing_for_forwarding(
+        &self,
+        is_written_back: bool,
+    ) -> Result<Vec<CheckedPermission>, LinkerError> {
         let written = if is_written_back { &[][..] } else { &self.plan.topics };
-        evaluated.extend(self.forwarding_if_known(written).await);
+        let mut evaluated = self.check_forwarding(self.of_broker(written)).await?;
         evaluated.retain(CheckedPermission::is_missing);
         Ok(evaluated)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_groups::together::GroupsTogether;
 use towpath_linker_mirror::diff::Diff;
 
@@ -29,6 +30,8 @@ pub struct FamilyGroups {
     /// The ACLs that the target gets; `None` unless the plan says `security: copy`.
     pub(super) access: Option<Arc<Access>>,
     pub(super) reachability: Arc<Reachability>,
+    /// The survey of the source.
+    pub(super) survey: Arc<GroupSurvey>,
     /// Describes groups on the source, for requests that can wait for a moment.
     pub(super) at_source: GroupsTogether,
     pub(super) decisions: Decisions,
@@ -44,6 +47,7 @@ impl FamilyGroups {
         owning_links: OwningLinks,
         access: Option<Arc<Access>>,
         reachability: Arc<Reachability>,
+        survey: Arc<GroupSurvey>,
     ) -> Arc<FamilyGroups> {
         let linger = Duration::from_millis(link.plan.link.sync_interval_ms) / LINGER_DIVISOR;
         Arc::new(FamilyGroups {
@@ -58,6 +62,7 @@ impl FamilyGroups {
             link,
             access,
             reachability,
+            survey,
         })
     }
 }

@@ -6,13 +6,11 @@ use tokio::sync::mpsc;
 use towpath_linker_base::failpoint;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::TargetGroup;
-use towpath_plans::evidence::Body;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceDuty, GroupMove, HoldKind};
 
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
-use crate::moves::group::findings::Findings;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::source_side::SourceSide;
 
@@ -30,7 +28,6 @@ pub struct Heartbeats<'a> {
     source: &'a SourceSide,
     target: &'a TargetGroup,
     journal: &'a GroupJournal,
-    findings: &'a Findings,
 }
 
 impl<'a> Heartbeats<'a> {
@@ -41,7 +38,6 @@ impl<'a> Heartbeats<'a> {
             source: &group.source,
             target: &group.target,
             journal: &group.journal,
-            findings: &group.findings,
         }
     }
 
@@ -75,9 +71,8 @@ impl<'a> Heartbeats<'a> {
         }
     }
 
-    /// Heartbeats of the holder on the target, if the target needs one. Signals `consumed` when members had
-    /// partitions there.
-    pub async fn on_target(self, consumed: mpsc::Sender<()>) {
+    /// Heartbeats of the holder on the target, if the target needs one.
+    pub async fn on_target(self) {
         loop {
             self.link.env.sleep(HEARTBEAT).await;
             if self.link.journal.check_ownership().is_err() {
@@ -87,26 +82,13 @@ impl<'a> Heartbeats<'a> {
                 self.target.keep_session().await;
                 continue;
             }
-            let (group, target) = (&self.group.name, &self.link.target.name);
-            match self.target.keep(self.journal.record().state.is_at_rest()).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    let sentence = format!(
-                        "members of {group} were assigned partitions on {target} while the holder was absent: \
-                         records that they consumed there were delivered on both clusters"
-                    );
-                    tracing::warn!(family = self.link.family(), "{sentence}");
-                    let _ = consumed.try_send(());
-                    self.findings.incident("target-lapse", sentence.clone());
-                    self.findings.keep_evidence(None, vec![Body::Noted { sentence }]);
-                }
-                Err(error) => {
-                    tracing::info!(
-                        group,
-                        error = error.one_line(),
-                        "the heartbeat on the target failed; retrying"
-                    )
-                }
+            if let Err(error) = self.target.keep(self.journal.record().state.is_at_rest()).await {
+                let error = error.one_line();
+                tracing::info!(
+                    group = self.group.name,
+                    error,
+                    "the heartbeat on the target failed; retrying"
+                );
             }
         }
     }

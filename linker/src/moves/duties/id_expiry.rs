@@ -2,6 +2,7 @@
 //! ID has expired fails with `InvalidPidMappingException` when its side resumes.
 
 use kafka_protocol::ResponseError;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_wire::client::ClientError;
@@ -17,25 +18,28 @@ pub(super) struct IdExpiry {
     /// `None` if the cluster does not report its limit, or no held producer has run a transaction since it
     /// started.
     pub at_ms: Option<i64>,
-    pub alarm: Option<String>,
+    pub alarm: Option<Alarm>,
 }
 
 impl IdExpiry {
-    /// The earliest expiry among the plan's `transactional_ids`, on the side where the group is held.
-    pub(super) async fn observe(link: &Link, group: &GroupPlan, record: &GroupMove) -> IdExpiry {
+    /// The earliest expiry among the plan's `transactional_ids`, on the side where the group is held. `None`
+    /// if a request has failed that may hide an alarm.
+    pub(super) async fn observe(link: &Link, group: &GroupPlan, record: &GroupMove) -> Option<IdExpiry> {
         let ids = &group.transactional_ids;
         // Kafka Streams replaces such a producer by itself.
         let applies = !ids.is_empty() && !group.is_streams() && record.share.is_none();
         let held = match record.state {
             GroupState::OnSource if applies => &link.target,
             GroupState::OnTarget if applies => &link.source,
-            _ => return IdExpiry::default(),
+            _ => return Some(IdExpiry::default()),
         };
-        let Some(lifetime_ms) = held.group_settings().await.transactional_id_expiration_ms else {
-            return IdExpiry::default();
+        let settings = held.group_settings().await;
+        let Some(lifetime_ms) = settings.transactional_id_expiration_ms else {
+            return settings.failure.is_none().then(IdExpiry::default);
         };
         let (lifetime_ms, now_ms) = (lifetime_ms as i64, link.env.now_ms());
         let mut expiries = Vec::new();
+        let mut has_failed = false;
         for id in ids {
             let is_unknown =
                 |error: &ClientError| error.code() == Some(ResponseError::TransactionalIdNotFound);
@@ -44,18 +48,24 @@ impl IdExpiry {
                 Err(error) if is_unknown(&error) && record.since_ms + lifetime_ms <= now_ms => {
                     expiries.push((record.since_ms + lifetime_ms, id))
                 }
-                Err(error) => tracing::debug!(id, %error, "cannot describe the transactional ID"),
+                Err(error) => {
+                    has_failed |= error.is_retriable() || error.is_outcome_unknown();
+                    tracing::debug!(id, %error, "cannot describe the transactional ID");
+                }
             }
         }
-        let Some((at_ms, id)) = expiries.into_iter().min() else { return IdExpiry::default() };
+        let Some((at_ms, id)) = expiries.into_iter().min() else {
+            return (!has_failed).then(IdExpiry::default);
+        };
         let alarm = (at_ms - now_ms < ALARM_AHEAD_MS.min(lifetime_ms / 2)).then(|| {
-            format!(
-                "the transactional ID {id} {} on {}, so its held producer would fail after a move; fix: restart the held \
-                 instances, or raise transactional.id.expiration.ms on that cluster",
+            let cause = format!(
+                "the transactional ID {id} {} on {}, so its held producer would fail after a move",
                 if at_ms <= now_ms { "has expired" } else { "expires soon" },
                 held.name
-            )
+            );
+            let fix = "restart the held instances, or raise transactional.id.expiration.ms on that cluster";
+            Alarm::new(AlarmKind::TransactionalIdExpiry, cause, fix).of_cluster(&held.name)
         });
-        IdExpiry { at_ms: Some(at_ms), alarm }
+        (alarm.is_some() || !has_failed).then_some(IdExpiry { at_ms: Some(at_ms), alarm })
     }
 }

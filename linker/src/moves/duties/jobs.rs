@@ -3,6 +3,7 @@
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Event, FinalPosition, GroupState, HoldKind, MoveKind, transition};
 use towpath_wire::client::TopicPartition;
@@ -43,7 +44,7 @@ impl LinkedGroup {
         self.source.leave("the group's consumers use assign()").await
     }
 
-    pub(super) fn job_alarm(&self, on_target: &LinkGroupState) -> Option<String> {
+    pub(super) fn job_alarm(&self, on_target: &LinkGroupState) -> Option<Alarm> {
         let inactive = if on_target.has_unheld_consumer {
             &self.link.target.name
         } else if self.source.has_old_deployment() {
@@ -51,10 +52,12 @@ impl LinkedGroup {
         } else {
             return None;
         };
-        Some(format!(
+        let cause = format!(
             "a consumer that uses assign() runs on {inactive}, where the group is inactive, so records are processed on both \
-             clusters; fix: stop that deployment and delete it; this alarm ends ten minutes after its last commit"
-        ))
+             clusters"
+        );
+        let fix = "stop that deployment and delete it; this alarm ends ten minutes after its last commit";
+        Some(Alarm::new(AlarmKind::JobOnInactiveSide, cause, fix).of_cluster(inactive))
     }
 
     /// A savepoint can be ahead of the committed offset, because Flink does not always commit when it stops.

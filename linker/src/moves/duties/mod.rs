@@ -11,3 +11,4 @@ pub mod rollout;
 pub mod round;
 mod standby;
 pub mod status;
+mod target_expiry;

@@ -75,14 +75,9 @@ impl LinkedGroup {
         self.settle_evidence(&mut run).await;
     }
 
-    /// Takes over the fence, or sets a new one. Members that consumed on the source meanwhile raise an alarm
-    /// in the status.
+    /// Takes over the fence, or sets a new one and reports the expiry.
     pub async fn adopt_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let next = Next { record: self.record(), effects: vec![Effect::AdoptFence] };
-        let adopted = Executor::new(self, run).carry_out(next).await;
-        for alarm in run.take_alarms() {
-            self.findings.incident("stragglers", alarm);
-        }
-        adopted
+        Executor::new(self, run).carry_out(next).await
     }
 }

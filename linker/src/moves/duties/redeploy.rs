@@ -9,9 +9,10 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::{forwarded, is_forwarded};
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::model::{format_count, format_duration};
-use towpath_plans::transition::{GroupState, Route};
-use towpath_wire::private::{GroupForwarding, LinkGroupState};
+use towpath_plans::transition::{GroupState, MoveKind, Route};
+use towpath_wire::private::{ForwardingProblem, ForwardingProblemKind, GroupForwarding, LinkGroupState};
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::{Ends, OwningLink};
@@ -91,13 +92,8 @@ impl LinkedGroup {
         at_source: &Members,
         state: &LinkGroupState,
         positions: &[PositionSeen],
-    ) -> Vec<String> {
+    ) -> Vec<Alarm> {
         let Some(forwarding) = &state.forwarding else { return Vec::new() };
-        let mut alarms: Vec<String> = forwarding
-            .problems
-            .iter()
-            .map(|problem| format!("{}; fix: {}", problem.message, problem.fix))
-            .collect();
         let active = forwarded(state).len() + state.members.iter().filter(|member| !member.held).count();
         let mut topics = at_source.topics();
         topics.extend(positions.iter().map(|at| at.topic.clone()));
@@ -110,26 +106,59 @@ impl LinkedGroup {
             .filter(|topic| !plan.mirrors(topic) && !plan.uses.contains(topic))
             .map(String::as_str)
             .collect();
+        let is_only_shifted = missing.is_empty() && !forwarding.settings.shifted_topics.is_disjoint(&topics);
+        let mut alarms: Vec<Alarm> = forwarding
+            .problems
+            .iter()
+            .map(|problem| self.forwarding_alarm(problem, is_only_shifted))
+            .collect();
         if !missing.is_empty() && self.record().state == GroupState::OnSource {
-            alarms.push(format!(
-                "redeployed instances may not receive these topics of the group, which the plan lacks: {}; fix: add them under \
-                 `topics:` or `uses:` and link the plan again; if the group no longer needs them, delete its offsets of these \
-                 topics and restart the linking service",
+            let cause = format!(
+                "redeployed instances may not receive these topics of the group, which the plan lacks: {}",
                 named(&missing)
-            ));
+            );
+            let fix = "add them under `topics:` or `uses:` and link the plan again; if the group no longer needs them, \
+                       delete its offsets of these topics and restart the linking service";
+            alarms.push(Alarm::new(AlarmKind::GroupTopicsMissing, cause, fix));
         }
         if active == 0 {
             return alarms;
         }
-        let stalls = self.topics.owning_links().into_iter().filter_map(|owner| self.stall(&owner, &topics));
-        alarms.extend(stalls.map(|cause| {
-            format!("{} cannot keep up, because {cause}", format_count(active, "redeployed instance"))
-        }));
+        for owner in self.topics.owning_links() {
+            let Some((reason, fix)) = self.stall(&owner, &topics) else { continue };
+            let cause =
+                format!("{} cannot keep up, because {reason}", format_count(active, "redeployed instance"));
+            alarms.push(Alarm::new(AlarmKind::MirrorBehind, cause, fix).named(owner.link.family()));
+        }
         alarms
     }
 
-    /// Why this link delays the instances on the target, with the fix.
-    fn stall(&self, OwningLink { link, .. }: &OwningLink, topics: &BTreeSet<String>) -> Option<String> {
+    /// `is_only_shifted`: all topics of the group are mirrored, but some with different offsets.
+    fn forwarding_alarm(&self, problem: &ForwardingProblem, is_only_shifted: bool) -> Alarm {
+        let (name, is_cured_by_cutover) = match problem.kind {
+            ForwardingProblemKind::UnmirroredTopics => ("unmirrored_topics", is_only_shifted),
+            ForwardingProblemKind::UnsupportedMembers => ("unsupported_members", true),
+            ForwardingProblemKind::SourceDenies => ("source_denies", false),
+            ForwardingProblemKind::SourceUnreachable => ("source_unreachable", false),
+            ForwardingProblemKind::WriteBackBehind => ("write_back_behind", false),
+            ForwardingProblemKind::MemberlessCommit => ("memberless_commit", false),
+            ForwardingProblemKind::Other => ("other", false),
+        };
+        let fix = if is_cured_by_cutover {
+            let cutover = self.rollout.move_command(MoveKind::Cutover);
+            Fix::with(cutover, |command| format!("{}; {command} starts the cutover", problem.fix))
+        } else {
+            Fix::from(problem.fix.as_str())
+        };
+        Alarm::new(AlarmKind::Forwarding, problem.message.as_str(), fix).named(name)
+    }
+
+    /// Why this link delays the instances on the target, and the fix.
+    fn stall(
+        &self,
+        OwningLink { link, .. }: &OwningLink,
+        topics: &BTreeSet<String>,
+    ) -> Option<(String, Fix)> {
         let (family, mut partitions) = (link.family(), link.mirror.partitions());
         partitions.retain(|placed| topics.contains(&placed.replicator.id.topic));
         // The commits of forwarded members wait for the write-back, but a group on the target does not need
@@ -140,12 +169,16 @@ impl LinkedGroup {
             return None;
         }
         if link.is_paused() {
-            return Some(format!("the mirror of {family} is paused; fix: run `towpath resume {family}`"));
+            return Some((
+                format!("the mirror of {family} is paused"),
+                Fix::run(FixAction::Resume.of(family)),
+            ));
         }
         if let Some((id, halt)) =
             partitions.iter().find_map(|it| Some((&it.replicator.id, it.replicator.halted()?)))
         {
-            return Some(format!("the mirror of {id} has halted; fix: {}", halt.fix));
+            let fix = Fix { text: halt.fix, command: halt.command };
+            return Some((format!("the mirror of {id} has halted"), fix));
         }
         let (now_ms, limit_ms) = (link.env.now_ms(), self.group.freshness_max_ms);
         let is_late = partitions.iter().map(|placed| placed.replicator.positions()).any(|at| {
@@ -153,11 +186,11 @@ impl LinkedGroup {
             at.lag_ms(now_ms, limit_ms as i64).map_or(is_far_behind, |lag_ms| lag_ms > limit_ms as i64)
         });
         is_late.then(|| {
-            format!(
-                "the mirror of {family} has not caught up within {}; fix: resolve the family's other alarms or raise \
-                 link.bandwidth_max, and delay further redeploys",
-                format_duration(limit_ms)
-            )
+            let reason =
+                format!("the mirror of {family} has not caught up within {}", format_duration(limit_ms));
+            let fix =
+                "resolve the family's other alarms or raise link.bandwidth_max, and delay further redeploys";
+            (reason, Fix::from(fix))
         })
     }
 }

@@ -11,11 +11,12 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use towpath_linker_base::error::Side;
-use towpath_linker_groups::instances::{GroupTopics, TargetMembers};
+use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::{TargetGroup, positions_of};
-use towpath_plans::gates::{shell_option, shell_word};
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
+use towpath_plans::gates::Risk;
 use towpath_plans::model::{GroupPlan, format_count};
 use towpath_plans::rollout::{Counts, Member, Poll, Rollout, Stopped};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
@@ -32,7 +33,8 @@ const TICK: Duration = Duration::from_millis(500);
 const POLL_OFTEN: Duration = Duration::from_millis(750);
 /// Slightly longer than the default `sync_interval`, which therefore causes no additional requests.
 const POLL_RARELY: Duration = Duration::from_millis(5_250);
-/// An older poll is not relied on. A cluster that does not respond has an alarm of its own.
+/// No move relies on an older poll. Only the alarm does, because a failed poll does not show that the group
+/// consumes again.
 const POLL_AGE_MAX: Duration = Duration::from_secs(15);
 /// Operators may stop the consumers on purpose just before a move, so only a longer alarm is logged as a
 /// warning.
@@ -95,7 +97,7 @@ impl RolloutWatch {
                 (None, _) => (raised, has_warned) = (None, false),
                 (Some(alarm), None) => {
                     raised = Some(env.elapsed());
-                    tracing::info!(family, group, "{alarm}");
+                    tracing::info!(family, group, "{}", alarm.sentence());
                 }
                 (Some(alarm), Some(since)) => {
                     if !has_warned
@@ -103,7 +105,7 @@ impl RolloutWatch {
                         && self.polls.lock().rollout.had_members()
                     {
                         has_warned = true;
-                        tracing::warn!(family, group, "{alarm}");
+                        tracing::warn!(family, group, "{}", alarm.sentence());
                     }
                 }
             }
@@ -210,79 +212,104 @@ impl RolloutWatch {
             && watched.rollout.stopped(verb, false).is_some()
     }
 
-    /// The alarm of a group that cannot consume until it is moved.
-    pub fn stopped_alarm(&self) -> Option<String> {
-        let record = self.journal.record();
+    /// The alarm of a group that cannot consume until it is moved, as of the last successful poll.
+    pub fn stopped_alarm(&self) -> Option<Alarm> {
+        let (moves, active, is_rollback_fenced) = self.journal.with_record(|record| {
+            (possible_moves(record), consuming_side(record), is_fenced(record, MoveKind::Rollback))
+        });
         let (verb, stopped, counts) = {
             let watched = self.polls.lock();
-            let rollout = watched.is_current(&record, self.link.env.elapsed()).then_some(&watched.rollout)?;
-            possible_moves(&record).iter().find_map(|&verb| {
-                Some((verb, rollout.stopped(verb, is_fenced(&record, verb))?, rollout.counts(verb)))
+            let rollout = &watched.rollout;
+            if rollout.active() != active {
+                return None;
+            }
+            moves.iter().find_map(|&verb| {
+                let stopped = rollout.stopped(verb, is_rollback_fenced && verb == MoveKind::Rollback)?;
+                Some((verb, stopped, rollout.counts(verb)))
             })?
         };
         let (from, to) = match verb {
             MoveKind::Cutover => (&self.link.source.name, &self.link.target.name),
             MoveKind::Rollback => (&self.link.target.name, &self.link.source.name),
         };
-        let scope = if self.moves_with_producers(verb) {
-            "--producers".to_owned()
-        } else {
-            shell_option("--group", self.group.name.as_str())
-        };
+        let mut command = self.move_command(verb);
         // A move of Kafka Streams is undone until the sessions of the closed instances have ended, so it has
         // to be repeated.
-        let repeat = if self.group.is_streams() && counts.listed > 0 { " --when-ready" } else { "" };
+        command.when_ready = self.group.is_streams() && counts.listed > 0;
         // The gate `members-ready` counts the members that are still listed.
-        let accept = if verb == MoveKind::Cutover && counts.waiting < counts.listed {
-            " --accept members-ready"
-        } else {
-            ""
-        };
-        let command = format!("`towpath {verb} {} {scope}{repeat}{accept}`", shell_word(self.link.family()));
-        let subject = if record.share.is_some() { "a part of the group" } else { "the group" };
+        if verb == MoveKind::Cutover && counts.waiting < counts.listed {
+            command = command.accepting(Risk::MembersReady);
+        }
+        let is_partial = self.journal.with_record(|record| record.share.is_some());
+        let subject = if is_partial { "a part of the group" } else { "the group" };
         let waiting = if counts.requesting > 0 {
             "a consumer or a lag monitor".to_owned()
         } else {
             format_count(counts.waiting, "consumer")
         };
-        Some(match stopped {
-            Stopped::NoMembers => format!(
-                "{subject} has stopped: it has {waiting} waiting on {to}, and no member on {from}; fix: run {command}"
-            ),
+        let cause = match stopped {
+            Stopped::NoMembers => {
+                format!("{subject} has stopped: it has {waiting} waiting on {to}, and no member on {from}")
+            }
             Stopped::NoCommits => format!(
-                "{subject} has stopped committing on {from} although it has lag, and it has {waiting} waiting on {to}; \
-                 fix: if its consumers were redeployed to {to}, run {command}"
+                "{subject} has stopped committing on {from} although it has lag, and it has {waiting} waiting on {to}"
             ),
-            Stopped::Fenced => format!(
-                "{subject} has stopped: its members have left {from}, and the fence rejects members on {to}; \
-                 fix: if its consumers were redeployed to {to}, run {command}"
-            ),
-        })
+            Stopped::Fenced => {
+                format!(
+                    "{subject} has stopped: its members have left {from}, and the fence rejects members on {to}"
+                )
+            }
+        };
+        let fix = match stopped {
+            Stopped::NoMembers => Fix::run(command),
+            Stopped::NoCommits | Stopped::Fenced => Fix::with(command, |command| {
+                format!("if its consumers were redeployed to {to}, run {command}")
+            }),
+        };
+        Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name))
+    }
+
+    /// The command that moves the group.
+    pub(super) fn move_command(&self, verb: MoveKind) -> FixCommand {
+        if self.moves_with_producers(verb) {
+            FixAction::move_producers(verb).of(self.link.family())
+        } else {
+            FixAction::move_group(verb).of(self.link.family()).for_group(&self.group.name)
+        }
     }
 
     /// The alarm about another application that has joined the held group on the target.
-    pub(super) fn foreign_member_alarm(&self, record: &GroupMove) -> Option<String> {
+    pub(super) fn foreign_member_alarm(&self, record: &GroupMove) -> Option<Alarm> {
         if consuming_side(record) != Some(Side::Source) {
             return None;
         }
         let watched = self.polls.lock();
         let member = watched.target_members.foreign()?;
-        Some(format!(
-            "another application seems to use this group ID on {}, where it is held and receives no records: {member}; \
-             fix: give that application another group.id; if it belongs to this group, add its topics to the plan",
-            self.link.target.name
-        ))
+        let cause = format!(
+            "another application seems to use this group ID on {}, where it is held and receives no records: {}",
+            self.link.target.name,
+            describe_subscriber(member)
+        );
+        let fix =
+            "give that application another group.id; if it belongs to this group, add its topics to the plan";
+        Some(Alarm::new(AlarmKind::ForeignMember, cause, fix).with_hosts([&member.client_host]))
     }
 
     /// The alarm of a group that is expected to be redeployed, and whose new instances have not reached
     /// either cluster.
-    pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<String> {
+    pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
         let watched = self.polls.lock();
         let is_expected = self.group.is_rolling() || self.link.env.elapsed() < watched.armed_until;
-        (is_expected && record.state == GroupState::OnSource && watched.rollout.has_vanished()).then(|| format!(
-"the group has lag, and its members have left {} without joining on {target}; fix: if its consumers were redeployed, \
-                 check that they can reach {target} and log in there, or revert the redeploy",
-self.link.source.name, target = self.link.target.name))
+        if !is_expected || record.state != GroupState::OnSource || !watched.rollout.has_vanished() {
+            return None;
+        }
+        let (source, target) = (&self.link.source.name, &self.link.target.name);
+        let cause =
+            format!("the group has lag, and its members have left {source} without joining on {target}");
+        let fix = format!(
+            "if its consumers were redeployed, check that they can reach {target} and log in there, or revert the redeploy"
+        );
+        Some(Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix))
     }
 
     /// Whether the group's output is writable on the destination only after the family's producers have

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use towpath_linker_base::error::{Kind, LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::from_wire;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
@@ -20,11 +21,13 @@ pub struct Rounds<'a> {
     synced: BTreeMap<TopicPartition, (i64, Option<String>)>,
     /// The attempt to which `synced` belongs.
     attempt: u64,
+    /// Whether the alarm about the sync has a cause that no outage of a cluster explains.
+    has_lasting_error: bool,
 }
 
 impl<'a> Rounds<'a> {
     pub fn new(group: &'a LinkedGroup) -> Rounds<'a> {
-        Rounds { group, synced: BTreeMap::new(), attempt: 0 }
+        Rounds { group, synced: BTreeMap::new(), attempt: 0, has_lasting_error: false }
     }
 
     /// The next round copies every offset again.
@@ -72,7 +75,10 @@ impl<'a> Rounds<'a> {
         let outcome = outcome.await;
         let is_synced = outcome.is_ok();
         match outcome {
-            Ok(()) => group.findings.clear("sync"),
+            Ok(()) => {
+                self.has_lasting_error = false;
+                group.findings.clear(AlarmKind::OffsetSync);
+            }
             Err(error) => {
                 let side = match error.kind() {
                     Kind::Source => Some(&group.link.source),
@@ -82,13 +88,21 @@ impl<'a> Rounds<'a> {
                 let reachability = &group.family.reachability;
                 let of_outage =
                     side.is_some_and(|side| reachability.was_unreachable_since(&side.name, began));
-                let error = error.one_line();
-                tracing::info!(group = group.name(), error, "cannot sync committed offsets; retrying");
-                if of_outage {
-                    // The cluster has its own alarm, which is not repeated for each group.
-                    group.findings.clear("sync")
-                } else {
-                    group.findings.alarm("sync", format!("committed offsets are not synced: {error}"))
+                tracing::info!(
+                    group = group.name(),
+                    error = error.one_line(),
+                    "cannot sync committed offsets; retrying"
+                );
+                if !of_outage {
+                    self.has_lasting_error = !matches!(error, LinkerError::Cluster { .. })
+                        || error.code().is_some_and(|code| !code.is_retriable());
+                    let (message, fix) = error.message_and_fix();
+                    let cause = format!("committed offsets are not synced: {message}");
+                    group.findings.raise(Alarm::new(AlarmKind::OffsetSync, cause, fix));
+                } else if !self.has_lasting_error {
+                    // A round can fail before the outage is detected. The cluster's own alarm replaces that of
+                    // each group.
+                    group.findings.clear(AlarmKind::OffsetSync);
                 }
             }
         }
@@ -109,26 +123,36 @@ impl<'a> Rounds<'a> {
     async fn reconcile_route(&self, record: &GroupMove, state: &LinkGroupState) -> Result<(), LinkerError> {
         let (group, wanted) = (self.group, record.route());
         match state.route.map(from_wire) {
-            Some(now) if now == wanted => group.findings.clear("route"),
+            Some(now) if now == wanted => group.findings.clear(AlarmKind::RouteMismatch),
             Some(Route::Draining) => {
                 group.target.switch(record, Route::Draining, wanted, Vec::new()).await?;
                 tracing::info!(group = group.name(), "the route on the target was still draining");
             }
             None if wanted == Route::Source => drop(group.target.declare(record).await?),
             _ if group.is_unknown_move(state) => {
-                group.findings.alarm("route", group.unknown_move_error().one_line())
+                let (cause, fix) = group.unknown_move_error().message_and_fix();
+                group.findings.raise(Alarm::new(AlarmKind::RouteMismatch, cause, fix));
             }
             found => {
                 let found = found.map_or_else(|| "not set".to_owned(), |route| route.to_string());
-                let text = format!("the route on the target is {found}, but the journal records {wanted}");
-                group.findings.alarm("route", text);
+                let cause = format!("the route on the target is {found}, but the journal records {wanted}");
+                // An ordinary rollback changes the route only if the route is `target`.
+                let rollback = FixAction::RollbackTargetLost.of(group.link.family()).for_group(group.name());
+                let fix = Fix::with(rollback, |command| {
+                    format!(
+                        "stop any other linking service that runs this family; then stop the target, return the group \
+                         to the source with {command}, and start the target again"
+                    )
+                });
+                group.findings.raise(Alarm::new(AlarmKind::RouteMismatch, cause, fix));
             }
         }
         match group.sync_forwarding(state).await {
-            Ok(()) => group.findings.clear("redeploy"),
+            Ok(()) => group.findings.clear(AlarmKind::Forwarding),
             Err(error) => {
-                let text = format!("the target has not applied the plan's `redeploy`: {}", error.one_line());
-                group.findings.alarm("redeploy", text);
+                let (message, fix) = error.message_and_fix();
+                let cause = format!("the target has not applied the plan's `redeploy`: {message}");
+                group.findings.raise(Alarm::new(AlarmKind::Forwarding, cause, fix));
             }
         }
         Ok(())
@@ -138,17 +162,18 @@ impl<'a> Rounds<'a> {
     /// out-of-range offset is copied unchanged.
     async fn sync_forward(&mut self) -> Result<(), LinkerError> {
         let group = self.group;
-        let read = group.family.at_source.committed(group.name()).await?;
+        let mut read = group.family.at_source.committed(group.name()).await?;
         let record = group.record();
         if std::mem::replace(&mut self.attempt, record.attempt) != record.attempt {
             self.forget_synced();
         }
+        read.retain(|id, _| {
+            let is_there = record.state == GroupState::OnTarget && record.is_of_target(id.partition);
+            !is_there && group.topics.placed(id).is_some()
+        });
+        group.findings.retain_untranslated(Side::Source, |id| read.contains_key(id));
         let mut offsets = Vec::new();
         for (id, at) in read {
-            let is_there = record.state == GroupState::OnTarget && record.is_of_target(id.partition);
-            if is_there || group.topics.placed(&id).is_none() {
-                continue;
-            }
             let there = group.topics.translate_for_sync(Side::Source, &id, at.offset);
             let Some(offset) = group.findings.counterpart(&id, there) else { continue };
             let value = (offset, at.metadata.clone());

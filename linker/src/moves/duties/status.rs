@@ -10,6 +10,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::{forwarded, held, positions_of};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::model::format_duration;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
@@ -37,7 +38,7 @@ const NAMES_MAX: usize = 5;
 /// What a group's owner publishes to the rest of the service.
 #[derive(Default)]
 pub struct Published {
-    /// `None` before the first poll.
+    /// `None` before the first poll. It has no alarms, because those also change between two polls.
     pub status: Option<GroupStatus>,
     /// Whether the recovery has finished, so that commands can begin.
     pub is_recovered: bool,
@@ -107,13 +108,11 @@ impl<'a> StatusPoller<'a> {
                     );
                     let last = self.published.borrow().status.clone();
                     let last = last.unwrap_or_else(|| GroupStatus::unobserved(record.clone()));
-                    // These alarms need no response from a cluster.
-                    let alarms = self.group.findings.alarms();
-                    GroupStatus { record, alarms, ..last }
+                    GroupStatus { record, ..last }
                 }
             }
         };
-        self.group.link.mirror.metrics.groups.observe(&status);
+        self.group.link.mirror.metrics.groups.observe(&status, &self.group.alarms());
         self.published.send_modify(|published| published.status = Some(status));
     }
 
@@ -165,7 +164,6 @@ impl<'a> StatusPoller<'a> {
         let window = self.cached_rollback_window(&positions).await;
         let held_members = held(&state);
         let live = state.members.iter().filter(|member| !member.held).count() as u32;
-        let mut alarms = self.group.findings.alarms();
         let members = MemberCounts { source: seen.live.len(), target: state.members.len() };
         // Members that wait on the inactive side have an alarm of their own, with another fix.
         let are_waiting = members.source + members.target > 0 && self.group.rollout.stopped_alarm().is_some();
@@ -177,7 +175,7 @@ impl<'a> StatusPoller<'a> {
             Some(alarm) if !are_waiting && !is_caught_up => Some(alarm),
             _ => self.group.rollout.vanished_alarm(&record),
         };
-        alarms.extend(self.evicted_consumers_alarm(&record, &state).or(no_members));
+        let mut alarms = Vec::from_iter(self.evicted_consumers_alarm(&record, &state).or(no_members));
         let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };
         let expiry = if waiting > 0 && record.state.is_at_rest() {
             self.id_expiry_now(&record).await
@@ -187,13 +185,9 @@ impl<'a> StatusPoller<'a> {
         alarms.extend(expiry.alarm);
         alarms.extend(self.group.job_alarm(&state));
         alarms.extend(self.group.rollout.foreign_member_alarm(&record));
-        alarms.extend(state.outdated_member.iter().map(|member| {
-            format!(
-                "consumer {member} could not fetch from the target in the last ten minutes, because it uses the protocol before \
-                 Kafka 0.11; fix: upgrade the client; until then, run it on the source, and roll the group back if it has moved"
-            )
-        }));
+        alarms.extend(state.outdated_member.as_deref().map(outdated_client_alarm));
         alarms.extend(self.group.redeploy_alarms(&seen, &state, &positions));
+        self.group.findings.set_polled(alarms);
         let redeploy = self.group.redeploy(&seen, &state);
         let polled = Arc::new(PolledMembers {
             source: seen,
@@ -215,7 +209,8 @@ impl<'a> StatusPoller<'a> {
             positions,
             way_back_until_ms: window.until_ms,
             way_back_limited_by: window.limited_by,
-            alarms,
+            alarms: Vec::new(),
+            alarm_details: Vec::new(),
             recovery_sheet: None,
             hold_timeout_ms: None,
             transactional_ids_expire_ms: expiry.at_ms,
@@ -258,7 +253,9 @@ impl<'a> StatusPoller<'a> {
         {
             return expiry.clone();
         }
-        let expiry = Box::pin(IdExpiry::observe(&self.group.link, &self.group.group, record)).await;
+        let observed = Box::pin(IdExpiry::observe(&self.group.link, &self.group.group, record)).await;
+        let previous = self.since_move.id_expiry.take().map(|(_, expiry)| expiry);
+        let expiry = observed.or(previous).unwrap_or_default();
         self.since_move.id_expiry = Some((now, expiry.clone()));
         expiry
     }
@@ -297,26 +294,29 @@ impl<'a> StatusPoller<'a> {
         }
     }
 
-    fn no_members_alarm(&mut self, record: &GroupMove, members: MemberCounts) -> Option<String> {
+    fn no_members_alarm(&mut self, record: &GroupMove, members: MemberCounts) -> Option<Alarm> {
         let (link, limit_ms) = (&self.group.link, self.group.group.freshness_max_ms);
         self.no_members.observe(record, members, link.env.now_ms()).filter(|for_ms| *for_ms >= limit_ms)?;
         let (cluster, verb) = match record.state {
             GroupState::OnTarget => (&link.target, "cutover"),
             _ => (&link.source, "rollback"),
         };
-        Some(format!(
-            "the group had members before its {verb}, but has had none on {} for more than {}; fix: check the logs \
-             of its consumers, and start them with bootstrap.servers={}",
+        let cause = format!(
+            "the group had members before its {verb}, but has had none on {} for more than {}",
             cluster.name,
-            format_duration(limit_ms),
+            format_duration(limit_ms)
+        );
+        let fix = format!(
+            "check the logs of its consumers, and start them with bootstrap.servers={}",
             cluster.config.bootstrap.join(",")
-        ))
+        );
+        Some(Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix))
     }
 
     /// The alarm about consumers that a cutover evicted from the source, and that have not joined on the
     /// target. The source does not report which clients the fence rejects, so only their absence on the
     /// target reveals them.
-    fn evicted_consumers_alarm(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<String> {
+    fn evicted_consumers_alarm(&mut self, record: &GroupMove, state: &LinkGroupState) -> Option<Alarm> {
         if record.state != GroupState::OnTarget {
             return None;
         }
@@ -334,15 +334,27 @@ impl<'a> StatusPoller<'a> {
             return None;
         }
         let (source, target) = (&self.group.link.source.name, &self.group.link.target);
-        Some(format!(
+        let cause = format!(
             "{joined} of the {} consumers that the cutover evicted from {source} have joined on {}, and {source} \
-             rejects the others: {}; fix: start them with bootstrap.servers={}",
+             rejects the others: {}",
             evicted.len(),
             target.name,
-            named(&evicted),
-            target.config.bootstrap.join(",")
-        ))
+            named(&evicted)
+        );
+        let fix = format!("start them with bootstrap.servers={}", target.config.bootstrap.join(","));
+        Some(Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix))
     }
+}
+
+/// The broker reports `member` as `"CLIENT_ID" on HOST`.
+fn outdated_client_alarm(member: &str) -> Alarm {
+    let cause = format!(
+        "consumer {member} could not fetch from the target in the last ten minutes, because it uses the protocol before \
+         Kafka 0.11"
+    );
+    let fix = "upgrade the client; until then, run it on the source, and roll the group back if it has moved";
+    Alarm::new(AlarmKind::OutdatedClient, cause, fix)
+        .with_hosts(member.rsplit_once(" on ").map(|(_, host)| host))
 }
 
 /// Whether the group has committed at the target since the move.
@@ -383,6 +395,12 @@ mod tests {
         );
         assert!(is_alarm_due(3, 2, minute) && !is_alarm_due(3, 2, PARTIAL_JOIN_ALARM_MS));
         assert!(!is_alarm_due(3, 3, minute) && !is_alarm_due(0, 0, minute));
+    }
+
+    #[test]
+    fn the_host_of_an_outdated_client_gets_a_pseudonym() {
+        let alarm = outdated_client_alarm("\"runs on java\" on 10.0.0.7").without_hosts(|_| "host-1".into());
+        assert!(alarm.cause.starts_with("consumer \"runs on java\" on host-1 could not"), "{alarm}");
     }
 
     #[test]

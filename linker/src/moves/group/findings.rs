@@ -1,11 +1,14 @@
 //! Findings about a group that must be reported: alarms for its status, and evidence that is not yet written
 //! to the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use towpath_linker_base::error::Side;
 use towpath_linker_mirror::translate::Untranslatable;
+use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending};
 use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
 
 /// The maximum number of buffered evidence entries. The oldest are dropped beyond it, but the journal still
@@ -14,83 +17,145 @@ const EVIDENCE_KEPT_MAX: usize = 1_000;
 /// An offset that cannot be translated for this many rounds raises an alarm, because brief mirror lag no
 /// longer explains it.
 const UNTRANSLATED_ALARM_ROUNDS: u32 = 3;
+const UNTRANSLATED_FIX: &str = "let the mirror reach this offset: resume it if it is paused, and otherwise raise \
+                                link.bandwidth_max or end the open transactions of the topic";
+const EXPIRY_FIX: &str = "tell the group's owners that records may have been processed twice, and run a standby so \
+                          that holds do not expire";
 
 /// Shared by the group's steps and duties. It is kept only in memory.
-#[derive(Default)]
-pub struct Findings(Mutex<Found>);
+pub struct Findings {
+    group: String,
+    found: Mutex<Found>,
+}
 
 #[derive(Default)]
 struct Found {
-    /// The alarms about current conditions, by kind.
-    alarms: BTreeMap<String, String>,
-    /// The alarms about past events, by kind. Only an acknowledgement or the next move clears them.
-    incidents: BTreeMap<String, String>,
+    /// The alarms that steps and duties have raised, about conditions and about incidents.
+    raised: BTreeMap<AlarmKey, Alarm>,
+    /// The alarms of the last successful status poll.
+    polled: Vec<Alarm>,
+    /// The incidents that have not recurred since the latest move began.
+    before_move: BTreeSet<AlarmKey>,
     /// Why a committed offset cannot be translated, and for how many rounds the reason has been the same.
-    untranslated: BTreeMap<TopicPartition, (String, u32)>,
+    untranslated: BTreeMap<TopicPartition, (Untranslatable, u32)>,
     evidence: Vec<(Option<Actor>, Body)>,
 }
 
+/// An incident is a past event. Unlike a condition, it does not end by itself.
+fn is_incident(kind: AlarmKind) -> bool {
+    kind.spec().ending == Ending::Acknowledged
+}
+
 impl Findings {
-    /// Raises an alarm about a condition, and replaces any earlier alarm of this kind.
-    pub fn alarm(&self, kind: &str, text: String) {
-        self.0.lock().alarms.insert(kind.into(), text);
+    pub fn new(group: &str) -> Findings {
+        Findings { group: group.into(), found: Mutex::default() }
     }
 
-    /// Raises an alarm about an event. Unlike a condition, it does not end by itself.
-    pub fn incident(&self, kind: &str, text: String) {
-        self.0.lock().incidents.insert(kind.into(), text);
+    /// Raises an alarm about the group, and replaces any earlier alarm with the same kind and subject.
+    pub fn raise(&self, alarm: Alarm) {
+        let alarm = alarm.of_group(&self.group);
+        let mut found = self.found.lock();
+        found.before_move.remove(&alarm.key());
+        found.raised.insert(alarm.key(), alarm);
     }
 
-    pub fn has_incident(&self, text: &str) -> bool {
-        self.0.lock().incidents.values().any(|incident| incident == text)
+    /// Raises the alarm about an expired hold on `cluster`. Its bound includes the expiries there that have not
+    /// been acknowledged, so that a harmless expiry does not hide an earlier one.
+    pub fn raise_expiry(&self, cluster: &str, cause: String, redelivered_max: u64, hosts: Vec<String>) {
+        let alarm = Alarm::new(AlarmKind::HoldExpired, cause, EXPIRY_FIX);
+        let mut alarm = alarm.of_group(&self.group).of_cluster(cluster).with_hosts(hosts);
+        let earlier = self.found.lock().raised.get(&alarm.key()).and_then(|earlier| earlier.redelivered_max);
+        let earlier = earlier.unwrap_or(0);
+        if earlier > 0 {
+            alarm.cause +=
+                &format!("; earlier expiries redelivered at most {}", format_count(earlier, "record"));
+        }
+        alarm.redelivered_max = Some(earlier.saturating_add(redelivered_max));
+        self.raise(alarm);
     }
 
-    /// Ends the alarms about events, and returns them.
-    pub fn acknowledge(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().incidents).into_values().collect()
+    /// Ends the raised alarms of this kind.
+    pub fn clear(&self, kind: AlarmKind) {
+        self.found.lock().raised.retain(|_, alarm| alarm.kind != kind);
     }
 
-    /// Clears the alarm about a condition.
-    pub fn clear(&self, kind: &str) {
-        self.0.lock().alarms.remove(kind);
+    /// Replaces the alarms of the previous successful poll.
+    pub fn set_polled(&self, alarms: Vec<Alarm>) {
+        self.found.lock().polled = alarms.into_iter().map(|alarm| alarm.of_group(&self.group)).collect();
     }
 
-    /// All active alarms, with the incidents first.
-    pub fn alarms(&self) -> Vec<String> {
-        let found = self.0.lock();
-        found.incidents.values().chain(found.alarms.values()).cloned().collect()
+    /// Ends the incidents, and returns them.
+    pub fn acknowledge(&self) -> Vec<Alarm> {
+        let mut found = self.found.lock();
+        found.raised.extract_if(.., |_, alarm| is_incident(alarm.kind)).map(|(_, alarm)| alarm).collect()
+    }
+
+    /// For a move that has passed its gates. The conditions are observed again wherever the group ends up.
+    pub fn forget_conditions(&self) {
+        let mut found = self.found.lock();
+        found.raised.retain(|_, alarm| is_incident(alarm.kind));
+        found.polled.clear();
+        found.untranslated.clear();
+    }
+
+    /// Selects the incidents for [`Findings::finish_move`]. It ends no alarm, because the move may be blocked or
+    /// undone.
+    pub fn begin_move(&self) {
+        let found = &mut *self.found.lock();
+        found.before_move = found.raised.keys().filter(|(kind, _)| is_incident(*kind)).cloned().collect();
+    }
+
+    /// The group has arrived on its new side. Ends the incidents from before the move, and returns them.
+    pub fn finish_move(&self) -> Vec<Alarm> {
+        let found = &mut *self.found.lock();
+        let keys = std::mem::take(&mut found.before_move);
+        keys.iter().filter_map(|key| found.raised.remove(key)).collect()
+    }
+
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let found = self.found.lock();
+        let mut alarms: Vec<Alarm> = found.raised.values().chain(&found.polled).cloned().collect();
+        let mut lasting =
+            found.untranslated.values().filter(|(_, rounds)| *rounds >= UNTRANSLATED_ALARM_ROUNDS);
+        if let Some((first, _)) = lasting.next() {
+            let cause = match lasting.count() {
+                0 => first.to_string(),
+                others => format!("{first}; the same applies to {}", format_count(others, "other partition")),
+            };
+            alarms.push(
+                Alarm::new(AlarmKind::OffsetUntranslatable, cause, UNTRANSLATED_FIX).of_group(&self.group),
+            );
+        }
+        alarms
     }
 
     /// Returns the translated offset, if there is one. Raises an alarm if the translation keeps failing.
     pub fn counterpart(&self, id: &TopicPartition, translated: Result<i64, Untranslatable>) -> Option<i64> {
-        let kind = format!("untranslated {id}");
-        let found = &mut *self.0.lock();
+        let untranslated = &mut self.found.lock().untranslated;
+        let earlier = untranslated.remove(id);
         match translated {
-            Ok(there) => {
-                found.untranslated.remove(id);
-                found.alarms.remove(&kind);
-                Some(there)
-            }
+            Ok(there) => Some(there),
             Err(error) => {
-                let (reason, rounds) = found.untranslated.entry(id.clone()).or_default();
                 // A consumer that commits each record can be ahead of a healthy mirror in every round. The
                 // mirror's end then advances.
-                if *reason != error.reason {
-                    (*reason, *rounds) = (error.reason.clone(), 0);
-                    found.alarms.remove(&kind);
-                }
-                *rounds += 1;
-                if *rounds >= UNTRANSLATED_ALARM_ROUNDS {
-                    found.alarms.insert(kind, error.to_string());
-                }
+                let rounds = match earlier {
+                    Some((earlier, rounds)) if earlier.reason == error.reason => rounds.saturating_add(1),
+                    _ => 1,
+                };
+                untranslated.insert(id.clone(), (error, rounds));
                 None
             }
         }
     }
 
+    /// Forgets the untranslatable offsets of `side` whose partitions are no longer synced.
+    pub fn retain_untranslated(&self, side: Side, is_synced: impl Fn(&TopicPartition) -> bool) {
+        self.found.lock().untranslated.retain(|id, (error, _)| error.side != side || is_synced(id));
+    }
+
     /// Buffers evidence, which the next round of duties writes.
     pub fn keep_evidence(&self, actor: Option<Actor>, bodies: Vec<Body>) {
-        let evidence = &mut self.0.lock().evidence;
+        let evidence = &mut self.found.lock().evidence;
         evidence.extend(bodies.into_iter().map(|body| (actor.clone(), body)));
         let over = evidence.len().saturating_sub(EVIDENCE_KEPT_MAX);
         evidence.drain(..over);
@@ -98,27 +163,69 @@ impl Findings {
 
     /// Takes the buffered evidence for a write attempt.
     pub fn take_evidence(&self) -> Vec<(Option<Actor>, Body)> {
-        std::mem::take(&mut self.0.lock().evidence)
-    }
-
-    /// Clears all alarms when a move begins. The buffered evidence is kept.
-    pub fn forget(&self) {
-        let mut found = self.0.lock();
-        found.alarms.clear();
-        found.incidents.clear();
-        found.untranslated.clear();
+        std::mem::take(&mut self.found.lock().evidence)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use towpath_linker_base::error::Side;
-
     use super::*;
+
+    fn kinds(alarms: &[Alarm]) -> Vec<AlarmKind> {
+        alarms.iter().map(|alarm| alarm.kind).collect()
+    }
+
+    #[test]
+    fn only_incidents_are_acknowledged() {
+        let findings = Findings::new("ranker");
+        findings.raise(Alarm::new(AlarmKind::OffsetSync, "denied", "grant it"));
+        findings.raise_expiry("legacy", "expired".into(), 0, Vec::new());
+        assert_eq!(kinds(&findings.acknowledge()), [AlarmKind::HoldExpired]);
+        assert_eq!(kinds(&findings.alarms()), [AlarmKind::OffsetSync]);
+    }
+
+    #[test]
+    fn a_move_ends_only_the_incidents_before_it_and_only_when_it_has_succeeded() {
+        let findings = Findings::new("ranker");
+        findings.raise(Alarm::new(AlarmKind::ForeignFence, "another fence", "check it"));
+        findings.raise_expiry("legacy", "expired".into(), 1, Vec::new());
+        findings.begin_move();
+        findings.forget_conditions();
+        assert_eq!(findings.alarms().len(), 2);
+        findings.raise_expiry("legacy", "expired during the move".into(), 1, Vec::new());
+        assert_eq!(kinds(&findings.finish_move()), [AlarmKind::ForeignFence]);
+        assert_eq!(kinds(&findings.alarms()), [AlarmKind::HoldExpired]);
+    }
+
+    #[test]
+    fn a_harmless_expiry_keeps_the_bound_of_an_earlier_one() {
+        let findings = Findings::new("ranker");
+        for (cluster, redelivered_max) in [("legacy", 40), ("legacy", 0), ("target", 7)] {
+            findings.raise_expiry(cluster, "expired".into(), redelivered_max, Vec::new());
+        }
+        let bounds: Vec<_> = findings.alarms().iter().map(|alarm| alarm.redelivered_max).collect();
+        assert_eq!(bounds, [Some(40), Some(7)]);
+    }
+
+    #[test]
+    fn untranslatable_offsets_share_one_alarm_which_ends_with_their_partitions() {
+        let findings = Findings::new("ranker");
+        for partition in [0, 1].repeat(3) {
+            let (id, reason) = (TopicPartition::new("views", partition), "past the end".to_owned());
+            findings.counterpart(
+                &id,
+                Err(Untranslatable { id: id.clone(), side: Side::Source, offset: 9, reason }),
+            );
+        }
+        findings.retain_untranslated(Side::Target, |_| false);
+        assert_eq!(kinds(&findings.alarms()), [AlarmKind::OffsetUntranslatable]);
+        findings.retain_untranslated(Side::Source, |_| false);
+        assert!(findings.alarms().is_empty());
+    }
 
     #[test]
     fn an_offset_beyond_the_mirror_raises_an_alarm_only_while_the_mirror_does_not_advance() {
-        let (findings, id) = (Findings::default(), TopicPartition::new("views", 0));
+        let (findings, id) = (Findings::new("ranker"), TopicPartition::new("views", 0));
         let alarms = [1, 2, 3, 3, 3, 4].map(|end| {
             let reason = format!("past the end of the mirrored records, source offset {end}");
             findings.counterpart(

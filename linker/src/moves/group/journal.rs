@@ -15,13 +15,25 @@ use crate::moves::batching::FamilyGroups;
 pub struct GroupJournal {
     family: Arc<FamilyGroups>,
     group: String,
+    /// Stands in for the record of a group that is not in the journal.
+    unmoved: Arc<GroupMove>,
     /// Cancels the retries of a write when the group's task stops.
     stop: CancellationToken,
 }
 
 impl GroupJournal {
     pub fn new(family: Arc<FamilyGroups>, group: &str, stop: CancellationToken) -> GroupJournal {
-        GroupJournal { family, group: group.into(), stop }
+        let unmoved = Arc::new(GroupMove::new(family.link.family(), group, family.link.env.now_ms()));
+        GroupJournal { family, group: group.into(), unmoved, stop }
+    }
+
+    /// Reads the record without copying it. `read` runs under the journal's lock, and must take no other lock.
+    pub fn with_record<T>(&self, read: impl FnOnce(&GroupMove) -> T) -> T {
+        let link = &self.family.link;
+        link.journal.with(|recorded| {
+            let family = recorded.families.get(link.family());
+            read(family.and_then(|family| family.groups.get(&self.group)).unwrap_or(self.unmoved.as_ref()))
+        })
     }
 
     /// The group's current record. A group that is not in the journal is on the source.

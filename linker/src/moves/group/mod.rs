@@ -1,5 +1,6 @@
 //! One group of a linked family: its plan, its part of the journal, and its clients for both clusters.
 
+mod alarms;
 mod evidence;
 pub mod findings;
 pub mod journal;
@@ -57,7 +58,7 @@ pub struct LinkedGroup {
 impl LinkedGroup {
     pub fn new(family: Arc<FamilyGroups>, group: GroupPlan, target: TargetGroup) -> LinkedGroup {
         let (link, topics) = (family.link.clone(), family.topics.clone());
-        let (findings, stop) = (Arc::<Findings>::default(), CancellationToken::new());
+        let (findings, stop) = (Arc::new(Findings::new(&group.name)), CancellationToken::new());
         let journal = GroupJournal::new(family.clone(), &group.name, stop.clone());
         let source = SourceSide::new(&family, &group, &target, &journal, &findings, &stop);
         let progress = ProgressTracker::new(

@@ -117,7 +117,7 @@ impl Observer<'_> {
         &self,
         verb: MoveKind,
         record: &GroupMove,
-        group_settings: Option<GroupSettings>,
+        group_settings: Option<&GroupSettings>,
         with_producers: bool,
     ) -> Result<Snapshot, LinkerError> {
         match self.observe_all(verb, record, group_settings, with_producers).await {
@@ -132,7 +132,7 @@ impl Observer<'_> {
         &self,
         verb: MoveKind,
         record: &GroupMove,
-        group_settings: Option<GroupSettings>,
+        group_settings: Option<&GroupSettings>,
         with_producers: bool,
     ) -> Result<Snapshot, LinkerError> {
         let group = match verb {
@@ -207,6 +207,7 @@ impl Observer<'_> {
             replaced_members: 0,
             positions,
             rebalance_delay_ms: group_settings.and_then(|settings| settings.rebalance_delay_ms),
+            rebalance_delay_failure: group_settings.and_then(|settings| settings.failure.clone()),
             extra_pause_ms: 0,
             group_size_max: group_settings.and_then(|settings| settings.size_max),
             seats: group.seats.clone(),

@@ -31,7 +31,8 @@ impl Blocked {
             Ok(report) => report,
             Err(error) => {
                 let (cause, fix) = error.message_and_fix();
-                let waits = vec![Wait::new(format!("the gates of {subject}"), cause, fix)];
+                let wait = Wait::new(format!("the gates of {subject}"), cause, fix);
+                let waits = vec![Wait { overrides: error.overrides(), ..wait }];
                 return Some(Blocked { kind: "error".into(), sentence: error.one_line(), waits });
             }
         };
@@ -44,7 +45,7 @@ impl Blocked {
             };
             names.push(name);
             sentences.push(format!("{name} {}: {} (fix: {})", gate.verdict, gate.reason, gate.fix));
-            waits.push(Wait::new(who, &gate.reason, &gate.fix));
+            waits.push(Wait { overrides: gate.overrides.clone(), ..Wait::new(who, &gate.reason, &gate.fix) });
         }
         (!names.is_empty()).then(|| Blocked { kind: names.join(" "), sentence: sentences.join("; "), waits })
     }
@@ -56,24 +57,9 @@ impl Mover {
         if self.is_idle() { self.group.rollout.counts(verb, since) } else { None }
     }
 
-    /// The alarm of a group that cannot consume until it is moved.
-    pub fn stopped_alarm(&self) -> Option<String> {
-        self.group.rollout.stopped_alarm()
-    }
-
     /// Whether the target holds requests for the group's offsets, and neither cluster has a member.
     pub fn has_only_offset_requests(&self) -> bool {
         self.group.rollout.has_only_offset_requests()
-    }
-
-    /// Whether this alarm of the group is about a past event.
-    pub fn has_incident(&self, alarm: &str) -> bool {
-        self.group.findings.has_incident(alarm)
-    }
-
-    /// Ends the group's alarms about past events, and returns them.
-    pub fn acknowledge_incidents(&self) -> Vec<String> {
-        self.group.findings.acknowledge()
     }
 
     /// How many members an armed move waits for.

@@ -112,7 +112,7 @@ impl Watched {
         let unread = status.positions.iter().filter_map(|at| at.lag_messages).map(|lag| (lag - 1).max(0));
         MovedObserved {
             is_on_target: status.record.state == GroupState::OnTarget,
-            alarms: status.alarms.clone(),
+            alarms: status.alarm_details.clone(),
             members: status.target_members,
             expects_members: self.had_members || self.is_canary,
             unread: u64::try_from(unread.sum::<i64>()).unwrap_or(0),

@@ -165,7 +165,8 @@ fn no_stop(group: &str, source: &str, open: &NotStopped, held: &[GroupMember]) -
             format!("; first stop the {} held there{}", format_count(held.len(), "consumer"), names(held))
         }
     };
-    LinkerError::refused(
+    LinkerError::overridable(
+        Risk::NoStop,
         format!("no ACL permanently stops the consumers of group {group} on {source} ({}){held}", open.cause),
         format!("{fix}; to complete without this check, pass --accept no-stop"),
     )

@@ -21,6 +21,7 @@ use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 
 use super::duties::heartbeats::Heartbeats;
@@ -171,7 +172,8 @@ impl Work<'_> {
         let heartbeats = async {
             tokio::join!(
                 Heartbeats::of(group).on_source(fence_gone),
-                Heartbeats::of(group).on_target(consumed_at_target),
+                Heartbeats::of(group).on_target(),
+                Box::pin(group.report_target_expiries(consumed_at_target)),
                 Box::pin(group.rollout.run(&group.source, &group.target)),
                 group.confirm_identical_offsets()
             )
@@ -185,7 +187,8 @@ impl Work<'_> {
         let group = self.group;
         let mut delays = RetryPolicy::FOREVER.delays(&group.link.env);
         while let Err(error) = Box::pin(group.recover()).await {
-            group.findings.alarm("start", error.one_line());
+            let (cause, fix) = error.message_and_fix();
+            group.findings.raise(Alarm::new(AlarmKind::GroupRecovery, cause, fix));
             tracing::info!(group = group.name(), error = error.one_line(), "cannot recover the group yet");
             let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
             tokio::select! {
@@ -195,7 +198,7 @@ impl Work<'_> {
                 () = group.link.env.sleep(delay) => {}
             }
         }
-        group.findings.clear("start");
+        group.findings.clear(AlarmKind::GroupRecovery);
         true
     }
 

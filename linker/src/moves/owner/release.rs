@@ -42,7 +42,7 @@ impl LinkedGroup {
         Err(LinkerError::refused(
             format!("group {group} still needs its fence: {}", record.because),
             format!(
-                "run `towpath rollback {family} {}`, or complete the group with `towpath complete FAMILY`",
+                "run `towpath rollback {family} {}`, or complete the group with `towpath complete {family}`",
                 shell_option("--group", group)
             ),
         ))

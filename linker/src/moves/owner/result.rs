@@ -51,7 +51,11 @@ impl LinkedGroup {
             ),
         };
         let outcome = GroupOutcome::Executed(Box::new(self.document(verb, run, results, &record, result)));
-        CommandResult { exit_code, problem, outcome: Some(outcome) }
+        let overrides = match results.preflight.report() {
+            Some(report) if result == MoveResult::Refused => report.overrides(),
+            _ => Vec::new(),
+        };
+        CommandResult { exit_code, problem, overrides, outcome: Some(outcome) }
     }
 
     fn document(
@@ -129,6 +133,7 @@ impl LinkedGroup {
             _ => CommandResult {
                 exit_code: gate_code(Some(report)),
                 problem: Some(self.refusal(Some(report), "a gate blocks the move")),
+                overrides: report.overrides(),
                 outcome: Some(outcome),
             },
         }

@@ -45,6 +45,8 @@ impl LinkedGroup {
         let lost = self.if_target_lost(&record, request).await?;
         let report = |text| operation.step(Some(&record.group), text);
         let reads_on = self.source.alone().read_on(&record, &lost.event, report).await?;
+        self.findings.begin_move();
+        self.findings.forget_conditions();
         Ok((lost, reads_on))
     }
 

@@ -189,7 +189,7 @@ impl Run {
             let sentence = format!(
                 "members of {group} were evicted on the {side}; their uncommitted records are redelivered: {clients}"
             );
-            self.evidence.push(Body::Noted { sentence });
+            self.evidence.push(Body::MembersEvicted { group: group.clone(), sentence });
         }
         self.evictions.has_late |= !late.is_empty();
         self.evictions.add_by_holder(side, displaced.into_iter().chain(late));

@@ -2,16 +2,18 @@
 //! clients that are active there despite the fence. Each commit is journaled before it is sent.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_linker_groups::fence::Membership;
-use towpath_linker_groups::memberless::COMMIT_INTERVAL_MAX;
 use towpath_linker_groups::members::names;
 use towpath_linker_groups::positions::{to_committed, to_positions};
 use towpath_linker_groups::route::{from_wire, positions_of};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
+use towpath_plans::model::format_count;
 use towpath_plans::transition::{
     FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, MoveKind, Origin, Position, Route,
 };
@@ -21,6 +23,8 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
+
+const STRAGGLER_FIX: &str = "stop the group's old deployment on the source, and tell its owners that records may have been processed twice";
 
 impl SourceSide {
     /// While the route is `target`, commits the target's translated offsets on the source, so that a fence
@@ -125,7 +129,8 @@ impl SourceSide {
     /// Whether a client has recently committed offsets of the watched group.
     pub fn has_old_deployment(&self) -> bool {
         let at = self.memory.lock().old_deployment_at;
-        at.is_some_and(|at| self.link.env.elapsed() < at + COMMIT_INTERVAL_MAX) && self.is_watched()
+        let lasts = Duration::from_millis(AlarmKind::JobOnInactiveSide.lasts_ms());
+        at.is_some_and(|at| self.link.env.elapsed() < at + lasts) && self.is_watched()
     }
 
     /// Whether the group has not advanced since the service last committed its offsets on the source.
@@ -178,6 +183,9 @@ impl SourceSide {
                 return Err(self.topics.not_mirrored_error(&at.topic));
             }
         }
+        self.findings.retain_untranslated(Side::Target, |id| {
+            positions.iter().any(|at| at.topic == id.topic && at.partition == id.partition)
+        });
         positions.retain_mut(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);
             let mirrored = self.topics.placed(&id).is_some();
@@ -209,18 +217,29 @@ impl SourceSide {
             self.memory.lock().old_deployment_at = Some(self.link.env.elapsed());
             return Ok(true);
         }
+        let commits = self.report_foreign_commits(&moved, &seen.live);
+        let mut causes = Vec::new();
         if !seen.live.is_empty() {
-            let text = format!("the group has members on the source despite the fence{}", names(&seen.live));
-            self.findings.incident("stragglers", text);
+            causes
+                .push(format!("the group has members on the source despite the fence{}", names(&seen.live)));
         }
-        for reported in self.report_foreign_commits(&moved, &seen.live) {
-            tracing::warn!(family = self.link.family(), group = self.group.name, "{reported}");
+        causes.extend(commits.first().cloned());
+        if commits.len() > 1 {
+            causes.push(format!("the evidence lists {}", format_count(commits.len() - 1, "other partition")));
+        }
+        if !causes.is_empty() {
+            let alarm = Alarm::new(AlarmKind::ConsumedWhileInactive, causes.join("; "), STRAGGLER_FIX);
+            let hosts = seen.live.iter().map(|member| &member.client_host);
+            self.findings.raise(alarm.of_cluster(&self.link.source.name).with_hosts(hosts));
+        }
+        for commit in commits {
+            tracing::warn!(family = self.link.family(), group = self.group.name, "{commit}");
         }
         Ok(!moved.is_empty())
     }
 
-    /// Reports other clients' commits on the source, with the affected offset ranges, in the status and the
-    /// evidence. Returns the messages that are new.
+    /// Records other clients' commits on the source in the evidence. Returns a message with the affected offset
+    /// range for each commit that is new.
     pub(super) fn report_foreign_commits(
         &self,
         moved: &[(Position, i64)],
@@ -239,7 +258,6 @@ impl SourceSide {
                  {from} to {to} may be processed on both clusters, or on neither",
                 at.offset
             );
-            self.findings.incident(&format!("straggler {id}"), text.clone());
             texts.push(text);
             bodies.push(Body::Straggler {
                 group: self.group.name.clone(),

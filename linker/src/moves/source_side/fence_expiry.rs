@@ -10,9 +10,10 @@ use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, format_count};
 use towpath_plans::transition::{
-    Event, FinalPosition, GroupMove, GroupState, MoveKind, PartitionBounds, Position,
+    Event, FenceHold, FinalPosition, GroupMove, GroupState, MoveKind, PartitionBounds, Position,
 };
 use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::GroupMember;
 
 use super::SourceSide;
 use super::commits::changed;
@@ -67,22 +68,25 @@ impl SourceSide {
         self.journal.prove_ownership(record).await?;
         let known = run.evictions.by_fence().len();
         // Evict regardless of the plan's `fence`, because only one side may consume.
-        let hold = match self.fence(run, record, FenceMode::Evict).await {
+        let fenced = self.fence(run, record, FenceMode::Evict).await;
+        // If fencing has failed, the next attempt no longer finds these members.
+        let evicted = run.evictions.by_fence()[known..].to_vec();
+        if !evicted.is_empty() {
+            run.add_alarms([consumed_during_expiry(&evicted)]);
+            self.memory.lock().evicted.clone_from(&evicted);
+        }
+        let hold = match fenced {
             Ok(fenced) => fenced.hold,
             Err(StepError::Interrupted(interrupt)) => return Ok((interrupt.event(), None)),
             Err(StepError::Failed(error)) => return Err(error),
         };
-        if run.evictions.by_fence().len() > known {
-            let names = names(&run.evictions.by_fence()[known..]);
-            run.add_alarms([format!("members consumed on the source while the fence was expired{names}")]);
-        }
         // A pending transaction's first commit in a partition matters only before the switch.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
         let now = self.settled_positions(record, &may_commit_in).await?;
         let foreign_commits = changed(&self.expected_at_source(record), &now);
         // A commit that was reported before the expiry was detected may no longer show in the offsets.
         let reported = self.memory.lock().moved;
-        self.report_foreign_commits(&foreign_commits, &run.evictions.by_fence()[known..]);
+        self.report_foreign_commits(&foreign_commits, &evicted);
         if is_before_switch(record) {
             let moving: Vec<Position> = now.iter().filter(|at| record.moves(at.partition)).cloned().collect();
             self.check_mirror_reached(&moving).await?;
@@ -101,6 +105,43 @@ impl SourceSide {
             repeated_max: self.repeated_max(record, &now, &foreign_commits).await,
         };
         Ok((Event::FenceLapsed { hold, moved }, Some(expiry)))
+    }
+
+    /// Finds the expiry of a fence that a move is about to release: that of an undone first cutover, or of a
+    /// rollback after its commit. The group has resumed at its own offsets, so this expiry redelivers nothing.
+    ///
+    /// # Errors
+    /// A request to the source fails.
+    pub async fn expiry_before_release(
+        &self,
+        record: &GroupMove,
+        hold: &FenceHold,
+    ) -> Result<Option<FenceExpiry>, LinkerError> {
+        let (known_ms, known_offsets) = match record.state {
+            GroupState::Undoing => (hold.since_ms, record.before.clone()),
+            GroupState::Committed => {
+                (record.since_ms, record.finals.iter().map(FinalPosition::at_source).collect())
+            }
+            _ => return Ok(None),
+        };
+        let (heartbeat_ms, is_gone) = {
+            let memory = self.memory.lock();
+            (memory.heartbeat_ms, memory.is_fence_gone)
+        };
+        let from_ms = known_ms.max(heartbeat_ms.unwrap_or(0));
+        let to_ms = self.link.env.now_ms();
+        // The fence is also gone if an earlier attempt has released it, and an ordinary release must not
+        // prolong the pause with another request.
+        let is_overdue =
+            hold.session_timeout_ms.is_some_and(|timeout_ms| to_ms.abs_diff(from_ms) >= timeout_ms);
+        if !(is_gone || is_overdue) || self.stands(hold).await? == Membership::Present {
+            return Ok(None);
+        }
+        let now = self.positions().await?;
+        let moved = now.iter().any(|at| record.moves(at.partition) && !at.is_among(&known_offsets));
+        // A retry of the release must not report this expiry again.
+        self.memory.lock().confirm_fence(to_ms);
+        Ok(Some(FenceExpiry { from_ms, to_ms, moved, repeated_max: 0 }))
     }
 
     /// Computes the field `moved` of [`Event::FenceLapsed`] from the source's current offsets.
@@ -212,15 +253,24 @@ impl SourceSide {
         run.step(text.clone());
         let (family, group) = (self.link.family(), self.group.name.as_str());
         tracing::warn!(family, group, "{text}");
-        self.findings.incident("fence-lapse", text);
+        let evicted = std::mem::take(&mut self.memory.lock().evicted);
+        let cause =
+            if evicted.is_empty() { text } else { format!("{text}; {}", consumed_during_expiry(&evicted)) };
+        let hosts = evicted.into_iter().map(|member| member.client_host).collect();
+        self.findings.raise_expiry(&self.link.source.name, cause, expiry.repeated_max, hosts);
         Body::FenceLapsed {
             group: self.group.name.clone(),
             from_ms: expiry.from_ms,
             to_ms: expiry.to_ms,
             moved: expiry.moved,
             repeated_max: expiry.repeated_max,
+            is_on_target: false,
         }
     }
+}
+
+fn consumed_during_expiry(evicted: &[GroupMember]) -> String {
+    format!("members consumed on the source while the fence was expired{}", names(evicted))
 }
 
 /// Whether the switch of a cutover comes next, so that the source's offsets still decide where the group

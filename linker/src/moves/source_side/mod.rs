@@ -32,8 +32,9 @@ use towpath_linker_groups::positions::{
 };
 use towpath_linker_groups::route::TargetGroup;
 use towpath_linker_groups::seats::{Seats, Withheld};
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::evidence::{Body, MemberTrace, PseudonymKind};
-use towpath_plans::gates::{Resource, shell_option};
+use towpath_plans::gates::Resource;
 use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_count};
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, Position};
 use towpath_wire::client::admin::{GroupMember, offset_delete};
@@ -80,6 +81,10 @@ pub struct SourceSide {
 struct Memory {
     /// When the fence was last confirmed, ms since the epoch.
     heartbeat_ms: Option<i64>,
+    /// Whether a heartbeat has found the fence gone since it was last confirmed.
+    is_fence_gone: bool,
+    /// The members that joined during an expiry of the fence and were evicted, until the expiry is reported.
+    evicted: Vec<GroupMember>,
     /// The current fence member's last commit that the source acknowledged.
     acknowledged: Option<Vec<Position>>,
     /// A commit that was journaled and sent, and whose outcome is unknown.
@@ -332,13 +337,13 @@ impl SourceSide {
     /// Reports an unknown member with the fence's instance ID. It belongs to another service with a family of
     /// the same name, or this service created it just before a crash.
     fn report_other_fence(&self, run: &mut Run, other: &GroupMember, what: &str) {
-        let text = format!(
-            "the source has a fence member that this service did not create, {} at {}: {what}; check whether another \
-             service runs a family with this name",
+        let cause = format!(
+            "the source has a fence member that this service did not create, {} at {}: {what}",
             other.member_id, other.client_host
         );
-        self.findings.incident("other-fence", text.clone());
-        run.alarm(text);
+        let fix = "check whether another service runs a family with this name";
+        run.alarm(format!("{cause}; {fix}"));
+        self.findings.raise(Alarm::new(AlarmKind::ForeignFence, cause, fix).with_hosts([&other.client_host]));
     }
 
     /// Sends a heartbeat, and returns whether Towpath's membership is still valid.
@@ -381,6 +386,8 @@ impl SourceSide {
             let now_ms = self.link.env.now_ms();
             self.memory.lock().confirm_fence(now_ms);
             self.link.mirror.metrics.groups.fence_confirmed(&self.group.name, now_ms);
+        } else {
+            self.memory.lock().is_fence_gone = true;
         }
     }
 
@@ -470,15 +477,16 @@ impl SourceSide {
             _ => Ok(None),
         };
         match stranger {
-            Ok(None) => self.findings.clear("holder"),
+            Ok(None) => self.findings.clear(AlarmKind::ForeignHolder),
             Ok(Some(holder)) => {
-                let text = format!(
-                    "the holder {} prevents the group from consuming on the source; fix: unless another service runs \
-                     a family with this name, run `towpath fence release {family} {}`",
-                    holder.member_id,
-                    shell_option("--group", group)
+                let cause = format!(
+                    "the holder {} prevents the group from consuming on the source",
+                    holder.member_id
                 );
-                self.findings.alarm("holder", text);
+                let fix = Fix::with(FixAction::ReleaseFence.of(family).for_group(group), |command| {
+                    format!("unless another service runs a family with this name, run {command}")
+                });
+                self.findings.raise(Alarm::new(AlarmKind::ForeignHolder, cause, fix));
             }
             Err(error) => tracing::info!(group, error = error.one_line(), "cannot remove the holder yet"),
         }
@@ -616,6 +624,7 @@ impl Memory {
     /// Records that the fence is in place. Earlier commits by other clients therefore belong to no expiry.
     fn confirm_fence(&mut self, now_ms: i64) {
         self.heartbeat_ms = Some(now_ms);
+        self.is_fence_gone = false;
         self.moved = false;
     }
 

@@ -65,10 +65,7 @@ impl LinkedGroup {
         let mut repair = run.for_repair();
         let adopted = self.source.adopt(&mut repair, record).await;
         // Report evictions even if fencing failed, because the next poll no longer lists those members.
-        for alarm in repair.take_alarms() {
-            self.findings.incident("stragglers", alarm.clone());
-            run.add_alarms([alarm]);
-        }
+        run.add_alarms(repair.take_alarms());
         let (event, expiry) = adopted?;
         let next = transition(record, &event, self.link.env.now_ms())
             .map_err(|refused| LinkerError::Bug(refused.to_string()))?;

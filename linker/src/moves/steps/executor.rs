@@ -3,9 +3,12 @@
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::steps::describe_change;
-use towpath_plans::transition::{Effect, Event, GroupMove, GroupState, MoveKind, Next, transition};
+use towpath_plans::transition::{
+    Effect, Event, GroupMove, GroupState, MoveConclusion, MoveKind, Next, transition,
+};
 
 use super::effects::StepResults;
 use super::failpoint::{self, Edge, Point};
@@ -72,7 +75,14 @@ impl<'a> Executor<'a> {
                 Ok(event) => event,
                 Err(error) if self.group.stop.is_cancelled() => return Err(error),
                 Err(error @ LinkerError::Superseded { .. }) => return Err(error),
-                Err(error) => Some(Event::StepFailed { reason: error.one_line() }),
+                Err(error) => {
+                    let state = next.record.state;
+                    if !state.is_before_record() && !state.is_at_rest() {
+                        let (cause, fix) = error.message_and_fix();
+                        self.group.findings.raise(Alarm::new(AlarmKind::MoveStuck, cause, fix));
+                    }
+                    Some(Event::StepFailed { reason: error.one_line() })
+                }
             };
             let record = self.group.record();
             let event = match event {
@@ -131,7 +141,15 @@ impl<'a> Executor<'a> {
             }
             if record.state.is_at_rest() && !before.state.is_at_rest() {
                 self.results.result = record.last.as_ref().map(|last| last.result.clone());
+                if matches!(self.results.result, Some(MoveConclusion::Moved { .. })) {
+                    for alarm in self.group.findings.finish_move() {
+                        self.run.step(format!("the move has ended an earlier alarm: {}", alarm.cause));
+                    }
+                }
             }
+        }
+        if record.trouble.is_none() {
+            self.group.findings.clear(AlarmKind::MoveStuck);
         }
         use GroupState as S;
         match record.state {

@@ -219,6 +219,12 @@ impl LinkedGroup {
         record: &GroupMove,
         hold: Option<&FenceHold>,
     ) -> Result<(), LinkerError> {
+        if let Some(hold) = hold
+            && let Some(expiry) = Box::pin(self.source.expiry_before_release(record, hold)).await?
+        {
+            let reported = self.source.report_expiry(run, &expiry);
+            run.add_evidence([reported]);
+        }
         run.report_parking(Side::Source, self.source.parking());
         let released = self.source.release(run, record, hold).await?;
         if record.verb == Some(MoveKind::Rollback) {

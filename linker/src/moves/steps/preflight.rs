@@ -10,7 +10,9 @@ use towpath_linker_base::cluster::GroupSettings;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
-use towpath_plans::gates::{GateContext, GateName, GateReport, HeldProducers, Risk, Verdict, evaluate};
+use towpath_plans::gates::{
+    DEFAULT_REBALANCE_DELAY_MS, GateContext, GateName, GateReport, HeldProducers, Risk, Verdict, evaluate,
+};
 use towpath_plans::model::{GroupPlan, format_duration};
 use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::{To, TopicPartition};
@@ -28,8 +30,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Added to `pause_max` for a group of static members that has already stopped.
 const STOPPED_EXTRA: Duration = Duration::from_secs(30);
-/// Kafka's default of `group.initial.rebalance.delay.ms`, assumed for a source that does not report its own.
-const REBALANCE_DELAY_MS: u64 = 3_000;
 
 /// Evaluates the gates of one move, and keeps what later steps need from the last evaluation.
 #[derive(Default)]
@@ -50,7 +50,7 @@ pub struct Preflight {
     extra_pause: Option<Duration>,
     /// See [`committing_assignments`]; empty if the members were not described.
     pub(super) committing_assignments: Vec<Vec<TopicPartition>>,
-    /// The source's settings, requested once per move.
+    /// The source's settings, which a move requests until it has a response.
     group_settings: Option<GroupSettings>,
     report: Option<GateReport>,
     topics: Vec<String>,
@@ -101,8 +101,7 @@ impl Preflight {
         run: &mut Run,
         record: &GroupMove,
     ) -> Result<Event, LinkerError> {
-        group.findings.forget();
-        group.source.forget();
+        group.findings.begin_move();
         let report = self.evaluate_with_rechecks(group, run, record).await?;
         run.pause.set_max(group.target.pause_limit.duration());
         announce(group, run, record, &report, self);
@@ -110,6 +109,8 @@ impl Preflight {
             let reason = format!("{} did not pass", blocking(&report));
             return Ok(Event::GatesRefused { reason });
         }
+        group.findings.forget_conditions();
+        group.source.forget();
         if let Some(extra) = self.extra_pause {
             run.pause.set_max(group.target.pause_limit.duration() + extra);
             run.step(format!(
@@ -137,7 +138,7 @@ impl Preflight {
         // The initial rebalance delay applies to the holder's join. By default, it uses 3 s of a 5 s
         // `pause_max`.
         let is_delayed = verb == MoveKind::Cutover && self.has_no_members && group.group.adapts_pause_max();
-        let delay_ms = self.group_settings?.rebalance_delay_ms.unwrap_or(REBALANCE_DELAY_MS);
+        let delay_ms = self.group_settings.as_ref()?.rebalance_delay_ms.unwrap_or(DEFAULT_REBALANCE_DELAY_MS);
         (is_delayed && delay_ms > 0).then(|| Duration::from_millis(delay_ms))
     }
 
@@ -191,15 +192,19 @@ impl Preflight {
         record: &GroupMove,
     ) -> Result<GateReport, LinkerError> {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
-        if verb == MoveKind::Cutover && self.group_settings.is_none() {
+        let has_settings = self.group_settings.as_ref().is_some_and(|settings| settings.failure.is_none());
+        if verb == MoveKind::Cutover && !has_settings {
             self.group_settings = Some(group.link.source.group_settings().await);
         }
         if group.group.has_default_pause_max() {
             allow_for_distance(group).boxed().await;
         }
         // Erasing the future's type keeps its callers within the compiler's recursion limit.
-        let Snapshot { mut seen, empty } =
-            group.observer().observe(verb, record, self.group_settings, self.with_producers).boxed().await?;
+        let Snapshot { mut seen, empty } = group
+            .observer()
+            .observe(verb, record, self.group_settings.as_ref(), self.with_producers)
+            .boxed()
+            .await?;
         let topics = seen.members.as_ref().map(|members| members.value.topics.clone()).unwrap_or_default();
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.empty = empty;

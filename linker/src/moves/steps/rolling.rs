@@ -163,7 +163,7 @@ impl LinkedGroup {
                 self.group.name
             );
             run.step(sentence.clone());
-            run.add_evidence([Body::Noted { sentence }]);
+            run.add_evidence([Body::MembersEvicted { group: self.group.name.clone(), sentence }]);
         }
     }
 

@@ -10,6 +10,7 @@ use utoipa::PartialSchema;
 
 use super::*;
 use crate::Side;
+use crate::alarms::{Alarm, AlarmKind};
 use crate::evidence::{Body, Chain};
 use crate::readiness::{Check, Measurement, Measurements};
 
@@ -177,6 +178,7 @@ const ACTIONS: &[(&str, Action)] = &[
     ("correct NTP", |w, _| w.seen.clock_skew = well().clock_skew),
     ("restore the object store", |w, _| w.seen.evidence = well().evidence),
     ("raise the retention", |w, _| w.seen.way_back = well().way_back),
+    ("make the source's brokers reachable", |w, _| w.seen.rebalance_delay_failure = None),
     ("set that config to 0", |w, _| w.seen.rebalance_delay_ms = Some(0)),
     ("raise the linking service's open file limit", |w, _| w.seen.open_files = well().open_files),
     ("message.timestamp.type=CreateTime", |w, _| w.producers.log_append_time.clear()),
@@ -257,12 +259,20 @@ const CASES: &[(GateName, Fault)] = &[
         });
     }),
     (GateName::Pause, |w| (value(&mut w.seen.members).live, w.seen.rebalance_delay_ms) = (0, Some(120_000))),
+    (GateName::Pause, |w| {
+        value(&mut w.seen.members).live = 0;
+        w.seen.rebalance_delay_failure = Some("timed out".into());
+    }),
+    (GateName::Pause, |w| {
+        (value(&mut w.seen.members).live, w.seen.rebalance_delay_ms) = (0, None);
+        *w.key("groups[ranker].pause_max") = json!("2s");
+    }),
     (GateName::Settings, |w| w.producers.log_append_time.push("views".into())),
     (GateName::OpenFiles, |w| value(&mut w.seen.open_files).limit = Some(300)),
     (GateName::Access, |w| value(&mut w.seen.access).without_password.push("ranker".into())),
     (GateName::Schemas, |w| w.has_schemas = true),
     (GateName::OnTarget, |w| w.moved.is_on_target = false),
-    (GateName::Alarms, |w| w.moved.alarms.push("a member runs on the source".into())),
+    (GateName::Alarms, |w| w.moved.alarms.push(Alarm::new(AlarmKind::HoldExpired, "the fence expired", ""))),
     (GateName::Reading, |w| w.moved.members = 0),
     (GateName::Reading, |w| (w.moved.unread, w.moved.still_ms) = (1, 500_000)),
     (GateName::Forwarding, |w| w.producers.not_forwarded.push("views".into())),
@@ -291,6 +301,40 @@ fn every_gate_has_a_case() {
     let schema = serde_json::to_value(GateName::schema()).unwrap();
     for name in schema["enum"].as_array().unwrap() {
         assert!(CASES.iter().any(|(gate, _)| name == gate.as_str()), "add a case for the gate {name}");
+    }
+}
+
+#[test]
+fn a_fix_names_an_override_exactly_when_its_gate_offers_it() {
+    for (name, fault) in CASES {
+        let mut world = World::healthy();
+        world.gate(*name).iter().for_each(assert_fix_names_its_overrides);
+        fault(&mut world);
+        assert_fix_names_its_overrides(&world.gate(*name).unwrap());
+    }
+
+    // The cases do not reach these findings.
+    let obstacle = Some(Obstacle { reason: String::new(), fix: String::new() });
+    let faust = StopObserved {
+        obstacle: None,
+        opaque_assignor: Some("faust".into()),
+        revoked_topics: [CHANGELOG.to_owned()].into(),
+    };
+    let stranded = ProducersObserved { stranded: vec!["loop".into()], ..Default::default() };
+    let mut gates = evaluate_producers(&plan(), MoveKind::Rollback, false, &stranded).gates;
+    gates.extend(evaluate_stop(&faust));
+    gates.push(evaluate_return(&ReturnObserved { on_source: 0, on_target: 1, obstacle }));
+    gates.extend([evaluate_rebalancing(), evaluate_waiting(0)]);
+    gates.iter().for_each(assert_fix_names_its_overrides);
+}
+
+#[test]
+fn the_json_of_a_gate_has_overrides_only_if_the_gate_offers_any() {
+    let (blocking, passing) = (evaluate_waiting(0), evaluate_waiting(1));
+    assert_eq!(json!(blocking)["overrides"], json!(["members-ready"]));
+    assert_eq!(json!(passing).get("overrides"), None);
+    for gate in [blocking, passing] {
+        assert_eq!(serde_json::from_value::<Gate>(json!(gate)).unwrap(), gate);
     }
 }
 

@@ -290,6 +290,28 @@ async fn a_connector_that_fails_after_its_start_returns_with_its_progress_and_a_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unreachable_connect_cluster_raises_an_alarm_and_keeps_the_alarm_of_its_connector() {
+    let estate = Estate::start().await;
+    let Estate { towpath, target, .. } = &estate;
+    towpath.expect(SINK, 0, &[]).await;
+    target.model().set_state("sink", "FAILED");
+    towpath.until("status views --json", "connector_failed").await;
+    target.model().is_down = true;
+    towpath.until("status views --json", "connect_unreachable").await;
+    towpath.expect("status views --json", 0, &["connector sink has failed on the target"]).await;
+
+    target.model().set_state("sink", "RUNNING");
+    target.model().is_down = false;
+    wait::until("both alarms to end", LIMIT, async || {
+        let (_, status) = towpath.begin("status views --json").await?;
+        Ok((!status.contains("connector_failed") && !status.contains("connect_unreachable")).then_some(()))
+    })
+    .await
+    .unwrap();
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sink_is_blocked_until_its_dead_letters_are_mirrored() {
     let estate = Estate::start().await;
     let Estate { clusters, towpath, .. } = &estate;

@@ -60,7 +60,8 @@ async fn quotas_of_the_familys_users_are_added_and_a_missing_permission_is_only_
     ] {
         let is_advised = async || {
             let seen = access();
-            assert!(!seen.alarms("modern").concat().contains("quota"), "{seen:?}");
+            let alarms = status::family(&estate.service.family(FAMILY).unwrap()).alarms;
+            assert!(!alarms.concat().contains("quota"), "{alarms:?}");
             let warning = seen.quota_problem.unwrap_or_default();
             Ok((warning.contains("quotas are not copied")
                 && estate.changes_in(&warning).added.contains(&needed))

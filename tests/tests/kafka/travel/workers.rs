@@ -41,6 +41,8 @@ pub struct Workers {
     /// By connector. They outlive it.
     pub offsets: BTreeMap<String, Vec<Value>>,
     pub fault: Option<Fault>,
+    /// Every request fails.
+    pub is_down: bool,
     pub has_queued_stop: bool,
     pub worker_id: String,
     /// The next connector that is resumed commits these offsets, is reported as running a few times, and
@@ -131,6 +133,9 @@ impl Workers {
 
 impl Model for Workers {
     fn handle(&mut self, request: Request<'_>) -> Response {
+        if self.is_down {
+            return error(500, "Internal Server Error");
+        }
         let name = format!("{} {}", request.method, request.path.last().unwrap_or(&""));
         let is_due = |fault: &mut Fault| match *fault {
             Fault::Lost(at) | Fault::Unanswered(at) | Fault::Rejected(at) => at == name,

@@ -1,6 +1,9 @@
 //! The side that the link writes loses records that it had acknowledged.
 
+use towpath_linker::status;
 use towpath_plans::Side;
+use towpath_plans::alarms::{AlarmKind, FixAction, FixCommand};
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
@@ -16,6 +19,40 @@ async fn quiet_estate() -> Estate {
     estate.link().await;
     estate.assert_equal().await;
     estate
+}
+
+/// The command of the halt's alarm. The partition's status must have the same.
+fn command_of_halt(estate: &Estate) -> Option<FixCommand> {
+    let status = status::family(&estate.service.family(FAMILY).unwrap());
+    let alarm = status.alarm_details.iter().find(|alarm| alarm.kind == AlarmKind::MirrorHalted).unwrap();
+    assert_eq!(status.topics[0].partitions[0].halted.as_ref().unwrap().command, alarm.fix.command);
+    alarm.fix.command.clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_a_halt_lead_from_the_target_to_a_cancelled_link() {
+    let estate = quiet_estate().await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    estate.target.rules.lock().end_max = Some(10);
+    estate.halted().await;
+    assert_eq!(command_of_halt(&estate), Some(FixAction::Rollback.of(FAMILY)));
+    assert_done(&estate.move_group(MoveKind::Rollback).await);
+    assert_eq!(command_of_halt(&estate), Some(FixAction::Cancel.of(FAMILY)));
+    assert_done(&estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_halt_after_the_producer_cutover_offers_the_completion_that_its_diff_does_not_block() {
+    let estate = quiet_estate().await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    produce(&estate.target.client, &partition(), 7).await.unwrap();
+    estate.mirrored(Side::Target, 20).await;
+    estate.source.rules.lock().end_max = Some(15);
+    estate.halted().await;
+    assert_eq!(command_of_halt(&estate), Some(FixAction::Complete.of(FAMILY).accepting(Risk::Diff)));
+    estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

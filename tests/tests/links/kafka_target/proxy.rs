@@ -18,8 +18,8 @@ use kafka_protocol::messages::produce_response::{PartitionProduceResponse, Topic
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse, DescribeGroupsResponse,
     EndTxnResponse, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsResponse,
-    MetadataResponse, ProduceRequest, ProduceResponse, ResponseHeader,
+    IncrementalAlterConfigsResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataResponse, ProduceRequest, ProduceResponse, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -39,6 +39,7 @@ use towpath_wire::versions::is_private;
 use super::{LIMIT, TOPIC};
 
 const FRAME_BYTES_MAX: usize = 64 << 20;
+const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// A JoinGroup without a response after this time waits for its rebalance.
 const JOIN_HANDLED_WITHIN: Duration = Duration::from_millis(50);
 
@@ -71,6 +72,10 @@ pub struct Rules {
     pub denied_groups: Vec<&'static str>,
     /// Fetches fail with `TOPIC_AUTHORIZATION_FAILED`.
     pub denies_fetches: bool,
+    /// ListOffsets fails for every partition.
+    pub hides_offsets: bool,
+    /// The number of topics in each ListOffsets request for log end offsets.
+    pub log_end_requests: Vec<usize>,
     /// The delay of each request.
     pub round_trip: Duration,
     /// The `max_bytes` of all Fetch requests.
@@ -257,6 +262,13 @@ impl Relay {
                 rules.fetch_sizes.insert(FetchRequest::decode(&mut body, version)?.max_bytes);
                 Ok(None)
             }
+            Ok(ApiKey::ListOffsets) => {
+                let request = ListOffsetsRequest::decode(&mut body, version)?;
+                if request.replica_id == DEBUGGING_REPLICA {
+                    rules.log_end_requests.push(request.topics.len());
+                }
+                Ok(None)
+            }
             Ok(ApiKey::EndTxn) if rules.denies_end_txn => {
                 let code = ResponseError::TransactionalIdAuthorizationFailed.code();
                 encoded(head.correlation_id, version, &EndTxnResponse::default().with_error_code(code))
@@ -297,6 +309,9 @@ impl Relay {
             Some(ApiKey::ListOffsets) => edited(frame, version, |response: &mut ListOffsetsResponse| {
                 for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                     partition.offset = partition.offset.min(rules.end_max.unwrap_or(i64::MAX));
+                    if rules.hides_offsets {
+                        partition.error_code = ResponseError::UnknownServerError.code();
+                    }
                 }
             }),
             Some(ApiKey::Fetch) if rules.throttled_fetches > 0 => {

@@ -280,6 +280,17 @@ async fn copy_direct_writes(api: &CheckedClient) {
         Ok(api.get(&views("strays")).await.json["strays"].get(0).map(drop))
     });
     listed.await.unwrap();
+    let alarm = wait::until("the alarm about the direct writes", LIMIT, async || {
+        let status = api.get(&views("status")).await.json;
+        let mut alarms = status["alarm_details"].as_array().unwrap().iter();
+        Ok(alarms.find(|alarm| alarm["kind"] == "direct_writes").cloned())
+    });
+    let alarm = alarm.await.unwrap();
+    assert_eq!(
+        alarm["fix"]["command"],
+        json!({ "action": "copy_direct_writes", "name": "views" }),
+        "{alarm:#}"
+    );
     assert_ended!(run(api, &views("strays/copy"), json!({})).await, exit::DONE, Outcome::StraysCopy(_));
 }
 

@@ -93,6 +93,10 @@ fn activities(unplanned: &UnplannedGroups) -> Vec<(&str, Activity)> {
     unplanned.groups.iter().map(|group| (group.group.as_str(), group.activity)).collect()
 }
 
+fn overrides(view: &OperationView) -> Vec<String> {
+    view.overrides.iter().map(ToString::to_string).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn active_groups_outside_the_plan_are_listed_and_block_complete_unless_accepted_by_name() {
     let estate = Estate::start().await;
@@ -111,6 +115,7 @@ async fn active_groups_outside_the_plan_are_listed_and_block_complete_unless_acc
 
     let blocked = estate.complete(no_stop(), false).await;
     assert_blocked(&blocked, exit::GATE_FAILED, &["3 groups outside the plan", "--accept unplanned='audit'"]);
+    assert_eq!(blocked.overrides, ["audit", "flink", "retired"].map(|group| Risk::Unplanned.of(group)));
     let status = estate.status();
     assert_eq!(status.groups[0].record.state, GroupState::OnTarget);
     assert_eq!(
@@ -152,6 +157,7 @@ async fn a_denied_or_partial_listing_is_reported_and_blocks_complete() {
         exit::GATE_FAILED,
         &[denied, "--operation Describe --group 'secret'", "--accept unlisted"],
     );
+    assert!(blocked.overrides.contains(&Risk::Unlisted.into()), "{blocked:#?}");
 
     // The source now omits the group from its listing, without an error.
     estate.deny(DESCRIBE, CLUSTER, "kafka-cluster").await;
@@ -188,15 +194,14 @@ async fn a_dry_run_reports_every_obstacle_and_an_accepted_gap_in_the_diff_is_rec
         "group audit",
     ];
     assert_blocked(&late, exit::GATE_FAILED, &obstacles);
+    assert_eq!(overrides(&late), ["no-stop", "strays", "unplanned=audit"]);
 
     audit.stop().await;
     done(estate.service.pause(FAMILY, &request()).await.unwrap().ended().await);
     let accepted = no_stop().allowing(Risk::Strays);
-    assert_blocked(
-        &estate.complete(accepted.clone(), true).await,
-        exit::GATE_FAILED,
-        &["is paused", "--accept diff"],
-    );
+    let paused = estate.complete(accepted.clone(), true).await;
+    assert_blocked(&paused, exit::GATE_FAILED, &["is paused", "--accept diff"]);
+    assert!(paused.overrides.contains(&Risk::Diff.into()), "{paused:#?}");
     done(estate.complete(accepted.allowing(Risk::Diff), false).await);
     assert_eq!(estate.last_verdict().await.0, Verdict::Inconclusive);
     estate.stop().await;

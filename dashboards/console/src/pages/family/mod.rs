@@ -12,9 +12,8 @@ mod tables;
 
 use axum::extract::Path;
 use axum::response::Response;
-use towpath_api::Outage;
 
-use super::{not_found, not_linked, outage};
+use super::{alarms, not_found, not_linked};
 use crate::family::Family;
 use crate::paths;
 use crate::view::{Html, Link, Notice, Page, Tone, counted};
@@ -60,32 +59,38 @@ pub async fn tab(visit: Visit, Path((name, tab)): Path<(String, String)>) -> Res
             .badge(family.stage())
             .subtitle(format!("{} → {}{reason}", plan.source, plan.target))
             .tabs(tabs, path(&tab))
-            .maybe(alarms(&visit, &family))
+            .maybe(alarm_notices(&visit, &family))
+            .maybe(cautions(&family))
             .maybe(parts(&visit, &family)),
     )
 }
 
-fn alarms(visit: &Visit, family: &Family) -> Vec<Notice> {
-    let status = &family.status;
-    let mut notices: Vec<Notice> = status
-        .outages
-        .iter()
-        .map(|it| outage(visit, &Outage { fix: family.named(&it.fix), ..it.clone() }))
-        .collect();
-    notices.extend(
-        family
-            .starting
-            .iter()
-            .map(|why| Notice::alarm(Tone::Caution, &format!("The family is not running yet: {why}"))),
-    );
-    let others = family.alarms().collect::<Vec<_>>();
-    notices.extend(others.iter().take(ALARMS_MAX).map(|alarm| Notice::alarm(Tone::Caution, alarm)));
-    if others.len() > ALARMS_MAX {
-        let message = format!("There are {} in all.", counted(others.len(), "alarm"));
+fn alarm_notices(visit: &Visit, family: &Family) -> Vec<Notice> {
+    let all = &family.status.alarm_details;
+    let mut notices: Vec<Notice> =
+        all.iter().take(ALARMS_MAX).map(|alarm| alarms::notice(visit, alarm)).collect();
+    if all.len() > ALARMS_MAX {
+        let message = format!("There are {} in all.", counted(all.len(), "alarm"));
         notices.push(
             Notice::new(Tone::Caution, message)
                 .fix(format!("list them with `towpath status {}`", family.name())),
         );
+    }
+    notices
+}
+
+/// What needs attention although it raises no alarm.
+pub(super) fn cautions(family: &Family) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    // An outage has an alarm, which says why the family cannot start.
+    if let Some(why) = &family.starting
+        && family.status.outages.is_empty()
+    {
+        notices.push(Notice::new(Tone::Caution, format!("The family is not running yet: {why}")));
+    }
+    for group in family.unplanned_groups().take(ALARMS_MAX) {
+        let fix = "add the group to the plan and link it again, or stop the group before completion";
+        notices.push(Notice::new(Tone::Caution, format!("{group}, but is in no plan")).fix(fix));
     }
     notices
 }

@@ -30,7 +30,7 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
             Ok(Err(why)) => {
                 Notice::new(Tone::Caution, format!("{asked} has no exact counterpart: {}", why.reason))
             }
-            Err(error) => Notice::alarm(Tone::Bad, &error.one_line()),
+            Err(error) => Notice::error(&error),
         }
     });
     let or = |name: &str, otherwise: &str| {

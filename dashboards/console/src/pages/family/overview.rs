@@ -100,9 +100,10 @@ fn sides(family: &Family) -> Sides {
         });
         let unplanned = family.unplanned_groups().filter(|_| side == Side::Source).take(GROUPS_MAX);
         let unplanned = unplanned.map(|it| Cell::badge(Tone::Caution, &it.group).note("In no plan"));
-        let health = match family.is_unreachable(side) {
-            true => Some(Cell::badge(Tone::Bad, "unreachable")),
-            false => family.is_running.then(|| Cell::badge(Tone::Good, "reachable")),
+        let health = match family.outage(side) {
+            Some(outage) if outage.is_login_rejected => Some(Cell::badge(Tone::Bad, "login rejected")),
+            Some(_) => Some(Cell::badge(Tone::Bad, "unreachable")),
+            None => family.is_running.then(|| Cell::badge(Tone::Good, "reachable")),
         };
         ClusterSide {
             role,

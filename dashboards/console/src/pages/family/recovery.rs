@@ -24,7 +24,7 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
     }
     let sheets = match visit.service().recovery_sheets(family.name()) {
         Ok(sheets) => sheets,
-        Err(error) => return vec![Notice::alarm(Tone::Bad, &error.one_line()).into()],
+        Err(error) => return vec![Notice::error(&error).into()],
     };
     let button = visit
         .button("Roll back without the target", &Command::new(Verb::TargetLost, family.name()))

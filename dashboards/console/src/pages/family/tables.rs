@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 
 use towpath_api::{GroupStatus, TopicStatus};
+use towpath_wording::alarms::severity;
 
 use super::not_running;
 use crate::family::Family;
 use crate::pages::group::consumer_lag;
-use crate::pages::{ROWS, discovered};
+use crate::pages::{ROWS, alarms, discovered};
 use crate::view::{Card, Cell, Html, Notice, Table, Tone, count};
 use crate::visit::Visit;
 use crate::{estate, paths};
@@ -16,7 +17,7 @@ const TOPICS_PER_PAGE: usize = 15;
 
 pub fn groups(visit: &Visit, family: &Family) -> Vec<Html> {
     let mut groups: Vec<&GroupStatus> = family.status.groups.iter().collect();
-    groups.sort_by_key(|group| group.alarms.is_empty());
+    groups.sort_by_key(|group| (group.alarm_details.is_empty(), severity(&group.alarm_details)));
     let list = visit.list(
         "groups",
         ROWS,
@@ -30,11 +31,6 @@ pub fn groups(visit: &Visit, family: &Family) -> Vec<Html> {
                     true => Cell::badge(Tone::Stale, "unknown"),
                     false => Cell::text(count(group.source_members)),
                 };
-                let alarms = if group.alarms.is_empty() {
-                    Cell::none()
-                } else {
-                    Cell::badge(Tone::Bad, count(group.alarms.len()))
-                };
                 let name = Cell::link(name, paths::group(family.name(), name));
                 vec![
                     name,
@@ -43,7 +39,7 @@ pub fn groups(visit: &Visit, family: &Family) -> Vec<Html> {
                     family.arrival(group),
                     consumer_lag(family, group),
                     family.rollback_window([group]),
-                    alarms,
+                    alarms::badge(&group.alarm_details),
                 ]
             });
             let columns = [

@@ -1,0 +1,200 @@
+//! The alarms of halted partitions, with the fix that works in the family's current phase.
+//!
+//! `cancel` is rejected until every client is on the source. A halt blocks both moves of the producers, so only
+//! `complete` ends a link whose producers have moved.
+
+use std::collections::BTreeMap;
+
+use towpath_api::Halt;
+use towpath_linker_base::state::Recorded;
+use towpath_linker_base::text::named;
+use towpath_linker_mirror::halts::HaltedPartition;
+use towpath_linker_mirror::replicator::{HaltKind, Replicator};
+use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use towpath_plans::gates::Risk;
+use towpath_plans::transition::Route;
+
+use super::Link;
+use super::alarms::with_other_partitions;
+
+/// Which clients of the family's topics have moved.
+enum Phase {
+    AllOnSource,
+    /// The producers are on the source, but these clients are not.
+    ClientsMoved {
+        clients: Vec<String>,
+        has_own_group: bool,
+    },
+    ProducersMoved {
+        groups_on_source: Vec<String>,
+    },
+}
+
+impl Link {
+    /// The partition's halt as people see it; `None` unless the partition is halted.
+    pub(crate) fn halt_of(&self, replicator: &Replicator) -> Option<Halt> {
+        let kind = replicator.halt_kind()?;
+        let halt = replicator.halted()?;
+        if !kind.ends_link() {
+            return Some(halt);
+        }
+        let fix = fix_that_ends_link(self.family(), &replicator.id.topic, kind, &self.phase());
+        Some(Halt { fix: fix.text, command: fix.command, ..halt })
+    }
+
+    /// One alarm for the partitions of a topic that have halted for the same kind of reason.
+    pub(super) fn halted_partition_alarms(&self) -> Vec<Alarm> {
+        let mut by_reason: BTreeMap<(String, HaltKind), Vec<HaltedPartition>> = BTreeMap::new();
+        for halted in self.mirror.halted_partitions() {
+            by_reason.entry((halted.id.topic.clone(), halted.kind)).or_default().push(halted);
+        }
+        let mut alarms = Vec::new();
+        for ((topic, kind), halted) in by_reason {
+            let Some((first, others)) = halted.split_first() else { continue };
+            let ids = Vec::from_iter(halted.iter().map(|one| one.id.clone()));
+            let fix = match kind {
+                HaltKind::TopicDeleted
+                | HaltKind::TopicRecreated
+                | HaltKind::Truncated
+                | HaltKind::CopyDamaged => fix_that_ends_link(self.family(), &topic, kind, &self.phase()),
+                HaltKind::Expired => self.mirror.fix_of_expiry(&ids),
+                HaltKind::Mismatch => self.mirror.fix_of_mismatch(&ids),
+                HaltKind::Resumable | HaltKind::Other => {
+                    Fix { text: first.halt.fix.clone(), command: first.halt.command.clone() }
+                }
+            };
+            let since_ms = others.iter().map(|one| one.halt.since_ms).fold(first.halt.since_ms, i64::min);
+            let cause = with_other_partitions(&first.halt.reason, others.len());
+            let alarm = Alarm::new(AlarmKind::MirrorHalted, cause, fix);
+            alarms.push(alarm.of_topic(topic).named(name_of(kind)).since(since_ms));
+        }
+        alarms
+    }
+
+    fn phase(&self) -> Phase {
+        let origin = self.mirror.origin();
+        self.journal.with(|recorded| {
+            if origin == Side::Target {
+                return Phase::ProducersMoved { groups_on_source: self.groups_on_source(recorded) };
+            }
+            let clients = recorded.away(self.family());
+            if clients.is_empty() {
+                return Phase::AllOnSource;
+            }
+            let record = recorded.families.get(self.family());
+            let has_own_group = record
+                .is_some_and(|record| record.groups.values().any(|group| group.route() != Route::Source));
+            Phase::ClientsMoved { clients, has_own_group }
+        })
+    }
+
+    /// The groups that block the completion. They include the groups of families that use this link's topics.
+    fn groups_on_source(&self, recorded: &Recorded) -> Vec<String> {
+        let mut names = Vec::new();
+        for record in recorded.possible_readers(&self.plan) {
+            let plan = &record.linked.plan;
+            let is_reader =
+                plan.family == self.family() || plan.uses.iter().any(|topic| self.plan.mirrors(topic));
+            if !is_reader || record.is_over() {
+                continue;
+            }
+            for group in &plan.groups {
+                if record.groups.get(&group.name).is_none_or(|moved| moved.route() != Route::Target) {
+                    names.push(group.name.clone());
+                }
+            }
+        }
+        names
+    }
+}
+
+/// A deleted topic that is created again keeps its alarm.
+fn name_of(kind: HaltKind) -> &'static str {
+    match kind {
+        HaltKind::TopicDeleted | HaltKind::TopicRecreated => "topic_deleted",
+        HaltKind::Truncated => "truncated",
+        HaltKind::CopyDamaged => "copy_damaged",
+        HaltKind::Expired => "expired",
+        HaltKind::Mismatch => "mismatch",
+        HaltKind::Resumable => "resumable",
+        HaltKind::Other => "other",
+    }
+}
+
+fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) -> Fix {
+    const THEN_CANCEL: &str = "then cancel the link, delete the target topic, and link again";
+    match phase {
+        Phase::AllOnSource => Fix::with(FixAction::Cancel.of(family), |command| {
+            let steps = format!(
+                "stop the consumers that are held on the target, run {command}, delete the target topic, and link again"
+            );
+            if kind == HaltKind::CopyDamaged {
+                steps
+            } else {
+                format!("copy the records that only the target still has, if you need them; then {steps}")
+            }
+        }),
+        Phase::ClientsMoved { has_own_group: true, .. } if kind == HaltKind::CopyDamaged => {
+            Fix::with(FixAction::Rollback.of(family), |command| {
+                format!("roll back the family's groups with {command}; {THEN_CANCEL}")
+            })
+        }
+        Phase::ClientsMoved { clients, .. } if kind == HaltKind::CopyDamaged => {
+            format!("roll back {}; {THEN_CANCEL}", listed(clients)).into()
+        }
+        // The source assigns the committed offsets to other records now. A running consumer that returned with
+        // those offsets would skip these records, so the fix offers no command.
+        Phase::ClientsMoved { clients, .. } => {
+            let create = if kind == HaltKind::TopicDeleted { "create the topic on the source again, " } else { "" };
+            format!(
+                "stop the consumers of {topic} on both clusters, because their committed offsets would skip records on the \
+                 source; only then {create}roll back {}, reset those offsets on the source with kafka-consumer-groups.sh, and \
+                 start the consumers there; {THEN_CANCEL}",
+                listed(clients)
+            )
+            .into()
+        }
+        Phase::ProducersMoved { groups_on_source } if groups_on_source.is_empty() => {
+            Fix::with(FixAction::Complete.of(family).accepting(Risk::Diff), |command| {
+                format!("a rollback is no longer possible: end the migration with {command}")
+            })
+        }
+        Phase::ProducersMoved { groups_on_source } => format!(
+            "a rollback is no longer possible, and the halt blocks the cutover of a group that consumes {topic}: remove such \
+             groups from their plans, and redeploy them on the target; cut over the others (on the source: {}); then complete \
+             the migration",
+            listed(groups_on_source)
+        )
+        .into(),
+    }
+}
+
+fn listed(names: &[String]) -> String {
+    named(&Vec::from_iter(names.iter().map(String::as_str)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollback_is_offered_only_while_the_source_has_the_records_of_the_committed_offsets() {
+        let moved = Phase::ClientsMoved { clients: vec!["ranker".into()], has_own_group: true };
+        let command = |kind| fix_that_ends_link("views", "views", kind, &moved).command;
+        assert_eq!(command(HaltKind::CopyDamaged), Some(FixAction::Rollback.of("views")));
+        for kind in [HaltKind::TopicDeleted, HaltKind::TopicRecreated, HaltKind::Truncated] {
+            assert_eq!(command(kind), None, "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn the_completion_is_offered_only_when_every_group_has_moved() {
+        let command = |groups_on_source| {
+            let phase = Phase::ProducersMoved { groups_on_source };
+            fix_that_ends_link("views", "views", HaltKind::CopyDamaged, &phase).command
+        };
+        assert_eq!(command(Vec::new()).unwrap().to_string(), "towpath complete views --accept diff");
+        assert_eq!(command(vec!["ranker".into()]), None);
+    }
+}

@@ -1,0 +1,29 @@
+//! Collects a group's alarms. This runs every second for every group, so it reads only memory.
+
+use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::transition::GroupState;
+
+use super::LinkedGroup;
+
+impl LinkedGroup {
+    pub fn alarms(&self) -> Vec<Alarm> {
+        let (state, trouble) = self.journal.with_record(|record| (record.state, record.trouble.clone()));
+        if state.is_over() {
+            return Vec::new();
+        }
+        let mut alarms = self.findings.alarms();
+        alarms.extend(self.rollout.stopped_alarm());
+        if state == GroupState::OnSource {
+            alarms.extend(self.family.survey.unsupported_alarm(self.name()));
+        }
+        // The executor raises this alarm with the error's own fix. After a restart, only the journal has the
+        // error until the step fails again.
+        if let Some(trouble) = trouble
+            && !alarms.iter().any(|alarm| alarm.kind == AlarmKind::MoveStuck)
+        {
+            let fix = "resolve this error; the service retries the step automatically";
+            alarms.push(Alarm::new(AlarmKind::MoveStuck, trouble, fix).of_group(self.name()));
+        }
+        alarms
+    }
+}

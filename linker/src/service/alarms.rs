@@ -1,0 +1,60 @@
+//! Collects the alarms of the whole service, and exports them as a gauge.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use towpath_linker_base::files;
+use towpath_plans::alarms::{Alarm, AlarmKind, arrange};
+
+use super::Service;
+use crate::link::other_topics::unclaimed_alarms;
+
+/// Shorter than the usual interval between two scrapes.
+const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The families of a large estate take minutes to start.
+const START_MAX_MS: i64 = 300_000;
+
+impl Service {
+    /// The alarms that belong to no single family, the most severe first.
+    pub(super) fn alarms(&self, open_files: Option<Alarm>) -> Vec<Alarm> {
+        let mut families = self.families();
+        let mut raised = unclaimed_alarms(families.iter().map(|running| &running.link.other_topics));
+        raised.extend(self.journal.store_alarm());
+        raised.extend(self.supervisor.overload.alarm());
+        raised.extend(open_files);
+        families.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));
+        families.dedup_by(|left, right| left.link.source.name == right.link.source.name);
+        raised.extend(families.iter().flat_map(|running| running.source_switch_alarms()));
+        raised.extend(self.starting_alarms());
+        let mut alarms = arrange(raised);
+        let now_ms = self.env.now_ms();
+        self.alarm_starts.lock().stamp(&mut alarms, now_ms);
+        alarms.retain(|it| it.kind != AlarmKind::FamilyNotRunning || now_ms - it.since_ms >= START_MAX_MS);
+        alarms
+    }
+
+    /// A family that does not run raises no alarm itself. An outage that explains this has its own alarm.
+    fn starting_alarms(&self) -> Vec<Alarm> {
+        let mut starting = self.starting();
+        for affected in self.outages().into_iter().flat_map(|outage| outage.families) {
+            starting.remove(&affected.family);
+        }
+        let alarms = starting.into_iter().map(|(family, why)| {
+            let cause = format!("family {family} is not running, so its groups may lack records: {why}");
+            let fix = "remove that cause; the service keeps trying to start the family";
+            Alarm::new(AlarmKind::FamilyNotRunning, cause, fix).named(family)
+        });
+        alarms.collect()
+    }
+
+    pub(super) fn export_alarms(self: &Arc<Self>) {
+        let service = self.clone();
+        self.tasks.spawn(async move {
+            let (env, stop) = (&service.env, service.tasks.stop());
+            while stop.run_until_cancelled(env.sleep(EXPORT_INTERVAL)).await.is_some() {
+                service.alarm_gauge.observe(&service.alarms(files::alarm(env.now_ms())));
+            }
+            service.alarm_gauge.observe(&[]);
+        });
+    }
+}

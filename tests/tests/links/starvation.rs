@@ -1,0 +1,297 @@
+//! A group that cannot receive records raises an alarm, whatever the cause is. A slow group raises none.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use towpath_api::doctor::CheckResult;
+use towpath_api::{FamilyStatus, OperationView, Request, exit};
+use towpath_env::Env;
+use towpath_linker::doctor::examine;
+use towpath_linker::producers::Direct;
+use towpath_linker::service::Service;
+use towpath_linker::status;
+use towpath_linker_base::config::ServiceConfig;
+use towpath_plans::alarms::{Alarm, AlarmKind, FixAction, Severity};
+use towpath_plans::transition::MoveKind;
+use towpath_tests::mirroring::{broker, produce};
+use towpath_tests::transactional::{Producer, Protocol};
+use towpath_tests::wait;
+use towpath_wire::client::admin::{
+    CommitAs, CommittedOffset, NewTopic, create_topic, delete_topics, offset_commit,
+};
+use towpath_wire::client::{Client, TopicPartition};
+
+use crate::kafka_target::member::Member;
+use crate::kafka_target::proxy::Cluster;
+use crate::permissions::estate::{PASSWORD, bundled};
+use crate::{FAMILY, LIMIT, request};
+
+const TOPICS: [&str; 2] = ["carts", "views"];
+
+#[derive(PartialEq)]
+enum Target {
+    Bundled,
+    Kafka,
+}
+
+struct Estate {
+    source: Cluster,
+    target: Cluster,
+    service: Arc<Service>,
+    _folder: tempfile::TempDir,
+}
+
+impl Estate {
+    async fn start(kind: Target) -> Estate {
+        let folder = tempfile::tempdir().unwrap();
+        let source = Cluster::start(&folder.path().join("source"), false).await;
+        let target = Cluster::start(&folder.path().join("target"), kind == Target::Kafka).await;
+        let address = |cluster: &Cluster| json!({ "bootstrap": cluster.address });
+        let service = serve(folder.path(), address(&source), address(&target)).await;
+        Estate { source, target, service, _folder: folder }
+    }
+
+    /// See [`link`]. The group `ranker` has moved.
+    async fn with_moved_group(kind: Target) -> Estate {
+        let estate = Estate::start(kind).await;
+        link(&estate.service, &estate.source.client).await;
+        cut_over_ranker(&estate.service).await;
+        estate
+    }
+
+    async fn with_moved_producers() -> Estate {
+        let estate = Estate::with_moved_group(Target::Kafka).await;
+        let request = request();
+        let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request);
+        done(moved.await.unwrap().ended().await);
+        estate
+    }
+
+    async fn pause(&self) {
+        done(self.service.pause(FAMILY, &request()).await.unwrap().ended().await);
+    }
+
+    /// Opens a transaction with one record on the source.
+    async fn begin_transaction(&self, topic: &str) -> Producer {
+        let mut producer = Producer::new(&self.source.client, "till", Protocol::V1, 5 * LIMIT);
+        producer.init().await.unwrap();
+        producer.send(&[(partition(topic), vec![("key".into(), "value".into())])].into()).await.unwrap();
+        producer
+    }
+
+    async fn stop(self) {
+        self.service.close().await;
+        self.target.stop().await;
+        self.source.stop().await;
+    }
+}
+
+async fn serve(folder: &Path, source: Value, target: Value) -> Arc<Service> {
+    let config = json!({
+        "clusters": { "legacy": source, "modern": target },
+        "store": format!("file://{}/journal", folder.display()),
+        "data": folder.join("linker"),
+        "limits": { "fetch_wait_ms": 100, "topic_check_ms": 200 },
+    });
+    std::fs::write(folder.join("service.yaml"), config.to_string()).unwrap();
+    let config = ServiceConfig::read(&folder.join("service.yaml")).unwrap();
+    Service::open(config, Env::real(), prometheus::Registry::new()).await.unwrap()
+}
+
+/// Each topic has ten records, of which the groups `audit` and `ranker` have consumed none.
+async fn link(service: &Arc<Service>, source: &Client) {
+    for topic in TOPICS {
+        create_topic(source, NewTopic::new(topic, 1)).await.unwrap();
+        produce(source, &partition(topic), 10).await.unwrap();
+        commit_start(source, "audit", topic).await;
+        commit_start(source, "ranker", topic).await;
+    }
+    let plan = format!(
+        "family: {FAMILY}\nsource: legacy\ntarget: modern\ntopics: [carts, views]\nlink: {{ sync_interval: 500ms }}\n\
+         groups: [{{ name: audit, freshness_max: 1s }}, {{ name: ranker, pause_max: 20s, freshness_max: 1s }}]\n\
+         gates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
+    );
+    done(service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    done(service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+}
+
+async fn cut_over_ranker(service: &Arc<Service>) {
+    let request = Request { accept_outage: true, ..request() };
+    done(
+        service.move_groups(MoveKind::Cutover, FAMILY, Some("ranker"), &request).await.unwrap().ended().await,
+    );
+}
+
+async fn commit_start(client: &Client, group: &str, topic: &str) {
+    let offsets =
+        [(partition(topic), CommittedOffset { offset: 0, leader_epoch: -1, metadata: None })].into();
+    let results = offset_commit(client, group, &CommitAs::NonMember, &offsets).await.unwrap();
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+}
+
+fn partition(topic: &str) -> TopicPartition {
+    TopicPartition::new(topic, 0)
+}
+
+#[track_caller]
+fn done(view: OperationView) {
+    assert_eq!(view.exit_code, Some(exit::DONE), "{view:#?}");
+}
+
+fn status_of(service: &Arc<Service>) -> FamilyStatus {
+    status::family(&service.family(FAMILY).unwrap())
+}
+
+async fn raised(service: &Arc<Service>, is_wanted: impl Fn(&Alarm) -> bool) -> Alarm {
+    let found = wait::until("the alarm", LIMIT, async || {
+        Ok(status_of(service).alarm_details.into_iter().find(&is_wanted))
+    });
+    found.await.unwrap_or_else(|error| panic!("{error}: {:#?}", status_of(service).alarms))
+}
+
+async fn ended(service: &Arc<Service>, is_meant: impl Fn(&Alarm) -> bool) {
+    let gone = wait::until("the end of the alarm", LIMIT, async || {
+        Ok((!status_of(service).alarm_details.iter().any(&is_meant)).then_some(()))
+    });
+    gone.await.unwrap_or_else(|error| panic!("{error}: {:#?}", status_of(service).alarms));
+}
+
+fn starves(alarm: &Alarm) -> bool {
+    alarm.starvation.is_some()
+}
+
+#[track_caller]
+fn assert_ranker_lacks(alarm: &Alarm, records: u64) {
+    let starvation = alarm.starvation.as_ref().unwrap();
+    assert_eq!(starvation.groups, ["ranker"], "{alarm}");
+    assert_eq!(starvation.topics, ["views"], "{alarm}");
+    assert_eq!((starvation.records, alarm.severity), (records, Severity::Critical), "{alarm}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_mirror_starves_the_moved_group_but_neither_lag_nor_aborted_records_count() {
+    let estate = Estate::with_moved_group(Target::Bundled).await;
+    estate.pause().await;
+    estate.begin_transaction("carts").await.abort().await.unwrap();
+    produce(&estate.source.client, &partition("views"), 7).await.unwrap();
+    let alarm = raised(&estate.service, starves).await;
+    assert_ranker_lacks(&alarm, 7);
+    assert_eq!(alarm.fix.command, Some(FixAction::Resume.of(FAMILY)), "{alarm}");
+    done(estate.service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+    ended(&estate.service, starves).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_blocks_the_copies_is_named_with_the_records_behind_it() {
+    let estate = Estate::with_moved_producers().await;
+    let mut producer = estate.begin_transaction("views").await;
+    produce(&estate.source.client, &partition("views"), 20).await.unwrap();
+    let alarm = raised(&estate.service, starves).await;
+    assert_eq!(alarm.kind, AlarmKind::OpenTransaction, "{alarm}");
+    assert_ranker_lacks(&alarm, 20);
+    assert!(alarm.cause.contains("of till") && alarm.fix.text.contains("--start-offset 10"), "{alarm}");
+    let waits = status_of(&estate.service).next.unwrap().waiting_for;
+    assert!(waits.iter().any(|wait| wait.who == "the end of a transaction"), "{waits:?}");
+    assert!(waits.iter().all(|wait| wait.who != "the diff"), "{waits:?}");
+    producer.commit().await.unwrap();
+    ended(&estate.service, |alarm| starves(alarm) || alarm.kind == AlarmKind::OpenTransaction).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_a_source_topic_that_was_created_again_are_counted() {
+    let estate = Estate::with_moved_producers().await;
+    let source = &estate.source.client;
+    delete_topics(source, &["views"]).await.unwrap();
+    create_topic(source, NewTopic::new("views", 1)).await.unwrap();
+    produce(source, &partition("views"), 4).await.unwrap();
+    let alarm = raised(&estate.service, starves).await;
+    assert_eq!(alarm.kind, AlarmKind::TopicRecreated, "{alarm}");
+    assert_ranker_lacks(&alarm, 4);
+    let alarms = status_of(&estate.service).alarm_details;
+    assert!(alarms.iter().all(|alarm| alarm.kind != AlarmKind::MirrorHalted), "{alarms:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_whose_members_all_wait_starves_and_its_cutover_may_proceed() {
+    let estate = Estate::start(Target::Kafka).await;
+    link(&estate.service, &estate.source.client).await;
+    let member = Member::join(&estate.target, "redeployed", "range", &TOPICS).await;
+    let alarm = raised(&estate.service, starves).await;
+    assert_eq!(alarm.starvation.as_ref().unwrap().groups, ["ranker"], "{alarm}");
+    assert!(!alarm.stops_migration(), "{alarm}");
+    member.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_cannot_be_observed_is_unknown_and_ends_no_starvation() {
+    let estate = Estate::with_moved_group(Target::Bundled).await;
+    estate.pause().await;
+    produce(&estate.source.client, &partition("views"), 7).await.unwrap();
+    raised(&estate.service, starves).await;
+    estate.source.rules.lock().hides_offsets = true;
+    raised(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
+    assert_ranker_lacks(&raised(&estate.service, starves).await, 7);
+    let Estate { source, target, service, _folder } = estate;
+    source.stop().await;
+    assert_ranker_lacks(&raised(&service, |alarm| alarm.kind == AlarmKind::ClusterUnreachable).await, 7);
+    service.close().await;
+    target.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_request_has_the_end_offsets_of_all_families() {
+    const FAMILIES: usize = 5;
+    let estate = Estate::start(Target::Bundled).await;
+    for family in 0..FAMILIES {
+        let (topic, group) = (format!("views-{family}"), format!("ranker-{family}"));
+        create_topic(&estate.source.client, NewTopic::new(topic.as_str(), 1)).await.unwrap();
+        commit_start(&estate.source.client, &group, &topic).await;
+        let plan = format!(
+            "family: f{family}\nsource: legacy\ntarget: modern\ntopics: [{topic}]\ngroups: [{group}]\n"
+        );
+        done(estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    }
+    let shared = wait::until("only requests for all families", LIMIT, async || {
+        Ok(estate.target.rules.lock().log_end_requests.ends_with(&[FAMILIES; 5]).then_some(()))
+    });
+    shared.await.unwrap();
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_login_is_found_although_the_connections_stay_open_and_its_fix_needs_no_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = json!({ "super_users": ["User:ANONYMOUS", "User:towpath"] });
+    let (source, at_source) = bundled(folder.path(), "source", settings).await;
+    let target = broker(&folder.path().join("target"), 0).await.unwrap();
+    let password = folder.path().join("service-password");
+    std::fs::write(&password, PASSWORD).unwrap();
+    let sasl = json!({ "mechanism": "PLAIN", "username": "towpath", "password": format!("file:{}", password.display()) });
+    let legacy =
+        json!({ "bootstrap": at_source.address, "security": { "protocol": "SASL_PLAINTEXT", "sasl": sasl } });
+    let service = serve(folder.path(), legacy, json!({ "bootstrap": target.address() })).await;
+    link(&service, &at_source.admin).await;
+    cut_over_ranker(&service).await;
+
+    std::fs::write(&password, "outdated").unwrap();
+    let is_rejection = |alarm: &Alarm| alarm.kind == AlarmKind::LoginRejected;
+    let alarm = raised(&service, is_rejection).await;
+    assert!(alarm.fix.text.contains(&password.display().to_string()), "{alarm}");
+    assert_eq!(status_of(&service).outages[0].families[0].dependent, ["ranker"]);
+    let reported = wait::until("doctor to report the service's login", LIMIT, async || {
+        let checks = examine(&folder.path().join("service.yaml"), &[], &Env::real()).await;
+        Ok(checks.into_iter().find(|check| check.check == "service login"))
+    });
+    assert_eq!(reported.await.unwrap().result, CheckResult::Fail);
+
+    std::fs::write(&password, PASSWORD).unwrap();
+    ended(&service, is_rejection).await;
+    service.close().await;
+    target.stop().await;
+    source.stop().await;
+}

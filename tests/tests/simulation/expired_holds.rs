@@ -1,0 +1,227 @@
+//! Suspends the service in one state of a move onto Kafka, for longer than its holds last. The evidence and the
+//! status must report the expiry on each side where members have resumed.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use towpath_api::FamilyStatus;
+use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
+use towpath_plans::evidence::Body;
+use towpath_plans::transition::MoveKind;
+
+use crate::cases::Case;
+use crate::commands::{Command, is_at_rest};
+use crate::estate::{ESTATE, Group, Protocol, SHORT_HOLD_MS};
+use crate::history::cover;
+use crate::ledger::LEDGER;
+use crate::operator::{Operator, until};
+use crate::runner::Runner;
+use crate::world::{self, Host, now, sleep};
+use crate::{checker, faults, producer, seed};
+
+/// The evidence follows the alarm, and may wait for the end of a move.
+const EVIDENCE_WITHIN_MS: u64 = 30_000;
+const BOTH_SIDES: [Side; 2] = [Side::Source, Side::Target];
+
+static SUSPENDED_AT: AtomicU64 = AtomicU64::new(0);
+
+/// The move that the suspension interrupts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Interrupted {
+    WholeCutover,
+    PartialCutover,
+    /// The next cutover begins before any round of the group's duties, and the service crashes in it.
+    PartialCutoverBeforeCrash,
+    /// The cutover of the partitions that a partial cutover has left on the source.
+    Extension,
+    WholeRollback,
+    PartialRollback,
+}
+
+const MOVES: [Interrupted; 6] = [
+    Interrupted::WholeCutover,
+    Interrupted::PartialCutover,
+    Interrupted::PartialCutoverBeforeCrash,
+    Interrupted::Extension,
+    Interrupted::WholeRollback,
+    Interrupted::PartialRollback,
+];
+
+impl Interrupted {
+    fn verb(self) -> MoveKind {
+        match self {
+            Self::WholeCutover | Self::PartialCutover | Self::PartialCutoverBeforeCrash | Self::Extension => {
+                MoveKind::Cutover
+            }
+            Self::WholeRollback | Self::PartialRollback => MoveKind::Rollback,
+        }
+    }
+
+    /// The states of the move, as the journal names them.
+    fn states(self) -> Vec<&'static str> {
+        let mut states = vec!["preflight", "fencing", "draining", "final_offsets", "recorded", "verifying"];
+        if self.verb() == MoveKind::Rollback {
+            states.push("committed");
+        }
+        states
+    }
+}
+
+pub async fn run(operator: &mut Operator) {
+    let group = &ESTATE.groups[0];
+    let interrupted = seed::choose(&MOVES);
+    let cutover = |partitions| Command::Move { verb: MoveKind::Cutover, group: group.name, partitions };
+    let rollback = Command::Move { verb: MoveKind::Rollback, group: group.name, partitions: None };
+    let (preparation, command) = match interrupted {
+        Interrupted::WholeCutover => (None, cutover(None)),
+        Interrupted::PartialCutover | Interrupted::PartialCutoverBeforeCrash => (None, cutover(Some(1))),
+        Interrupted::Extension => (Some(cutover(Some(1))), cutover(None)),
+        Interrupted::WholeRollback => (Some(cutover(None)), rollback),
+        Interrupted::PartialRollback => (Some(cutover(Some(1))), rollback),
+    };
+    if let Some(preparation) = preparation {
+        preparation.repeat_until_done().await;
+        operator.await_recovery().await;
+    }
+    let point =
+        seed::ONLY.split(',').find(|choice| choice.contains(':')).expect("the choices name a failpoint");
+    run_until_struck(command, point, suspend).await;
+    let crashes = interrupted == Interrupted::PartialCutoverBeforeCrash;
+    if crashes {
+        run_until_struck(cutover(None), "cutover:after:switch", |service| world::restart(service, 1_000))
+            .await;
+        until("the cutover does not end", is_at_rest).await;
+    }
+    producer::keep_busy();
+
+    let sides = sides_that_resumed(group);
+    assert!(!sides.is_empty(), "no hold has expired");
+    for side in sides {
+        // Only the evidence survives a restart.
+        if !crashes {
+            let problem = format!("no alarm reports the expiry on the {side}");
+            until(&problem, |status| has_alarm(status, group, side)).await;
+        }
+        let redelivered_max = await_evidence(group, side).await;
+        let produced = LEDGER.lock().records.len() as u64;
+        assert!(redelivered_max <= produced, "the bound {redelivered_max} exceeds all {produced} records");
+        cover(reported_on(side));
+    }
+}
+
+/// Repeats the command until it reaches `point`. That attempt may fail.
+async fn run_until_struck(command: Command, point: &'static str, strike: fn(Host)) {
+    faults::plant(point, strike);
+    for _ in 0..10 {
+        command.run().await;
+        if !faults::is_planted() {
+            return;
+        }
+    }
+    panic!("{command:?} does not reach {point}");
+}
+
+fn reported_on(side: Side) -> String {
+    format!("a reported expiry on the {side}")
+}
+
+fn suspension_ms() -> u64 {
+    match ESTATE.groups[0].protocol {
+        // The voter has a longer session than the seats, and is still a member afterwards.
+        Protocol::Kip848 => SHORT_HOLD_MS + 10_000,
+        // Parked members also wait for the session of the rebalance trigger.
+        Protocol::Eager | Protocol::Cooperative => SHORT_HOLD_MS + 25_000,
+    }
+}
+
+fn suspend(service: Host) {
+    SUSPENDED_AT.store(now(), Relaxed);
+    world::pause(service, suspension_ms());
+}
+
+/// The sides on which a member received a partition late in the suspension. Only an expiry explains that.
+fn sides_that_resumed(group: &Group) -> BTreeSet<Side> {
+    let suspended_at = SUSPENDED_AT.load(Relaxed);
+    let late = suspended_at + SHORT_HOLD_MS / 2..suspended_at + suspension_ms();
+    let ledger = LEDGER.lock();
+    let resumed = ledger.tenures.iter().filter(|it| it.group == group.name && late.contains(&it.began_at));
+    resumed.map(|tenure| tenure.side).collect()
+}
+
+fn has_alarm(status: &FamilyStatus, group: &Group, side: Side) -> bool {
+    let cluster = if side == Side::Source { &status.source.name } else { &status.target.name };
+    status.alarm_details.iter().any(|alarm| {
+        alarm.kind == AlarmKind::HoldExpired
+            && alarm.subject.group.as_deref() == Some(group.name)
+            && alarm.subject.cluster.as_ref() == Some(cluster)
+            && alarm.redelivered_max.is_some()
+    })
+}
+
+/// Returns the reported bound. At the end of the run, the checker compares the bounds with the ledger.
+async fn await_evidence(subject: &Group, side: Side) -> u64 {
+    let deadline = now() + EVIDENCE_WITHIN_MS;
+    loop {
+        for body in checker::evidence().await {
+            if let Body::FenceLapsed { group, repeated_max, is_on_target, .. } = body
+                && group == subject.name
+                && is_on_target == (side == Side::Target)
+            {
+                return repeated_max;
+            }
+        }
+        assert!(now() < deadline, "the evidence lacks the expiry on the {side}");
+        sleep(5_000).await;
+    }
+}
+
+/// Runs the case in a process of its own. Returns the sides on which an expiry was required and reported.
+fn reported_sides(interrupted: Interrupted, protocol: Protocol, state: &str) -> Vec<Side> {
+    let choices = format!(
+        "{:?},{interrupted:?},{protocol:?},{}:after:journal:{state},Kafka,ShortHolds,Held,Idempotent,Commands,Nothing",
+        Case::HoldsExpire,
+        interrupted.verb()
+    );
+    let run = Runner::new(&choices, "").run(0);
+    assert_eq!(run.violation, None, "TOWPATH_ONLY={choices}\n{}", run.history);
+    BOTH_SIDES.into_iter().filter(|side| run.history.contains(&reported_on(*side))).collect()
+}
+
+#[test]
+fn an_undone_partial_cutover_reports_the_expired_seats_on_both_sides() {
+    assert_eq!(reported_sides(Interrupted::PartialCutover, Protocol::Kip848, "draining"), BOTH_SIDES);
+}
+
+#[test]
+fn the_report_of_an_expiry_survives_a_crash_in_the_next_move() {
+    assert_eq!(
+        reported_sides(Interrupted::PartialCutoverBeforeCrash, Protocol::Kip848, "draining"),
+        BOTH_SIDES
+    );
+}
+
+#[test]
+fn a_rollback_after_its_commit_reports_the_expired_holders_on_both_sides() {
+    assert_eq!(reported_sides(Interrupted::WholeRollback, Protocol::Eager, "committed"), BOTH_SIDES);
+}
+
+#[test]
+fn an_undone_rollback_reports_the_expired_holders_on_both_sides() {
+    assert_eq!(reported_sides(Interrupted::WholeRollback, Protocol::Eager, "draining"), BOTH_SIDES);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn an_expired_hold_is_reported_in_every_state_of_every_move() {
+    for interrupted in MOVES.into_iter().filter(|it| *it != Interrupted::PartialCutoverBeforeCrash) {
+        for state in interrupted.states() {
+            assert!(!reported_sides(interrupted, Protocol::Kip848, state).is_empty());
+            // A Kafka target supports partial cutovers only with seats.
+            if matches!(interrupted, Interrupted::WholeCutover | Interrupted::WholeRollback) {
+                assert!(!reported_sides(interrupted, Protocol::Eager, state).is_empty());
+            }
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! An operator who knows only the status. The operator applies the fix of each alarm, and otherwise takes the
+//! next step. Only kinds, subjects and commands decide.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use towpath_api::{FamilyStatus, NextStep, OperationView, exit};
+use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending, FixAction, FixCommand};
+use towpath_plans::gates::Risk;
+
+use crate::commands::{Command, Failure, explain, producers_side, run_fix};
+use crate::deployments::Deployments;
+use crate::estate::{ESTATE, FAMILY};
+use crate::faults;
+use crate::history::{cover, note};
+use crate::operator::{RECOVERY_MS, has_finished, has_moved, record_of, until};
+use crate::world::{now, sleep};
+
+/// The coverage of an applied fix. The kind of its alarm follows.
+pub const FIX_OF: &str = "fix of ";
+
+/// After a fault or an action, the status is outdated until the groups have been polled again.
+const SETTLE_MS: u64 = 7_000;
+/// A fix must end its alarm within this time, which exceeds every session.
+const EFFECT_MS: u64 = 60_000;
+
+/// Where the fixes must lead. No alarm may be left there, except one that ends with time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// All groups and the producers are on the target.
+    Moved,
+    Completed,
+    Cancelled,
+}
+
+/// What a person does outside Towpath, before the command of the fix if it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Model {
+    /// A fix without a command only asks to remove a fault, and the fault has ended.
+    Nothing,
+    /// The cluster has returned. The command is only for a cluster that is lost permanently.
+    AwaitCluster,
+    /// The alarm ends with time.
+    AwaitExpiry,
+    StartMembers,
+    StopHeldMembers,
+    RedeployProducer,
+    EndTransaction,
+}
+
+/// `None`: nothing in the simulation causes this alarm, so it is false.
+fn model_of(alarm: &Alarm) -> Option<Model> {
+    use AlarmKind::*;
+    let action = alarm.fix.command.as_ref().map(|command| command.action);
+    match alarm.kind {
+        ClusterUnreachable => Some(Model::AwaitCluster),
+        RejectedWrites | WritesRetried | OppositeMirrors => Some(Model::AwaitExpiry),
+        GroupWithoutMembers => Some(Model::StartMembers),
+        OpenTransaction => Some(Model::EndTransaction),
+        MirrorHalted if action == Some(FixAction::Cancel) => Some(Model::StopHeldMembers),
+        DirectWrites if action == Some(FixAction::CopyDirectWrites) => Some(Model::RedeployProducer),
+        StoreUnavailable
+        | GroupStopped
+        | ForeignHolder
+        | MoveStuck
+        | GroupRecovery
+        | RouteMismatch
+        | RivalService
+        | DirectWrites
+        | PaddingFailed
+        | Starvation
+        | StarvationUnknown
+        | HoldExpired
+        | ConsumedWhileInactive
+        | MigrationPaused
+        | ForeignFence
+        | Forwarding
+        | MirrorBehind
+        | OffsetSync
+        | OffsetUntranslatable
+        | TopicSync
+        | KeyOrderUnchecked
+        | EvidenceUnwritten => Some(Model::Nothing),
+        // No record is lost or changed, and no record has a key.
+        MirrorHalted | TopicRecreated | Differences | DirectWritesLost | MovesHalted | KeysUncertain
+        | KeysReordered => None,
+        // The clusters have no security.
+        LoginRejected | MirrorDenied | MissingPermission | AccessRemoved | AccessNotCopied | DeniedLookup
+        | PaddingDenied => None,
+        // Every client is in the plan, subscribes, and runs once.
+        JobOnInactiveSide
+        | UnlinkedClients
+        | UnplannedGroups
+        | DuplicateProducer
+        | ForeignMember
+        | GroupTopicsMissing
+        | UnsupportedGroup
+        | OutdatedClient
+        | TransactionalIdExpiry
+        | UnmirroredTopic
+        | TargetOnlyChangelog
+        | OtherReplicator => None,
+        // Configs and addresses keep their defaults, and the estate is small.
+        FillingFailed | OffsetsDiffer | RetentionChanged | ShortDeleteRetention | EarlyNameSwitch
+        | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
+        // The plan has no connectors, schemas or tables.
+        ConnectorFailed | ConnectorOnBothSides | ConnectorMove | ConnectUnreachable | SchemasUnresolved
+        | SchemaCopy | SchemaLate | TableDiffers | TableErasureOverdue | TableJobFailed | TableMask
+        | TableLeftBehind | TableRecords => None,
+    }
+}
+
+/// Fails if a command is rejected, if a fix does not end its alarm, or if the fixes go in a circle. Each further
+/// fault gives the operator a new start.
+pub async fn follow(deployments: &mut Deployments, goal: Goal) {
+    let mut attempt = Attempt::new();
+    loop {
+        let status = until("the faults do not end", |_| true).await;
+        if attempt.has_met_fault() {
+            attempt = Attempt::new();
+        }
+        let alarms: Vec<&Alarm> =
+            status.alarm_details.iter().filter(|alarm| model_of(alarm) != Some(Model::AwaitExpiry)).collect();
+        if alarms.is_empty() && goal.is_reached(&status) {
+            return;
+        }
+        let Some(next) = &status.next else {
+            panic!("the family is {} instead of {goal:?}", status.link.state)
+        };
+        attempt.observe(&status.alarm_details);
+        assert!(
+            now() < attempt.deadline(),
+            "the fixes do not lead to {goal:?}; last failure: {:?}; {}",
+            attempt.last_failure,
+            explain(&status)
+        );
+        if now() >= attempt.settled_at {
+            if alarms.is_empty() {
+                attempt.take_next_step(deployments, next, &status).await;
+            } else {
+                attempt.apply_first_fix(deployments, &alarms, &status).await;
+            }
+        }
+        sleep(1_000).await;
+    }
+}
+
+impl Goal {
+    fn is_reached(self, status: &FamilyStatus) -> bool {
+        match self {
+            Goal::Moved => has_finished(status),
+            Goal::Completed => status.link.state == "completed",
+            Goal::Cancelled => status.link.state == "cancelled",
+        }
+    }
+}
+
+/// What the operator has done since the last fault.
+struct Attempt {
+    began_at: u64,
+    last_fault_end: u64,
+    /// The operator does nothing before this time.
+    settled_at: u64,
+    /// How long the alarms that end with time can stop the migration.
+    expiry_ms: u64,
+    applied: BTreeMap<AlarmKey, Applied>,
+    /// The commands of the next steps that have succeeded.
+    steps_taken: BTreeSet<String>,
+    last_failure: Option<String>,
+}
+
+struct Applied {
+    at: u64,
+    has_alarm_ended: bool,
+}
+
+impl Attempt {
+    fn new() -> Attempt {
+        Attempt {
+            began_at: now(),
+            last_fault_end: faults::last_end(),
+            settled_at: faults::last_end() + SETTLE_MS,
+            expiry_ms: 0,
+            applied: BTreeMap::new(),
+            steps_taken: BTreeSet::new(),
+            last_failure: None,
+        }
+    }
+
+    fn has_met_fault(&self) -> bool {
+        faults::last_end() != self.last_fault_end
+    }
+
+    /// A quiet period is twice the longest interval between the writes of the run so far.
+    fn deadline(&self) -> u64 {
+        let quiet_period_max_ms = 2 * self.began_at;
+        self.began_at + RECOVERY_MS + quiet_period_max_ms + self.expiry_ms
+    }
+
+    fn observe(&mut self, alarms: &[Alarm]) {
+        for alarm in alarms {
+            self.expiry_ms = self.expiry_ms.max(alarm.kind.lasts_ms());
+        }
+        for (key, applied) in &mut self.applied {
+            applied.has_alarm_ended |= !alarms.iter().any(|alarm| alarm.key() == *key);
+        }
+    }
+
+    async fn apply_first_fix(
+        &mut self,
+        deployments: &mut Deployments,
+        alarms: &[&Alarm],
+        status: &FamilyStatus,
+    ) {
+        for alarm in alarms {
+            let kind = alarm.kind;
+            if let Some(applied) = self.applied.get(&alarm.key()) {
+                let applied_at = applied.at;
+                if !applied.has_alarm_ended {
+                    assert!(
+                        now() < applied_at + EFFECT_MS,
+                        "the fix at {applied_at} ms does not end {kind:?}; {}",
+                        explain(status)
+                    );
+                    return;
+                }
+                // The service may find another event of the past only after the acknowledgement.
+                assert!(
+                    kind.spec().ending == Ending::Acknowledged,
+                    "a circle: {kind:?} has returned after its fix at {applied_at} ms; {}",
+                    explain(status)
+                );
+            }
+            let Some(model) = model_of(alarm) else {
+                panic!("the operator has no model for {kind:?}; {}", explain(status))
+            };
+            let only_waits =
+                model == Model::AwaitCluster || (model == Model::Nothing && alarm.fix.command.is_none());
+            if !only_waits {
+                return self.apply(deployments, alarm, model, status).await;
+            }
+        }
+    }
+
+    async fn apply(
+        &mut self,
+        deployments: &mut Deployments,
+        alarm: &Alarm,
+        model: Model,
+        status: &FamilyStatus,
+    ) {
+        note(format_args!("applies the fix of {:?}: {}", alarm.kind, alarm.fix));
+        match model {
+            Model::Nothing | Model::AwaitCluster | Model::AwaitExpiry => {}
+            Model::StartMembers => {
+                for group in &ESTATE.groups {
+                    if alarm.subject.group.as_deref() == Some(group.name) {
+                        let side =
+                            if has_moved(record_of(status, group)) { Side::Target } else { Side::Source };
+                        deployments.start_group(group, side).await;
+                    }
+                }
+            }
+            Model::StopHeldMembers => deployments.stop_groups(Side::Target).await,
+            Model::RedeployProducer => deployments.deploy_producer(producers_side(status)).await,
+            Model::EndTransaction => deployments.abort_abandoned_transaction().await,
+        }
+        self.settled_at = now() + SETTLE_MS;
+        if let Some(command) = &alarm.fix.command {
+            let result = run_fix(command.clone()).await;
+            let what = format!("`{command}`, the fix of {:?}", alarm.kind);
+            // An alarm must not send the operator to a gate that fails.
+            if !self.has_succeeded(result, &[exit::GATE_INCONCLUSIVE], &what, status) {
+                return;
+            }
+        }
+        self.applied.insert(alarm.key(), Applied { at: now(), has_alarm_ended: false });
+        cover(format_args!("{FIX_OF}{:?}", alarm.kind));
+    }
+
+    async fn take_next_step(
+        &mut self,
+        deployments: &mut Deployments,
+        next: &NextStep,
+        status: &FamilyStatus,
+    ) {
+        for group in &ESTATE.groups {
+            let is_awaited = next.waiting_for.iter().any(|wait| wait.group.as_deref() == Some(group.name));
+            if is_awaited && !deployments.has_all_members(group, Side::Target) {
+                deployments.start_group(group, Side::Target).await;
+                self.settled_at = now() + SETTLE_MS;
+                return;
+            }
+        }
+        if has_finished(status) {
+            deployments.stop_groups(Side::Source).await;
+        }
+        let line = &next.command;
+        if *line == format!("towpath status {FAMILY} --watch") {
+            return;
+        }
+        assert!(
+            !self.steps_taken.contains(line),
+            "a circle: `{line}` is the next step again; {}",
+            explain(status)
+        );
+        let result = if *line == format!("towpath migrate {FAMILY}") {
+            Command::Migrate.try_run().await
+        } else {
+            run_fix(command_of(line)).await
+        };
+        // The status lists no gates before a command has been given, so the operator may come too early.
+        let blocked = [exit::GATE_FAILED, exit::GATE_INCONCLUSIVE];
+        if self.has_succeeded(result, &blocked, &format!("`{line}`, the next step"), status) {
+            self.steps_taken.insert(line.clone());
+        }
+    }
+
+    /// Only a new fault or one of the `retried` exit codes excuses a failure.
+    fn has_succeeded(
+        &mut self,
+        result: Result<OperationView, Failure>,
+        retried: &[u8],
+        what: &str,
+        status: &FamilyStatus,
+    ) -> bool {
+        self.settled_at = now() + SETTLE_MS;
+        let Err(Failure { exit_code, problem }) = result else { return true };
+        let failure = format!("{what}, has failed with the exit code {exit_code:?}: {problem}");
+        let is_excused = self.has_met_fault() || exit_code.is_some_and(|code| retried.contains(&code));
+        assert!(is_excused, "{failure}; before the command, {}", explain(status));
+        self.last_failure = Some(failure);
+        false
+    }
+}
+
+/// The command that the CLI would run for this command line.
+fn command_of(line: &str) -> FixCommand {
+    if line == format!("towpath complete {FAMILY} --dry-run") {
+        // The clusters have no ACLs, so the operator has stopped the clients on the source instead.
+        return FixAction::Complete.of(FAMILY).accepting(Risk::NoStop);
+    }
+    let mut known = vec![
+        FixAction::Resume.of(FAMILY),
+        FixAction::ResumeMigration.of(FAMILY),
+        FixAction::CutoverProducers.of(FAMILY),
+    ];
+    known.extend(ESTATE.groups.iter().map(|group| FixAction::Cutover.of(FAMILY).for_group(group.name)));
+    let mut commands: BTreeMap<String, FixCommand> =
+        known.into_iter().map(|command| (command.to_string(), command)).collect();
+    commands.remove(line).unwrap_or_else(|| panic!("the operator has no model for the next step `{line}`"))
+}
