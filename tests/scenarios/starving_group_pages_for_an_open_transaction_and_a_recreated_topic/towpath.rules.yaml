@@ -1,0 +1,1 @@
+../../../dashboards/prometheus/towpath.rules.yaml
