@@ -30,11 +30,11 @@ impl Running {
         raised.extend(self.connectors.alarms());
         raised.extend(self.movers.values().flat_map(|mover| mover.alarms()));
         raised.extend(self.starvation.alarms());
+        self.alarm_starts.lock().stamp(&mut raised, link.env.now_ms());
         let mut alarms = arrange(raised);
         for alarm in alarms.iter_mut().filter(|alarm| alarm.kind.spec().ending == Ending::Acknowledged) {
             alarm.fix = self.with_acknowledgement(&alarm.fix);
         }
-        self.alarm_starts.lock().stamp(&mut alarms, link.env.now_ms());
         alarms
     }
 

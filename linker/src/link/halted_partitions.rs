@@ -132,7 +132,11 @@ fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) 
             if kind == HaltKind::CopyDamaged {
                 steps
             } else {
-                format!("copy the records that only the target still has, if you need them; then {steps}")
+                format!(
+                    "check the groups' committed offsets of {topic} on the source with kafka-consumer-groups.sh, and reset \
+                     those that refer to the former records, because they would skip the new ones; copy the records that \
+                     only the target still has, if you need them; then {steps}"
+                )
             }
         }),
         Phase::ClientsMoved { has_own_group: true, .. } if kind == HaltKind::CopyDamaged => {
@@ -186,6 +190,12 @@ mod tests {
         for kind in [HaltKind::TopicDeleted, HaltKind::TopicRecreated, HaltKind::Truncated] {
             assert_eq!(command(kind), None, "{kind:?}");
         }
+    }
+
+    #[test]
+    fn the_fix_still_resets_the_offsets_after_the_groups_have_returned() {
+        let fix = fix_that_ends_link("views", "views", HaltKind::TopicRecreated, &Phase::AllOnSource);
+        assert!(fix.text.contains("kafka-consumer-groups.sh, and reset"), "{fix}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use towpath_linker_base::files;
+use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::{Alarm, AlarmKind, arrange};
 
 use super::Service;
@@ -52,7 +52,13 @@ impl Service {
         self.tasks.spawn(async move {
             let (env, stop) = (&service.env, service.tasks.stop());
             while stop.run_until_cancelled(env.sleep(EXPORT_INTERVAL)).await.is_some() {
-                service.alarm_gauge.observe(&service.alarms(files::alarm(env.now_ms())));
+                let mut alarms = service.alarms(files::alarm(env.now_ms()));
+                // A family that an outage keeps from starting has no gauge of its own.
+                let starting = service.starting();
+                let mut outages = service.outages();
+                outages.retain(|outage| outage.families.iter().any(|it| starting.contains_key(&it.family)));
+                alarms.extend(outages.iter().map(outage::alarm));
+                service.alarm_gauge.observe(&alarms);
             }
             service.alarm_gauge.observe(&[]);
         });

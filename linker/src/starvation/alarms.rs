@@ -47,6 +47,17 @@ pub(super) fn findings(check: &FamilyCheck<'_>, now: Duration) -> Findings {
         let cause = format!("it is unknown whether the groups can receive all records: {}", unknown.cause);
         findings.alarms.push(Alarm::new(AlarmKind::StarvationUnknown, cause, unknown.fix.as_str()));
     }
+    if let Some((id, _)) =
+        check.history.backlogs.iter().find(|(id, watched)| check.has_unknown_age(id, watched))
+    {
+        let cause = format!(
+            "it is unknown for how long groups have lacked records of {}, because those were already missing when \
+             the family started",
+            id.partition.topic
+        );
+        let fix = "resume the mirror if it is paused, or let the producer end its open transaction";
+        findings.alarms.push(Alarm::new(AlarmKind::StarvationUnknown, cause, fix).named("restart"));
+    }
     findings
 }
 

@@ -32,6 +32,8 @@ pub(super) struct History {
     pub recreated_topics: BTreeSet<String>,
     /// Since when every check has been incomplete, on the monotonic clock.
     pub unknown_since: Option<Duration>,
+    /// When the first complete check received its offsets, and when the latest check requested them.
+    observed: Option<Range<Duration>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -201,6 +203,12 @@ impl<'a> FamilyCheck<'a> {
         self.owners = owners;
         self.record_stopped_groups(clusters, time);
 
+        match &mut self.history.observed {
+            Some(observed) => observed.end = time.requested,
+            None if self.unknown.is_none() => self.history.observed = Some(time.received..time.received),
+            None => {}
+        }
+
         // An outage has its own alarm, which the next check may outlast by seconds.
         let watch = self.watch;
         let had_outage =
@@ -335,6 +343,21 @@ impl<'a> FamilyCheck<'a> {
             }
         }
         starving
+    }
+
+    /// Whether a group lacks records that nothing copies, and whose age is unknown because they were already
+    /// missing when the family started. The group may have been starving before that restart.
+    pub(super) fn has_unknown_age(&self, id: &BacklogId, watched: &WatchedBacklog) -> bool {
+        let Some(observed) = &self.history.observed else { return false };
+        let is_paused = self.owner(&id.partition.topic).is_some_and(|owner| owner.link.is_paused());
+        let is_blocked = watched.transaction.as_ref().is_some_and(|transaction| transaction.is_lasting);
+        let age = watched.backlog.age();
+        let is_lacking =
+            |group: &WatchedGroup| age < group.limit && group.needs(&id.partition, id.side.other());
+        (is_paused || is_blocked)
+            && !observed.is_empty()
+            && age >= observed.end - observed.start
+            && self.history.groups.values().any(is_lacking)
     }
 
     /// For how long an ordinary transaction may be open in the backlog's log. Applications such as Flink commit

@@ -3,18 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::kinds::OUTAGES;
 use super::{Alarm, AlarmKey, AlarmKind, Severity, Starvation};
 
 /// Drops repeated alarms and mere consequences, adds each starvation to the alarm that explains it, and sorts
-/// the result.
+/// the result. An outage explains no alarm that began before it, so a failed observation ends none.
 pub fn arrange(raised: Vec<Alarm>) -> Vec<Alarm> {
     let mut topics_by_kind: BTreeMap<AlarmKind, BTreeSet<Option<String>>> = BTreeMap::new();
+    let outages = raised.iter().filter(|alarm| OUTAGES.contains(&alarm.kind));
+    let outage_since_ms = outages.map(|alarm| alarm.since_ms).min().unwrap_or(i64::MAX);
+    let is_later_outage =
+        |kind: AlarmKind, alarm: &Alarm| OUTAGES.contains(&kind) && alarm.since_ms < outage_since_ms;
     for alarm in &raised {
         topics_by_kind.entry(alarm.kind).or_default().insert(alarm.subject.topic.clone());
     }
     let is_consequence = |alarm: &Alarm| {
         let topic = &alarm.subject.topic;
-        let mut causes = alarm.kind.spec().follows_from.iter().filter_map(|kind| topics_by_kind.get(kind));
+        let kinds = alarm.kind.spec().follows_from.iter().filter(|kind| !is_later_outage(**kind, alarm));
+        let mut causes = kinds.filter_map(|kind| topics_by_kind.get(kind));
         causes.any(|topics| topic.is_none() || topics.contains(&None) || topics.contains(topic))
     };
     let mut alarms: BTreeMap<AlarmKey, Alarm> = BTreeMap::new();
@@ -29,7 +35,9 @@ pub fn arrange(raised: Vec<Alarm>) -> Vec<Alarm> {
     for mut symptom in symptoms {
         let Some(starvation) = symptom.starvation.take() else { continue };
         // The keys are in the order of the table, which lists the more fundamental causes first.
-        let mut causes = alarms.values().filter(|alarm| explains(alarm, &starvation));
+        let mut causes = alarms
+            .values()
+            .filter(|alarm| explains(alarm, &starvation) && !is_later_outage(alarm.kind, &symptom));
         // A named symptom knows its own cause, which is more likely than a warning about the whole family.
         let cause = causes.find(|alarm| symptom.subject.name.is_none() || !is_general_warning(alarm));
         let key = cause.unwrap_or(&symptom).key();

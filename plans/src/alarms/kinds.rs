@@ -71,7 +71,7 @@ pub struct KindSpec {
 }
 
 const MINUTE_MS: u64 = 60_000;
-const OUTAGES: &[AlarmKind] = &[AlarmKind::ClusterUnreachable, AlarmKind::LoginRejected];
+pub(super) const OUTAGES: &[AlarmKind] = &[AlarmKind::ClusterUnreachable, AlarmKind::LoginRejected];
 const MIRROR_STOPS: &[AlarmKind] =
     &[AlarmKind::ClusterUnreachable, AlarmKind::LoginRejected, AlarmKind::MirrorHalted];
 

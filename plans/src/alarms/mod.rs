@@ -221,12 +221,12 @@ impl fmt::Display for Starvation {
         let (named, others) = self.groups.split_at(self.groups.len().min(GROUPS_NAMED_MAX));
         let records = format_count(self.records, "record");
         match (named, others.len()) {
-            ([group], _) => write!(f, "group {group} cannot receive {records}")?,
+            ([group], _) => write!(f, "group {group} cannot receive up to {records}")?,
             (_, 0) => write!(f, "groups {} cannot receive up to {records}", named.join(", "))?,
             (_, more) => {
                 write!(f, "groups {} and {more} more cannot receive up to {records}", named.join(", "))?
             }
         }
-        write!(f, ", the oldest for {}", format_rounded(self.age_ms))
+        write!(f, ", the oldest for at least {}", format_rounded(self.age_ms))
     }
 }

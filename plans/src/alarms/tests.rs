@@ -87,6 +87,16 @@ fn an_outage_hides_its_consequences() {
 }
 
 #[test]
+fn an_outage_ends_no_alarm_that_began_before_it() {
+    let paused = starving("ranker", "views", 7, 90_000).named("paused").since(1_000);
+    let earlier = alarm(AlarmKind::OffsetSync).since(1_000);
+    let outage = alarm(AlarmKind::ClusterUnreachable).since(2_000);
+    let later = alarm(AlarmKind::StarvationUnknown).since(3_000);
+    let arranged = arrange(vec![paused.clone(), earlier.clone(), outage.clone(), later]);
+    assert_eq!(arranged, [outage, paused, earlier]);
+}
+
+#[test]
 fn starving_groups_and_their_cause_are_one_critical_alarm() {
     let arranged = arrange(vec![
         starving("ranker", "views", 993, 104_000),
@@ -98,7 +108,7 @@ fn starving_groups_and_their_cause_are_one_critical_alarm() {
     assert_eq!(
         arranged[0].to_string(),
         format!(
-            "groups features, ranker cannot receive up to 993 records, the oldest for {}: a cause; fix: a fix",
+            "groups features, ranker cannot receive up to 993 records, the oldest for at least {}: a cause; fix: a fix",
             format_rounded(104_000)
         )
     );

@@ -39,7 +39,7 @@ struct Estate {
     source: Cluster,
     target: Cluster,
     service: Arc<Service>,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Estate {
@@ -49,7 +49,7 @@ impl Estate {
         let target = Cluster::start(&folder.path().join("target"), kind == Target::Kafka).await;
         let address = |cluster: &Cluster| json!({ "bootstrap": cluster.address });
         let service = serve(folder.path(), address(&source), address(&target)).await;
-        Estate { source, target, service, _folder: folder }
+        Estate { source, target, service, folder }
     }
 
     /// See [`link`]. The group `ranker` has moved.
@@ -236,11 +236,30 @@ async fn a_cluster_that_cannot_be_observed_is_unknown_and_ends_no_starvation() {
     estate.source.rules.lock().hides_offsets = true;
     raised(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
     assert_ranker_lacks(&raised(&estate.service, starves).await, 7);
-    let Estate { source, target, service, _folder } = estate;
+    let Estate { source, target, service, folder: _folder } = estate;
     source.stop().await;
-    assert_ranker_lacks(&raised(&service, |alarm| alarm.kind == AlarmKind::ClusterUnreachable).await, 7);
+    let outage = raised(&service, |alarm| alarm.kind == AlarmKind::ClusterUnreachable).await;
+    assert_eq!(outage.starvation, None, "the pause began earlier");
+    assert_ranker_lacks(&raised(&service, |alarm| alarm.kind == AlarmKind::Starvation).await, 7);
     service.close().await;
     target.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restart_the_age_of_waiting_records_is_unknown_until_it_reaches_the_limit() {
+    let mut estate = Estate::with_moved_group(Target::Bundled).await;
+    estate.pause().await;
+    produce(&estate.source.client, &partition("views"), 7).await.unwrap();
+    estate.service.close().await;
+    drop(estate.service);
+    let config = ServiceConfig::read(&estate.folder.path().join("service.yaml")).unwrap();
+    estate.service = Service::open(config, Env::real(), prometheus::Registry::new()).await.unwrap();
+    let running = wait::until("the family", LIMIT, async || Ok(estate.service.family(FAMILY).ok()));
+    running.await.unwrap();
+    raised(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
+    assert_ranker_lacks(&raised(&estate.service, starves).await, 7);
+    ended(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
+    estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

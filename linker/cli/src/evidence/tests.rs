@@ -453,7 +453,7 @@ fn an_alarm_has_one_row_with_its_effect_and_limits_the_verdict_only_until_it_end
     assert_eq!(ended.verdict.tone, Tone::Good);
     let expected = [
         "critical (open_transaction), ended after 2 min: till is still open; effect: group ranker cannot \
-         receive 993 records, the oldest for 1 min 44 s",
+         receive up to 993 records, the oldest for at least 1 min 44 s",
         "warning (access_not_copied), ended after 2 min: an ACL is missing",
     ];
     assert_eq!(rows(&ended), expected);
@@ -482,7 +482,7 @@ fn an_event_with_its_own_entry_gets_no_second_row_from_its_alarm() {
     }
     let report = pen.report_after(9);
     let [halt, _, without_entry] = rows(&report)[..] else { panic!("{:?}", report.alarms) };
-    assert!(halt.contains("re-created") && halt.contains("cannot receive 993 records"), "{halt}");
+    assert!(halt.contains("re-created") && halt.contains("cannot receive up to 993 records"), "{halt}");
     assert!(without_entry.contains("audit: expired"), "{without_entry}");
 }
 
