@@ -41,6 +41,7 @@ use super::{FAMILY, LIMIT, request};
 
 const TOPIC: &str = "views";
 const GROUP: &str = "ranker";
+const TOPIC_CHECK_MS: u64 = 1_000;
 
 fn partition() -> TopicPartition {
     TopicPartition::new(TOPIC, 0)
@@ -57,11 +58,15 @@ struct Estate {
 impl Estate {
     /// The source has a topic of one partition with these configs.
     async fn start(configs: &[(&str, &str)]) -> Estate {
+        Estate::checking_topics_every(TOPIC_CHECK_MS, configs).await
+    }
+
+    async fn checking_topics_every(topic_check_ms: u64, configs: &[(&str, &str)]) -> Estate {
         let folder = tempfile::tempdir().unwrap();
         let source = Cluster::start(&folder.path().join("source"), false).await;
         let target = Cluster::start(&folder.path().join("target"), true).await;
         create_topic(&source.client, topic(configs)).await.unwrap();
-        let service = serve(&folder, &source, &target).await;
+        let service = serve_checking(&folder, &source, &target, topic_check_ms).await;
         Estate { source, target, service, folder }
     }
 
@@ -167,10 +172,19 @@ fn topic(configs: &[(&str, &str)]) -> NewTopic {
 }
 
 async fn serve(folder: &tempfile::TempDir, source: &Cluster, target: &Cluster) -> Arc<Service> {
+    serve_checking(folder, source, target, TOPIC_CHECK_MS).await
+}
+
+async fn serve_checking(
+    folder: &tempfile::TempDir,
+    source: &Cluster,
+    target: &Cluster,
+    topic_check_ms: u64,
+) -> Arc<Service> {
     let text = format!(
         "clusters:\n  legacy: {{ bootstrap: \"{}\" }}\n  cluster: {{ bootstrap: \"{}\" }}\n\
          store: \"file://{2}/journal\"\ndata: \"{2}/linker\"\n\
-         limits: {{ fetch_wait_ms: 100, topic_check_ms: 1000 }}\n",
+         limits: {{ fetch_wait_ms: 100, topic_check_ms: {topic_check_ms} }}\n",
         source.address,
         target.address,
         folder.path().display(),

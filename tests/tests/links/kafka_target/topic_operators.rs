@@ -15,9 +15,10 @@ use super::{Estate, FAMILY, TOPIC, assert_done, assert_fails_with, partition, re
 
 const RETENTION: &str = "retention.ms";
 
-/// The source keeps its records for ever, and the producers have moved.
+/// The source keeps its records for ever, and the producers have moved. A periodic check would revert the
+/// configs that a test sets, so the tests run their own checks.
 async fn cut_over() -> Estate {
-    let estate = Estate::start(&[(RETENTION, "-1")]).await;
+    let estate = Estate::checking_topics_every(60_000, &[(RETENTION, "-1")]).await;
     produce(&estate.source.client, &partition(), 10).await.unwrap();
     estate.link().await;
     estate.mirrored(Side::Source, 10).await;
