@@ -266,7 +266,8 @@ impl RolloutWatch {
                 format!("if its consumers were redeployed to {to}, run {command}")
             }),
         };
-        Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name))
+        // A group that stops again soon after its move waits on the other cluster, which is another alarm.
+        Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name).of_cluster(to))
     }
 
     /// The command that moves the group.
