@@ -15,7 +15,7 @@ use crate::moves::batching::FamilyGroups;
 pub struct GroupJournal {
     family: Arc<FamilyGroups>,
     group: String,
-    /// Stands in for the record of a group that is not in the journal.
+    /// The default record, for a group that is not in the journal.
     unmoved: Arc<GroupMove>,
     /// Cancels the retries of a write when the group's task stops.
     stop: CancellationToken,
