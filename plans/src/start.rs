@@ -8,11 +8,16 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
+use crate::Plan;
 use crate::evidence::format_utc;
+use crate::gates::is_internal_topic;
 use crate::model::{format_duration, parse_duration};
+use crate::topics::holds_state;
 
 /// How long before the lowest committed offset `start: needed` begins.
 pub const NEEDED_MARGIN_MS: i64 = 3_600_000;
+/// Five years. Debezium and others set a huge `retention.ms` instead of -1.
+const UNLIMITED_RETENTION_MS: u64 = 5 * 365 * 86_400_000;
 
 /// Where a new link begins in each partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,10 +60,49 @@ impl fmt::Display for Start {
     }
 }
 
-/// Whether Kafka Streams, Faust or Quix Streams would restore state from a topic with this name, even if it
-/// is not compacted.
-pub fn is_changelog(topic: &str) -> bool {
-    topic.ends_with("-changelog") || topic.starts_with("changelog__")
+/// Why `start` does not apply to a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopiedWhole {
+    /// An application restores its state from the topic.
+    State,
+    /// The topic's owner keeps every record, so an unknown reader may need the first one.
+    UnlimitedRetention,
+}
+
+/// What decides whether `start` may omit a topic's old records.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicHistory<'a> {
+    pub name: &'a str,
+    pub is_compacted: bool,
+    /// `None` if there is no limit, or if it is unknown.
+    pub retention_ms: Option<u64>,
+    pub retention_bytes: Option<u64>,
+}
+
+impl TopicHistory<'_> {
+    /// The reason that applies unless a plan says more.
+    pub fn copied_whole(&self) -> Option<CopiedWhole> {
+        let is_unlimited = self.retention_ms.is_none_or(|ms| ms >= UNLIMITED_RETENTION_MS);
+        if self.is_compacted || holds_state(self.name) {
+            Some(CopiedWhole::State)
+        } else if is_unlimited && self.retention_bytes.is_none() {
+            Some(CopiedWhole::UnlimitedRetention)
+        } else {
+            None
+        }
+    }
+
+    /// `omit_history_of` overrules only the retention.
+    pub fn copied_whole_by(&self, plan: &Plan) -> Option<CopiedWhole> {
+        if plan.groups.iter().any(|group| is_internal_topic(&group.name, self.name)) {
+            return Some(CopiedWhole::State);
+        }
+        let is_listed = plan.omit_history_of.iter().any(|topic| topic == self.name);
+        match self.copied_whole() {
+            Some(CopiedWhole::UnlimitedRetention) if is_listed => None,
+            reason => reason,
+        }
+    }
 }
 
 /// The records of one topic that precede the link's start.
@@ -130,7 +174,7 @@ impl Omitted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Plan, PlanError};
+    use crate::PlanError;
 
     fn plan(key: &str) -> Result<Plan, PlanError> {
         Plan::from_yaml("plan", &format!("family: f\nsource: a\ntarget: b\ntopics: [t]\ngroups: [g]\n{key}"))
@@ -150,6 +194,33 @@ mod tests {
             let read = plan(&format!("start: {text}")).unwrap();
             assert_eq!((read.start, start.to_string().parse()), (start, Ok(start)));
             assert_ne!(read.hash(), without.hash());
+        }
+    }
+
+    #[test]
+    fn state_is_never_cut_and_unlimited_retention_only_on_request() {
+        let reason = |name: &str, retention_ms: Option<u64>, key: &str| {
+            let history = TopicHistory { name, is_compacted: false, retention_ms, retention_bytes: None };
+            history.copied_whole_by(&plan(key).unwrap())
+        };
+        let day = Some(86_400_000);
+        for name in [
+            "schema-history.shop",
+            "dbhistory.shop",
+            "app-counts-changelog",
+            "g-by-key-repartition",
+            "_schemas",
+            "kafkasql-journal",
+            "connect-offsets",
+            "_confluent-ksql-a__command_topic",
+        ] {
+            let listed = format!("omit_history_of: [{name}]");
+            assert_eq!(reason(name, day, &listed), Some(CopiedWhole::State), "{name}");
+        }
+        assert_eq!(reason("order-history", day, ""), None);
+        for unlimited in [None, Some(i64::MAX.unsigned_abs())] {
+            assert_eq!(reason("t", unlimited, "omit_history_of: [u]"), Some(CopiedWhole::UnlimitedRetention));
+            assert_eq!(reason("t", unlimited, "omit_history_of: [t]"), None);
         }
     }
 

@@ -23,12 +23,13 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::Bottleneck;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
-use towpath_wire::client::{Capability, ClientError, Connection, FetchConnections, To, TopicPartition};
+use towpath_wire::client::{
+    Capability, ClientError, Connection, FetchConnections, FetchSize, To, TopicPartition,
+};
 
 use crate::backlog::Backlog;
 use crate::batches::CompleteBatches;
 use crate::chunk::Chunk;
-use crate::fetch_window::{FetchWindow, TAIL_BYTES};
 use crate::follower_turns::{FollowerTurns, POLL_INTERVAL};
 use crate::followers::{Followers, Spliced};
 use crate::pace::{Pace, rest};
@@ -41,6 +42,12 @@ use crate::{Mirror, Placed, truncation};
 const FETCH_BY_TOPIC_ID: i16 = 13;
 /// Highest Fetch version whose partitions carry everything read here and nothing more.
 const FETCH_VERSION_MAX: i16 = 16;
+/// The size of a fetch from a near broker. A larger one would only need more memory.
+const USUAL_BYTES: usize = 8 << 20;
+const USUAL_PARTITION_BYTES: usize = 2 << 20;
+/// The limit of a partition that was read to its end. It is below a backlog's, so that a split fetch spreads
+/// the backlogs evenly.
+const TAIL_BYTES: usize = USUAL_PARTITION_BYTES - 1;
 /// The backoff when none of the broker's partitions can be fetched.
 const NOTHING_TO_READ: Duration = Duration::from_millis(50);
 /// The connection counts as dead if a response takes this much longer than the long poll.
@@ -116,7 +123,7 @@ struct Requested {
 /// The connections to the broker, and what was learned on them. An error discards all of it.
 struct Connected {
     connections: FetchConnections,
-    window: FetchWindow,
+    size: FetchSize,
     follower_turns: FollowerTurns,
 }
 
@@ -160,7 +167,7 @@ impl Fetcher<'_> {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let mut connected = Connected {
             connections: FetchConnections::new(connection.clone()),
-            window: FetchWindow::default(),
+            size: FetchSize::new(USUAL_BYTES, mirror.limits.fetch_bytes_max),
             follower_turns: FollowerTurns::default(),
         };
         self.session.restart();
@@ -189,8 +196,9 @@ impl Fetcher<'_> {
             };
             delays.reset();
             self.common_fetches.fetched(requested[0].at.alone, fetch.bytes);
-            if fetch.has_backlog && connection.is_distant() {
-                connected.window.adapt(fetch.bytes, fetch.latency, connection.round_trip());
+            connected.size.adapt_to_quota(fetch.bytes, !fetch.throttled.is_zero());
+            if fetch.has_backlog {
+                connected.size.adapt_to_distance(fetch.bytes, fetch.latency, connection.round_trip());
             }
             if let Some(limit) = deferred_by {
                 self.note_deferral(limit, chosen_at);
@@ -249,7 +257,7 @@ impl Fetcher<'_> {
         let mut single = (requested[0].at.alone || parts > 1 || may_redirect).then(Session::single);
         let session = single.as_mut().unwrap_or(&mut self.session);
         let started = mirror.env.elapsed();
-        let request = request(mirror, connections.main(), session, version, requested, connected.window)
+        let request = request(mirror, connections.main(), session, version, requested, connected.size)
             .with_max_wait_ms(poll_time.as_millis() as i32);
         let leader = |request| connections.fetch(request, version, parts, poll_time + FETCH_TIMEOUT_MARGIN);
         let Spliced { response, was_redirected, follower_bytes } = if may_redirect {
@@ -551,18 +559,18 @@ fn request(
     session: &mut Session,
     version: i16,
     requested: &[Requested],
-    window: FetchWindow,
+    size: FetchSize,
 ) -> FetchRequest {
     let limits = &mirror.limits;
-    let mut bytes_max = limits.fetch_bytes_max.min(window.bytes());
+    let mut bytes_max = limits.fetch_bytes_max;
     let bandwidth = mirror.bandwidth_bytes_per_s();
     if mirror.limits_live_writes && bandwidth > 0 {
         bytes_max = bytes_max.min((bandwidth / FETCHES_PER_S).max(FETCH_BYTES_MIN) as usize);
     }
-    let backlog_bytes = window.backlog_bytes(backlogs(requested));
+    let backlog_bytes = size.backlog_bytes(backlogs(requested), USUAL_PARTITION_BYTES);
     let partition_bytes_max = |at: &FetchAt| {
         if requested.len() == 1 {
-            return bytes_max;
+            return bytes_max.min(size.bytes());
         }
         let wanted = if at.has_more { backlog_bytes } else { TAIL_BYTES };
         wanted.min(limits.fetch_partition_bytes_max).min(bytes_max)
@@ -587,7 +595,7 @@ fn request(
         .request(wanted, version >= FETCH_BY_TOPIC_ID)
         .with_min_bytes(bytes_min)
         .with_isolation_level(mirror.produces().into())
-        .with_max_bytes(bytes_max as i32)
+        .with_max_bytes(bytes_max.min(size.bytes()) as i32)
 }
 
 /// Turns one partition's response into a chunk for the target, or handles its error.

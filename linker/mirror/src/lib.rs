@@ -19,7 +19,6 @@ pub mod budget;
 pub mod chunk;
 pub mod diff;
 mod empty_transactions;
-mod fetch_window;
 mod fetcher;
 pub mod filling;
 mod follower_turns;

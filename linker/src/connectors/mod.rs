@@ -8,6 +8,7 @@ mod client;
 pub(crate) mod config;
 mod destination;
 mod preflight;
+pub(crate) mod state_topics;
 mod steps;
 mod strimzi;
 mod topics;

@@ -104,6 +104,7 @@ impl Connectors {
         let creates = present.is_none();
         // The topics come first, because they decide which addresses in the config must change.
         let mut writes = checks.named(present.as_ref().unwrap_or(&config)).await?;
+        checks.check_whole_state(&writes)?;
         let copy = match present {
             Some(present) => checks.check_present(&config, &present).await.map(|()| present)?,
             None => checks.copy_of(&config).await?,

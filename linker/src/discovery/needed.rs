@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use towpath_plans::discovery::TopicRole;
-use towpath_plans::start::{NEEDED_MARGIN_MS, is_changelog};
+use towpath_plans::start::{NEEDED_MARGIN_MS, TopicHistory};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 
@@ -40,8 +40,15 @@ impl Scan<'_> {
 fn lowest_committed(topics: &Topics, groups: &Groups) -> BTreeMap<TopicPartition, i64> {
     let may_omit = |topic: &&Topic| {
         topic.facts.role != TopicRole::Streams
-            && !is_changelog(&topic.facts.name)
-            && topic.facts.configs.as_ref().is_some_and(|configs| !configs.is_compacted)
+            && topic.facts.configs.as_ref().is_some_and(|configs| {
+                let history = TopicHistory {
+                    name: &topic.facts.name,
+                    is_compacted: configs.is_compacted,
+                    retention_ms: configs.retention_ms,
+                    retention_bytes: configs.retention_bytes,
+                };
+                history.copied_whole().is_none()
+            })
     };
     let mut lowest = BTreeMap::new();
     for group in groups.values() {

@@ -267,6 +267,7 @@ impl PlanChecker {
                 survey: &survey,
                 now_ms: self.env.now_ms(),
             },
+            config: &self.config,
             topics: &topics,
             target: &target,
             on_target,

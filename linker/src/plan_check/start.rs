@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use object_store::ObjectStore;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
+use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::text::named;
@@ -15,11 +16,13 @@ use towpath_plans::start::{Omitted, OmittedTopic, Start};
 use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClusterMetadata;
 
+use crate::connectors::state_topics::state_topics;
 use crate::link::adopt::{Content, content};
 use crate::link::start::StartResolver;
 
 pub(super) struct StartCheck<'a> {
     pub resolver: StartResolver<'a>,
+    pub config: &'a ServiceConfig,
     pub topics: &'a [String],
     pub target: &'a Cluster,
     pub on_target: &'a ClusterMetadata,
@@ -75,9 +78,18 @@ impl StartCheck<'_> {
         }
         let continued = self.left_on_target(self.topics).await?;
         let new = Vec::from_iter(self.topics.iter().filter(|topic| !continued.contains(topic)).cloned());
-        let resolved = self.resolver.resolve(&new).await?;
+        let connector_state = Box::pin(state_topics(self.config, plan, self.target.client.env())).await?;
+        let resolved = self.resolver.resolve(&new, &connector_state).await?;
         for (names, sentence) in [
             (&continued, "an earlier link has begun these topics, which continue without a new start"),
+            (
+                &resolved.with_state,
+                "these topics are copied whole, because applications restore state from them",
+            ),
+            (
+                &resolved.unlimited,
+                "these topics are copied whole, because their retention is unlimited and `omit_history_of` does not list them",
+            ),
             (
                 &resolved.without_start,
                 "these partitions are copied whole, because their timestamps or transactions give no safe start",

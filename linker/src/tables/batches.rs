@@ -12,7 +12,7 @@ use towpath_wire::client::admin::committed;
 use towpath_wire::convert::fetched_batches;
 
 /// The records after this much decoded data are fetched again.
-const DECODED_BYTES_MAX: usize = 8 << 20;
+pub(super) const DECODED_BYTES_MAX: usize = 8 << 20;
 const RECORDS_MAX: usize = 200_000;
 const BATCH_BYTES_MAX: usize = 128 << 20;
 /// Every message format begins with an offset and a length, and has its version at the same position.

@@ -1,7 +1,7 @@
 //! Reads a table's topic as a `read_committed` consumer does, without a group.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -16,15 +16,17 @@ use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo};
 use towpath_wire::client::admin::{
     OffsetSpec, describe_topic_configs, empty_tails, fetch_request, list_offsets,
 };
-use towpath_wire::client::{Client, ClientError, DISTANT_ROUND_TRIP, To, TopicMetadata, TopicPartition};
+use towpath_wire::client::{
+    Client, ClientError, DISTANT_ROUND_TRIP, FetchSize, To, TopicMetadata, TopicPartition,
+};
 
-use super::batches::{decodable_bytes, decode};
+use super::batches::{DECODED_BYTES_MAX, decodable_bytes, decode};
 use super::connections::cluster_error;
 use crate::link::rights::principal;
 
 /// The limit of a table whose file has no `bandwidth_max`.
 const BYTES_PER_S_DEFAULT: u64 = 100_000_000;
-const USUAL_FETCH_BYTES: u64 = 1 << 20;
+const USUAL_FETCH_BYTES: usize = 1 << 20;
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
 const ATTEMPTS_MAX: usize = 5;
@@ -51,8 +53,9 @@ pub(super) struct TopicReader {
     allowed_at: Mutex<Duration>,
     /// Present if the reads wait for the brokers' budgets.
     share: Option<Arc<Share>>,
-    /// Grows for a distant cluster.
-    fetch_bytes: AtomicU64,
+    fetch_size: Mutex<FetchSize>,
+    /// The rest of a larger fetch would be read again, because its records do not fit into memory.
+    decodable_bytes: AtomicUsize,
 }
 
 impl Topic for TopicReader {
@@ -89,7 +92,8 @@ impl TopicReader {
             bytes_per_s,
             allowed_at,
             share: None,
-            fetch_bytes: AtomicU64::new(USUAL_FETCH_BYTES),
+            fetch_size: Mutex::new(FetchSize::new(USUAL_FETCH_BYTES, DECODED_BYTES_MAX)),
+            decodable_bytes: AtomicUsize::new(USUAL_FETCH_BYTES),
         }
     }
 
@@ -141,13 +145,19 @@ impl TopicReader {
     async fn fetch_from(&self, id: TopicPartition, offset: i64) -> Result<Option<Fetched>> {
         let (leader, from) = (To::Leader(id.topic.clone(), id.partition), [(id.clone(), offset)]);
         let mut was_unreadable = false;
-        for attempt in 0..ATTEMPTS_MAX {
-            let bytes_max = self.bytes_per_s.min(self.fetch_bytes.load(Ordering::Relaxed));
+        let mut attempts = 0;
+        while attempts < ATTEMPTS_MAX {
+            let is_first = attempts == 0;
+            attempts += 1;
+            let size = *self.fetch_size.lock();
+            let bytes_max = size.bytes().min(self.decodable_bytes.load(Ordering::Relaxed));
+            let bytes_max = self.bytes_per_s.min(bytes_max as u64);
+            let began = self.client.env().elapsed();
             let request = fetch_request(&from, bytes_max as i32).with_isolation_level(1);
             // Other tables share the connection, so only a read from tiered storage may wait.
-            let request = if attempt == 0 { request.with_max_wait_ms(0) } else { request };
+            let request = if is_first { request.with_max_wait_ms(0) } else { request };
             let send = |request: FetchRequest| self.client.send(leader.clone(), request);
-            let response = if attempt == 0 {
+            let response = if is_first {
                 self.followers
                     .fetch(&self.client, request, FETCH_VERSION_MAX, send)
                     .await
@@ -156,8 +166,14 @@ impl TopicReader {
                 send(request).await
             };
             let response = response.map_err(|error| self.failed(error))?;
+            let took = self.client.env().elapsed().saturating_sub(began);
+            let is_throttled = response.throttle_time_ms > 0;
             // A throttled response has no partition (KIP-219).
             let Some(data) = response.responses.into_iter().flat_map(|topic| topic.partitions).next() else {
+                self.fetch_size.lock().adapt_to_quota(0, is_throttled);
+                if is_throttled && size.can_shrink() {
+                    attempts -= 1;
+                }
                 self.client
                     .env()
                     .sleep(Duration::from_millis(response.throttle_time_ms.unsigned_abs().into()))
@@ -178,9 +194,12 @@ impl TopicReader {
                 if data.last_stable_offset < 0 { data.high_watermark } else { data.last_stable_offset };
             let stored_bytes = records.len();
             let fetched = decode(records, &data.aborted_transactions.unwrap_or_default(), offset..stable);
-            if self.client.round_trip(&leader).await.is_ok_and(|time| time >= DISTANT_ROUND_TRIP) {
-                let bytes = USUAL_FETCH_BYTES.max(decodable_bytes(stored_bytes, &fetched) as u64);
-                self.fetch_bytes.store(bytes, Ordering::Relaxed);
+            self.fetch_size.lock().adapt_to_quota(stored_bytes as u64, is_throttled);
+            let round_trip = self.client.round_trip(&leader).await.unwrap_or_default();
+            if round_trip >= DISTANT_ROUND_TRIP {
+                self.fetch_size.lock().adapt_to_distance(stored_bytes as u64, took, round_trip);
+                let bytes = USUAL_FETCH_BYTES.max(decodable_bytes(stored_bytes, &fetched));
+                self.decodable_bytes.store(bytes, Ordering::Relaxed);
             }
             // An invalid row is permanent, so damage on the network must not cause one.
             if fetched.records.first().is_some_and(|record| record.unreadable.is_some())

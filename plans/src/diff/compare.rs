@@ -37,6 +37,14 @@ pub enum Field {
         /// Its name.
         name: String,
     },
+    /// The type of a transaction marker: 0 aborts, and 1 commits. Null for a side without a marker there.
+    Marker,
+    /// Whether the batch belongs to a transaction.
+    Transactional,
+    /// The producer ID of a transactional batch or a marker.
+    ProducerId,
+    /// The producer epoch of a transactional batch or a marker.
+    ProducerEpoch,
 }
 
 impl fmt::Display for Field {
@@ -50,6 +58,10 @@ impl fmt::Display for Field {
             Self::HeaderCount => f.write_str("number of headers"),
             Self::HeaderName { index } => write!(f, "name of header {index}"),
             Self::Header { index, name } => write!(f, "header {index} ({name:?})"),
+            Self::Marker => f.write_str("transaction marker"),
+            Self::Transactional => f.write_str("transactional flag"),
+            Self::ProducerId => f.write_str("producer ID"),
+            Self::ProducerEpoch => f.write_str("producer epoch"),
         }
     }
 }

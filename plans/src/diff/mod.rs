@@ -10,6 +10,8 @@
 //!
 //! Compacted topics: [`CompactedDiff`] compares the latest record of each key, and [`compare_common`] what
 //! both sides still have, record by record.
+//!
+//! No digest covers markers or producers. [`compare_transactions`] compares those.
 
 mod account;
 mod bisect;
@@ -17,6 +19,7 @@ mod compacted;
 mod compare;
 mod digest;
 mod progress;
+mod transactions;
 
 pub use account::{OffsetAccount, OffsetClasses, SideAccount};
 pub use bisect::{Bisection, OffsetRange, comparable, unequal};
@@ -24,6 +27,7 @@ pub use compacted::{CompactedDiff, compare_common};
 pub use compare::{Change, Difference, DifferenceCounts, DifferenceKind, Field, Unsorted, compare};
 pub use digest::{ContentDigest, DigestKind, HeaderRef, RangeDigest, RangeDigester, RecordRef};
 pub use progress::{PartitionProgress, verdict_of};
+pub use transactions::{TransactionLog, TransactionRole, TransactionalProducer, compare_transactions};
 
 use serde::{Deserialize, Serialize};
 

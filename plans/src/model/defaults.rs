@@ -345,6 +345,7 @@ impl Plan {
         let offsets = if self.offsets == Offsets::Identical { "identical" } else { "translated" };
         list.add("offsets", offsets, "translated", "filling and padding need more permissions");
         list.add("start", self.start.to_string(), "earliest", "records are omitted only on request");
+        list.names("omit_history_of", &self.omit_history_of, "unlimited retention is copied whole");
         let schemas = if self.schemas == Schemas::Copy { "copy" } else { "own" };
         list.add("schemas", schemas, "own", "a registry is changed only on request");
         list.names("ignored_topics", &self.ignored_topics, "all evidence of use counts");

@@ -85,10 +85,14 @@ pub struct Plan {
     pub offsets: Offsets,
     /// Where the link begins in each partition. `earliest`: at the first record. `needed`: an hour before the
     /// lowest committed offset of any group. An age such as `7d`, or a time such as `2026-01-31T00:00:00Z`:
-    /// at the first record since then. Compacted topics and changelogs are always copied whole. The value
-    /// cannot change after `link`.
+    /// at the first record since then. Topics that hold state, such as compacted topics, changelogs and
+    /// schema histories, are always copied whole. The value cannot change after `link`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start: Start,
+    /// Topics with unlimited retention whose old records `start` may omit. Other such topics are copied
+    /// whole. If a link has already cut a topic that it would now copy whole, listing the topic accepts that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omit_history_of: Vec<String>,
 }
 
 /// Whether records keep their offsets on a Kafka target.
@@ -710,6 +714,7 @@ impl Plan {
             security: Security::default(),
             offsets: Offsets::default(),
             start: Start::default(),
+            omit_history_of: Vec::new(),
             waves: Waves::default(),
             schemas: Schemas::default(),
             connectors: Vec::new(),

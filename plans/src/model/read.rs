@@ -15,7 +15,7 @@ use super::tree::{self, Node, Position, Value};
 use super::{read_readiness, rules};
 use crate::start::Start;
 
-const PLAN_FIELDS: [&str; 20] = [
+const PLAN_FIELDS: [&str; 21] = [
     "family",
     "source",
     "target",
@@ -36,6 +36,7 @@ const PLAN_FIELDS: [&str; 20] = [
     "readiness",
     "offsets",
     "start",
+    "omit_history_of",
 ];
 const GROUP_FIELDS: [&str; 18] = [
     "name",
@@ -178,6 +179,7 @@ impl Reading {
         let words = [("translated", Offsets::Translated), ("identical", Offsets::Identical)];
         let offsets = fields.word("offsets", &words, Offsets::default(), &mut self.problems);
         let connectors = self.connectors(&fields, &groups);
+        let omit_history_of = fields.names("omit_history_of", &mut self.problems);
         Some(Plan {
             family: family.value,
             source: source.value,
@@ -195,6 +197,7 @@ impl Reading {
             schemas,
             offsets,
             start: self.start(&fields),
+            omit_history_of: omit_history_of.into_iter().map(|topic| topic.value).collect(),
             connectors,
             regions: fields
                 .names("regions", &mut self.problems)

@@ -92,7 +92,7 @@ fn explain_names_every_field_of_the_file() {
     let readiness = fields(&serde_json::json!(plan.freshness)) + fields(&serde_json::json!(plan.readiness));
     assert_eq!(
         settings.len(),
-        options + readiness + of_group + 11, /* offsets, start, uses, ignored_topics, security, schemas, connectors, regions, waves */
+        options + readiness + of_group + 12, /* offsets, start, omit_history_of, uses, ignored_topics, security, schemas, connectors, regions, waves */
         "{settings:?}"
     );
     let changed = plan.explain().into_iter().find(|setting| setting.path == "gates.lag_max").unwrap();

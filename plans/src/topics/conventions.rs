@@ -147,6 +147,19 @@ pub fn is_state_topic(group: &str, topic: &str) -> bool {
     is_changelog_topic(group, topic) || of_quix.is_some_and(|rest| rest.starts_with("--"))
 }
 
+/// Whether the name shows that an application or a server restores its state from all of the topic's records,
+/// even if the topic is not compacted.
+pub fn holds_state(topic: &str) -> bool {
+    // Debezium has no default name for its schema history. These are the names of its examples.
+    const SCHEMA_HISTORIES: [&str; 3] = ["schemahistory", "schemachanges", "dbhistory"];
+    let letters = topic.to_ascii_lowercase().replace(SEPARATORS, "");
+    topic.ends_with("-changelog")
+        || topic.starts_with("changelog__")
+        || (topic.starts_with(KSQL) && topic.ends_with("_command_topic"))
+        || SCHEMA_HISTORIES.iter().any(|name| letters.contains(name))
+        || is_per_cluster(topic, |_| false)
+}
+
 /// Whether each cluster has a topic of its own under this name: the state of Kafka Connect, a schema
 /// registry, MirrorMaker 2 or a vendor's tools.
 pub fn is_per_cluster(topic: &str, exists: impl Fn(&str) -> bool) -> bool {

@@ -7,7 +7,9 @@ mod conventions;
 mod tests;
 
 pub use clients::{TopicRequest, client_stem, group_named_by, is_same_application};
-pub use conventions::{Companion, CompanionKind, Consumer, companions, is_per_cluster, is_state_topic};
+pub use conventions::{
+    Companion, CompanionKind, Consumer, companions, holds_state, is_per_cluster, is_state_topic,
+};
 
 /// A principal that may use more topics beyond those of its groups has a team's permissions, which say little
 /// about one application.

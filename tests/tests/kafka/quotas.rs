@@ -1,4 +1,7 @@
 //! Quotas, set with Kafka's own tool: Apache Kafka 4.1.1 and the broker show them alike and throttle alike.
+//! The mirror reads a backlog within a quota that it shares.
+
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -7,9 +10,10 @@ use kafka_protocol::messages::{CreateTopicsRequest, FetchRequest, ProduceRequest
 use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_env::Env;
 use towpath_tests::kafka::{KafkaOptions, Pool, Tool, Tools};
-use towpath_tests::mirroring::{broker, connect};
+use towpath_tests::mirroring::{CAUGHT_UP_MAX, Link, broker, connect};
+use towpath_tests::wait;
 use towpath_wire::batch::BatchBuilder;
-use towpath_wire::client::admin::{NewTopic, create_topic};
+use towpath_wire::client::admin::{NewTopic, QuotaEntity, alter_client_quotas, create_topic};
 use towpath_wire::client::{Client, ClientConfig, To};
 
 const VERSION: &str = "4.1.1";
@@ -144,5 +148,56 @@ async fn a_java_producer_waits_as_it_is_told_and_loses_nothing() {
     let throttled = said.lines().find(|line| line.contains("produce-throttle-time-max")).unwrap();
     let longest_ms: f64 = throttled.rsplit(':').next().unwrap().trim().parse().unwrap();
     assert!(longest_ms > 0.0, "{said}");
+    towpath.stop().await;
+}
+
+/// Fetches one batch as `config`'s client every second, and returns only by being dropped.
+async fn keep_using_the_quota(config: ClientConfig) {
+    let client = Client::connect(config, Env::real()).await.unwrap();
+    let mut every_second = tokio::time::interval(Duration::from_secs(1));
+    loop {
+        every_second.tick().await;
+        client.send_up_to(To::Leader(TOPIC.into(), 0), fetch(0), 11).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_is_mirrored_while_another_reader_uses_the_quota() {
+    const BATCHES: i64 = 20;
+    let mut kafka = Pool::shared().lease(KafkaOptions::new(VERSION)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let towpath = broker(folder.path(), 0).await.unwrap();
+    let source = connect(&kafka.bootstrap()).await.unwrap();
+    let target = connect(&towpath.address().to_string()).await.unwrap();
+    create_topic(&source, NewTopic::new(TOPIC, 1)).await.unwrap();
+    for _ in 0..BATCHES {
+        let response = source.send_up_to(To::Leader(TOPIC.into(), 0), production(), 8).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+    // The window of ten seconds has room for the backlog, but not together with the other reader's batches.
+    let each_client = QuotaEntity([("client-id".to_owned(), None)].into());
+    let limits = [("consumer_byte_rate".to_owned(), Some(102_000.0))].into();
+    let outcomes = alter_client_quotas(&source, &[(each_client, limits)].into()).await.unwrap();
+    assert!(outcomes.values().all(Result::is_ok), "{outcomes:?}");
+    wait::until("the quota to apply", CAUGHT_UP_MAX, async || {
+        let mut whole_backlog = fetch(0);
+        whole_backlog.topics[0].partitions[0].partition_max_bytes = whole_backlog.max_bytes;
+        Ok((ask(&kafka.bootstrap(), 11, whole_backlog).await.throttle_time_ms > 0).then_some(()))
+    })
+    .await
+    .unwrap();
+
+    let mirror = async {
+        let link = Link::start(&source, &target, &[TOPIC]).await.unwrap();
+        link.caught_up(&source, &target, &[TOPIC]).await.unwrap();
+        link.stop().await.unwrap();
+    };
+    tokio::select! {
+        biased;
+        () = keep_using_the_quota(source.config().clone()) => {}
+        () = mirror => {}
+    }
+    // Not for other tests: it has quotas now.
+    kafka.stop().await.unwrap();
     towpath.stop().await;
 }

@@ -86,6 +86,7 @@ enum Entry {
     Value(&'static str),
     InTransaction(&'static str),
     Abort,
+    Commit,
     /// An offset without a record.
     Removed,
 }
@@ -114,6 +115,7 @@ async fn lay_out(cluster: &Cluster, topic: &str, log: &[Entry]) {
                 with_key(BatchBuilder::new(offset).producer(1, 0, 0).transactional(), key)
             }
             Entry::Abort => BatchBuilder::end_transaction(offset, ControlKind::Abort, 1, 0, 0, *NOW_MS),
+            Entry::Commit => BatchBuilder::end_transaction(offset, ControlKind::Commit, 1, 0, 0, *NOW_MS),
             Entry::Removed => continue,
         };
         records.extend_from_slice(&batch.build().unwrap());
@@ -137,7 +139,7 @@ async fn cluster(name: &str, broker: &Broker) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_diff_accepts_what_a_cleaner_removes_and_nothing_else() {
-    use Entry::{Abort, InTransaction, Removed, Value};
+    use Entry::{Abort, Commit, InTransaction, Removed, Value};
     let folder = tempfile::tempdir().unwrap();
     let legacy = broker(&folder.path().join("source"), 0).await.unwrap();
     let towpath = broker(&folder.path().join("target"), 0).await.unwrap();
@@ -161,6 +163,14 @@ async fn the_diff_accepts_what_a_cleaner_removes_and_nothing_else() {
     let cleaned = [Value("a"), Removed, Abort, Value("z")];
     assert_eq!(diff("aborted-cleaned-at-target", &whole, &cleaned).await.unwrap(), []);
     assert_eq!(diff("aborted-cleaned-at-source", &cleaned, &whole).await.unwrap(), []);
+
+    let without_marker = [Value("a"), Removed, Removed, Value("z")];
+    assert_eq!(diff("marker-cleaned", &whole, &without_marker).await.unwrap(), []);
+    for (topic, marker) in [("marker-altered", Commit), ("marker-lost", Removed)] {
+        let found = diff(topic, &whole, &[Value("a"), InTransaction("a"), marker, Value("z")]).await.unwrap();
+        let sentences = Vec::from_iter(found.iter().map(ToString::to_string));
+        assert_eq!(sentences, ["offset 2 is altered: transaction marker"], "{topic}");
+    }
 
     let ahead = [Removed, Value("z"), Value("a")];
     assert_eq!(diff("overwritten-beyond-the-mirror", &ahead, &[Value("a"), Value("z")]).await.unwrap(), []);

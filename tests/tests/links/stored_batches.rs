@@ -141,6 +141,7 @@ async fn equal_batches_are_not_decoded_and_each_fault_in_one_is_found_at_its_off
         (Fault::Value, FAULTY + 7..FAULTY + 8),
         (Fault::BaseTimestamp, whole_batch.clone()),
         (Fault::TimestampType, whole_batch),
+        (Fault::Transactional, FAULTY..FAULTY + 1),
     ] {
         let (sums, result) = compared(&source, &target, fault).await;
         result.unwrap();
@@ -149,11 +150,6 @@ async fn equal_batches_are_not_decoded_and_each_fault_in_one_is_found_at_its_off
             assert_eq!(sum.equal as usize + sum.different.len(), END as usize, "{fault:?}");
         }
     }
-
-    let (sums, result) = compared(&source, &target, Fault::Transactional).await;
-    let error = result.unwrap_err().to_string();
-    assert!(error.contains("offset 250") && error.contains("belongs to a transaction"), "{error}");
-    assert!(sums.iter().all(|sum| sum.through <= FAULTY), "{sums:?}");
     towpath.stop().await;
     legacy.stop().await;
 }

@@ -22,7 +22,7 @@ use towpath_env::Env;
 use towpath_env::simulation::block_on;
 use towpath_plans::diff::RecordRef;
 use towpath_wire::client::{
-    Capability, Client, ClientConfig, ClientError, FetchConnections, To, TopicPartition,
+    Capability, Client, ClientConfig, ClientError, FetchConnections, FetchSize, To, TopicPartition,
 };
 use towpath_wire::private::MIRROR_APPEND;
 
@@ -34,17 +34,20 @@ use crate::followers::{self, Followers};
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
-const FETCH_BYTES_MAX: i32 = 4 << 20;
-pub(super) const FETCH_PARTITION_BYTES_MAX: i32 = 1 << 20;
-/// With [`FETCH_BYTES_MAX`], this bounds the reader's memory.
-pub(super) const CONCURRENT_FETCHES_MAX: usize = 8;
+const USUAL_BYTES: usize = 4 << 20;
+pub(super) const USUAL_PARTITION_BYTES: usize = 1 << 20;
+/// The batches of one partition may have to wait for those of the other side.
+const PARTITION_BYTES_MAX: usize = 8 << 20;
+const CONCURRENT_FETCHES_MAX: usize = 8;
+/// The maximum is shared by concurrent fetches, and so bounds the reader's memory.
+pub(super) const INITIAL_SIZE: FetchSize = FetchSize::new(USUAL_BYTES, CONCURRENT_FETCHES_MAX * USUAL_BYTES);
 /// A fetch lists twice as many partitions as the previous response had records for, and at least this many.
 /// The broker looks up every listed partition, even when the response is already full.
 const PARTITIONS_PER_FETCH_MIN: usize = 64;
 /// A shorter range is not worth another connection to a distant broker.
 const BACKLOG_OFFSETS_MIN: i64 = 256;
 /// The timeout of a request, including its connection. A move may be waiting for it.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout grows by this many round trips, for logins and for TCP's slow start.
 const TIMEOUT_ROUND_TRIPS: u32 = 50;
 /// An older idle connection is replaced, because a NAT or a load balancer may have dropped it silently.
@@ -85,6 +88,14 @@ pub(super) enum Fetched {
     Undecodable,
     /// The fetch failed, or the broker has nothing to return.
     Unavailable,
+}
+
+/// What one call of [`BatchReader::fetch_stored`] got.
+#[derive(Default)]
+pub(super) struct FetchedRanges {
+    /// By the index of the range. A range is omitted if it has to wait for a later fetch.
+    pub(super) ranges: HashMap<usize, Fetched>,
+    pub(super) is_throttled: bool,
 }
 
 impl Fetched {
@@ -143,7 +154,10 @@ pub(super) struct BatchReader {
     may_redirect: bool,
     timeout: Duration,
     paused_until: Duration,
-    /// How long brokers have throttled [`BatchReader::fetch_stored`] since it last got a batch.
+    /// The size of the fetches of [`BatchReader::read`].
+    size: FetchSize,
+    /// How long brokers have throttled the smallest fetches of [`BatchReader::fetch_stored`] since it last
+    /// got a batch.
     throttled_in_vain: Duration,
     /// The offsets at which each partition was seen to have an old format, including the offset that follows.
     old_formats: HashMap<TopicPartition, RangeInclusive<i64>>,
@@ -164,6 +178,7 @@ impl BatchReader {
             connections: HashMap::new(),
             timeout: TIMEOUT,
             paused_until: Duration::ZERO,
+            size: INITIAL_SIZE,
             throttled_in_vain: Duration::ZERO,
             old_formats: HashMap::new(),
         }
@@ -209,7 +224,7 @@ impl BatchReader {
         let (mut per_fetch, mut throttled_in_vain) = (PARTITIONS_PER_FETCH_MIN, Duration::ZERO);
         while !queues.is_empty() {
             let fetches = queues.iter().take(CONCURRENT_FETCHES_MAX).map(|(&broker, queue)| {
-                let (request, this) = (self.request(queue.iter().take(per_fetch), 1), &*self);
+                let (request, this) = (self.request(queue.iter().take(per_fetch), self.size), &*self);
                 let backlogs = backlogs(queue.iter().take(per_fetch));
                 async move { (broker, this.fetch(client, broker, request, backlogs).await) }
             });
@@ -219,6 +234,7 @@ impl BatchReader {
                 return Ok(());
             };
             let (mut advanced_max, mut throttle_ms) = (0, 0);
+            let mut bytes = 0;
             for (broker, fetched) in responses {
                 let Some(mut queue) = queues.remove(&broker) else { continue };
                 let Some((connection, response)) = self.unless_failed(Some(fetched)) else { continue };
@@ -228,6 +244,7 @@ impl BatchReader {
                 if advanced == 0 && response.throttle_time_ms <= 0 {
                     queue.drain(..per_fetch.min(queue.len()));
                 }
+                bytes += record_bytes(&response);
                 advanced_max = advanced_max.max(advanced);
                 throttle_ms = throttle_ms.max(response.throttle_time_ms);
                 if !queue.is_empty() {
@@ -236,8 +253,9 @@ impl BatchReader {
             }
             per_fetch = PARTITIONS_PER_FETCH_MIN.max(2 * advanced_max);
             let throttled = Duration::from_millis(throttle_ms as u64);
-            throttled_in_vain =
-                throttled + if advanced_max == 0 { throttled_in_vain } else { Duration::ZERO };
+            let is_in_vain = advanced_max == 0 && !self.size.can_shrink();
+            throttled_in_vain = if is_in_vain { throttled_in_vain + throttled } else { Duration::ZERO };
+            self.size.adapt_to_quota(bytes, !throttled.is_zero());
             // A batch that exceeds the quota's window is throttled forever. librdkafka reports that as an
             // error.
             if throttled_in_vain > TIMEOUT {
@@ -251,11 +269,7 @@ impl BatchReader {
         Ok(())
     }
 
-    /// Fetches once from each of some leaders, and returns the batches undecoded, by the index of their
-    /// range. A range is omitted if it has to wait for a later fetch. Blocks the thread.
-    ///
-    /// Each fetch is up to `scale` times as large as usual, but together they never exceed
-    /// [`CONCURRENT_FETCHES_MAX`] usual ones.
+    /// Fetches once from each of some leaders, and returns the batches undecoded. Blocks the thread.
     ///
     /// # Errors
     /// `stop` was cancelled.
@@ -263,9 +277,9 @@ impl BatchReader {
         &mut self,
         client: &Client,
         wanted: Vec<Wanted<'_>>,
-        scale: usize,
+        size: FetchSize,
         stop: &CancellationToken,
-    ) -> Result<HashMap<usize, Fetched>, ReadError> {
+    ) -> Result<FetchedRanges, ReadError> {
         let runtime = self.runtime.clone();
         let mut fetched: HashMap<_, _> = wanted.iter().map(|one| (one.index, Fetched::Unavailable)).collect();
         let mut queues = Vec::from_iter(self.by_leader(client, wanted, stop)?);
@@ -274,13 +288,13 @@ impl BatchReader {
         for (_, queue) in queues.split_off(CONCURRENT_FETCHES_MAX.min(queues.len())) {
             queue.iter().for_each(|one| drop(fetched.remove(&one.index)));
         }
-        let scale = scale.min(CONCURRENT_FETCHES_MAX / queues.len().max(1)) as i32;
+        let size = size.shared_by(queues.len());
         let fetches = queues.iter().map(|(broker, queue)| {
-            self.fetch(client, *broker, self.request(queue.iter(), scale), backlogs(queue.iter()))
+            self.fetch(client, *broker, self.request(queue.iter(), size), backlogs(queue.iter()))
         });
         let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))? else {
             self.unless_failed::<()>(None);
-            return Ok(fetched);
+            return Ok(FetchedRanges { ranges: fetched, is_throttled: false });
         };
         let mut throttle_ms = 0;
         for ((broker, queue), response) in queues.into_iter().zip(responses) {
@@ -307,13 +321,13 @@ impl BatchReader {
             }
         }
         let throttled = Duration::from_millis(throttle_ms as u64);
-        self.throttled_in_vain =
-            if fetched.is_empty() { self.throttled_in_vain + throttled } else { Duration::ZERO };
+        let is_in_vain = fetched.is_empty() && !size.can_shrink();
+        self.throttled_in_vain = if is_in_vain { self.throttled_in_vain + throttled } else { Duration::ZERO };
         if !throttled.is_zero() {
             let wait = async { self.env.sleep(throttled).await };
             block_on(&runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
         }
-        Ok(fetched)
+        Ok(FetchedRanges { ranges: fetched, is_throttled: !throttled.is_zero() })
     }
 
     /// Groups the ranges by the broker IDs of their leaders, and omits those that cannot be fetched now.
@@ -375,22 +389,25 @@ impl BatchReader {
         Ok(())
     }
 
-    fn request<'w>(&self, wanted: impl Iterator<Item = &'w Wanted<'w>> + Clone, scale: i32) -> FetchRequest {
+    fn request<'w>(
+        &self,
+        wanted: impl Iterator<Item = &'w Wanted<'w>> + Clone,
+        size: FetchSize,
+    ) -> FetchRequest {
         // With equal shares, both sides return the same partitions, and few batches wait for their
         // counterparts.
-        let large =
-            wanted.clone().filter(|one| one.estimated_bytes > FETCH_PARTITION_BYTES_MAX as u64).count();
-        let share = (scale * FETCH_BYTES_MAX / large.max(1) as i32)
-            .clamp(FETCH_PARTITION_BYTES_MAX, scale * FETCH_PARTITION_BYTES_MAX);
+        let large = wanted.clone().filter(|one| one.estimated_bytes > USUAL_PARTITION_BYTES as u64).count();
+        let share = size.backlog_bytes(large, USUAL_PARTITION_BYTES).min(PARTITION_BYTES_MAX);
+        let share = share.min(size.bytes() / large.max(1)).max(USUAL_PARTITION_BYTES);
         let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
         for one in wanted {
-            let estimated_bytes = i32::try_from(one.estimated_bytes).unwrap_or(i32::MAX);
+            let estimated_bytes = usize::try_from(one.estimated_bytes).unwrap_or(usize::MAX);
             let leader = self.leaders.get(&one.id.topic).and_then(|leaders| leaders.get(&one.id.partition));
             let partition = FetchPartition::default()
                 .with_current_leader_epoch(leader.map_or(-1, |leader| leader.epoch))
                 .with_partition(one.id.partition)
                 .with_fetch_offset(one.offsets.start)
-                .with_partition_max_bytes(estimated_bytes.clamp(FETCH_PARTITION_BYTES_MAX, share));
+                .with_partition_max_bytes(estimated_bytes.clamp(USUAL_PARTITION_BYTES, share) as i32);
             topics.entry(&one.id.topic).or_default().push(partition);
         }
         let topics = topics.into_iter().map(|(topic, partitions)| {
@@ -402,7 +419,7 @@ impl BatchReader {
         FetchRequest::default()
             .with_min_bytes(0)
             .with_max_wait_ms(500)
-            .with_max_bytes(scale * FETCH_BYTES_MAX)
+            .with_max_bytes(size.bytes() as i32)
             .with_isolation_level(self.committed.into())
             .with_topics(topics.collect())
     }
@@ -515,6 +532,11 @@ impl BatchReader {
 
 fn backlogs<'w>(wanted: impl Iterator<Item = &'w Wanted<'w>>) -> usize {
     wanted.filter(|one| one.offsets.end - one.offsets.start >= BACKLOG_OFFSETS_MIN).count()
+}
+
+fn record_bytes(response: &FetchResponse) -> u64 {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.filter_map(|data| data.records.as_ref()).map(|records| records.len() as u64).sum()
 }
 
 fn partitions_of(response: &FetchResponse) -> HashMap<(&str, i32), &PartitionData> {

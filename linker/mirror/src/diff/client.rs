@@ -1,6 +1,6 @@
 //! The librdkafka consumer that reads a cluster for the diff, and its settings.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
@@ -16,13 +16,19 @@ use towpath_env::Problem;
 use towpath_env::rate_limit::RateLimit;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::client::{ClientConfig, Redactor, Sasl};
+use towpath_wire::client::{ClientConfig, FetchSize, Redactor, Sasl};
 
 use super::login::{self, Secrets};
 
 /// The maximum size of one fetch, per broker and per partition.
 const FETCH_BYTES_MAX: usize = 8 << 20;
 const FETCH_PARTITION_BYTES_MAX: usize = 1 << 20;
+const USUAL_SIZE: FetchSize = FetchSize::new(FETCH_BYTES_MAX, FETCH_BYTES_MAX);
+/// The bindings do not report throttling. After this long without a record or an error, a quota is assumed to
+/// discard the fetches.
+const DISCARDED_AFTER: Duration = Duration::from_secs(6);
+/// Each change of the size takes a new consumer, so the usual size returns in one step, after this time.
+const SHRUNK_FOR: Duration = Duration::from_secs(60);
 /// Bytes of records that librdkafka reads ahead for one side of one family, in KiB.
 const READ_AHEAD_KIB_MAX: usize = 16 << 10;
 /// `fetch.wait.max.ms`. A reader only requests offsets that exist, so an empty response means the end of a
@@ -41,18 +47,27 @@ const LEADERS_WITHIN: Duration = Duration::from_secs(1);
 const QUEUED_ERRORS_MAX: usize = 100;
 
 /// A consumer that is replaced when its credentials have changed: librdkafka reads password, certificate and
-/// key once, and fails at every connection after a rotation. It is also replaced after it has stalled.
+/// key once, and fails at every connection after a rotation. It is also replaced after it has stalled,
+/// and to change the size of its fetches.
 pub(super) struct Consumer {
     cluster: String,
     config: ClientConfig,
     side: Side,
     pub(super) committed: bool,
     current: RefCell<Current>,
+    shrunk: Cell<Option<Shrunk>>,
+}
+
+#[derive(Clone, Copy)]
+struct Shrunk {
+    size: FetchSize,
+    at: Duration,
 }
 
 struct Current {
     consumer: Arc<BaseConsumer<LogContext>>,
     credentials: Secrets,
+    size: FetchSize,
     has_stalled: bool,
     /// Partitions that were paused and not resumed yet.
     paused: BTreeSet<(String, i32)>,
@@ -67,8 +82,8 @@ impl Consumer {
     /// A secret cannot be read, or librdkafka rejects the configuration.
     pub(super) fn open(cluster: &Cluster, side: Side, committed: bool) -> Result<Consumer, LinkerError> {
         let (name, config) = (cluster.name.clone(), cluster.config.clone());
-        let current = RefCell::new(Current::open(&name, &config, side, committed)?);
-        Ok(Consumer { cluster: name, config, side, committed, current })
+        let current = RefCell::new(Current::open(&name, &config, side, committed, USUAL_SIZE)?);
+        Ok(Consumer { cluster: name, config, side, committed, current, shrunk: Cell::default() })
     }
 
     /// The current consumer. It stays usable after [`Consumer::renew`] has replaced it.
@@ -110,8 +125,32 @@ impl Consumer {
         self.current.borrow_mut().has_stalled = true;
     }
 
-    /// Replaces the consumer if the credentials have changed or it has stalled, and returns whether it did.
-    /// The new one has nothing assigned.
+    fn size(&self) -> FetchSize {
+        self.shrunk.get().map_or(USUAL_SIZE, |shrunk| shrunk.size)
+    }
+
+    /// Call this while no record arrives. Returns whether the next [`Consumer::renew`] shrinks the fetches.
+    pub(super) fn shrink_fetches(&self, silence: Duration, now: Duration) -> bool {
+        let mut size = self.size();
+        let was_tried = self.shrunk.get().is_none_or(|shrunk| now >= shrunk.at + DISCARDED_AFTER);
+        let has_error = self.get().context().last.lock().is_some();
+        if silence < DISCARDED_AFTER || !was_tried || has_error || !size.can_shrink() {
+            return false;
+        }
+        // Two steps at once, because each attempt takes seconds.
+        size.shrink();
+        size.shrink();
+        self.shrunk.set(Some(Shrunk { size, at: now }));
+        true
+    }
+
+    /// Call this before a job.
+    pub(super) fn restore_fetches(&self, now: Duration) {
+        self.shrunk.set(self.shrunk.get().filter(|shrunk| now < shrunk.at + SHRUNK_FOR));
+    }
+
+    /// Replaces the consumer if the credentials or the fetch size have changed or it has stalled, and returns
+    /// whether it did. The new one has nothing assigned.
     pub(super) fn renew(&self) -> bool {
         if let Err(error) = login::ensure_ticket(&self.config) {
             tracing::info!(cluster = self.cluster, %error, "cannot renew the Kerberos ticket; retrying");
@@ -120,10 +159,12 @@ impl Consumer {
             "its credentials changed"
         } else if self.current.borrow().has_stalled {
             "it received no records"
+        } else if self.current.borrow().size != self.size() {
+            "the size of its fetches changed"
         } else {
             return false;
         };
-        match Current::open(&self.cluster, &self.config, self.side, self.committed) {
+        match Current::open(&self.cluster, &self.config, self.side, self.committed, self.size()) {
             Ok(renewed) => {
                 tracing::info!(cluster = self.cluster, "reconnecting the diff consumer because {reason}");
                 *self.current.borrow_mut() = renewed;
@@ -144,6 +185,7 @@ impl Current {
         config: &ClientConfig,
         side: Side,
         committed: bool,
+        size: FetchSize,
     ) -> Result<Current, LinkerError> {
         // The secrets are read before the consumer reads them, so that the next check detects a change in
         // between.
@@ -155,6 +197,11 @@ impl Current {
         if towpath_env::simulation::is_active() {
             // A simulated address must not be dialed.
             settings.remove("bootstrap.servers");
+        }
+        if size != USUAL_SIZE {
+            // librdkafka requires that a fetch is at least as large as a request.
+            let bytes = size.bytes().to_string();
+            settings.set("fetch.max.bytes", &bytes).set("message.max.bytes", &bytes);
         }
         if committed {
             settings.set("isolation.level", "read_committed");
@@ -179,6 +226,7 @@ impl Current {
         Ok(Current {
             consumer: Arc::new(consumer),
             credentials,
+            size,
             has_stalled: false,
             paused: BTreeSet::new(),
             topics: BTreeSet::new(),
@@ -188,7 +236,7 @@ impl Current {
 
 /// Whether a consumer can log in to the cluster. Blocks.
 pub fn check_login(cluster: &str, config: &ClientConfig) -> Result<(), Problem> {
-    let consumer = Current::open(cluster, config, Side::Source, false)
+    let consumer = Current::open(cluster, config, Side::Source, false, USUAL_SIZE)
         .map_err(|error| {
             let (message, fix) = error.message_and_fix();
             Problem::new(message, fix)
@@ -385,9 +433,16 @@ mod tests {
             "127.0.0.1:1",
             Security { protocol: Protocol::SaslSsl, sasl: Some(sasl), tls: Some(tls) },
         );
-        let current = RefCell::new(Current::open("legacy", &config, Side::Source, false).unwrap());
-        let consumer =
-            Consumer { cluster: "legacy".into(), config, side: Side::Source, committed: false, current };
+        let current =
+            RefCell::new(Current::open("legacy", &config, Side::Source, false, USUAL_SIZE).unwrap());
+        let consumer = Consumer {
+            cluster: "legacy".into(),
+            config,
+            side: Side::Source,
+            committed: false,
+            current,
+            shrunk: Cell::default(),
+        };
         let first = consumer.get();
         assert!(!consumer.renew());
         std::fs::write(&password, "second\n").unwrap();
@@ -399,6 +454,32 @@ mod tests {
         assert!(!consumer.renew() && Arc::ptr_eq(&second, &consumer.get()));
         std::fs::write(&ca, authority("two")).unwrap();
         assert!(consumer.renew());
+    }
+
+    #[test]
+    fn a_silent_consumer_is_replaced_by_one_with_smaller_fetches_for_a_while() {
+        let mock = rdkafka::mocking::MockCluster::new(1).unwrap();
+        let config = ClientConfig::plaintext(&mock.bootstrap_servers());
+        let current = RefCell::new(Current::open("legacy", &config, Side::Source, true, USUAL_SIZE).unwrap());
+        let consumer = Consumer {
+            cluster: "legacy".into(),
+            config,
+            side: Side::Source,
+            committed: true,
+            current,
+            shrunk: Cell::default(),
+        };
+        assert!(!consumer.shrink_fetches(Duration::ZERO, Duration::ZERO));
+        let mut now = Duration::ZERO;
+        while consumer.shrink_fetches(DISCARDED_AFTER, now) {
+            assert!(!consumer.shrink_fetches(DISCARDED_AFTER, now));
+            now += DISCARDED_AFTER;
+        }
+        assert!(consumer.renew() && !consumer.current.borrow().size.can_shrink());
+        consumer.restore_fetches(now);
+        assert!(!consumer.renew());
+        consumer.restore_fetches(now + SHRUNK_FOR);
+        assert!(consumer.renew() && consumer.current.borrow().size == USUAL_SIZE);
     }
 
     #[test]

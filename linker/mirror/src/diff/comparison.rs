@@ -3,9 +3,10 @@
 //! First the stored batches of both sides are compared ([`super::stored`]). For the offsets that this leaves,
 //! both readers run concurrently and split their records into ranges; ranges with equal digests are done. The
 //! other ranges wait until both readers have finished, and are then compared record by record
-//! ([`super::inspector`]).
+//! ([`super::inspector`]). Decoded records do not show their transactions, which [`super::transactions`]
+//! compares last.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
 use super::stored::{Distance, Exceptions, Remainder};
+use super::transactions::Unconfirmed;
 
 /// Digests that may wait to be paired.
 const DIGESTS_QUEUED_MAX: usize = 1_024;
@@ -172,17 +174,29 @@ impl Comparison {
         terms: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
-        let Remainder { ranges, corrupt } = match self.compare_stored(partition_ranges, terms, report).await {
-            Ok(remainder) => remainder,
-            Err((_, ReadError::Stopped)) => return Ok(()),
-            Err((side, error)) => return Err(error.into_error(side)),
-        };
+        let Remainder { ranges, sampled, corrupt } =
+            match self.compare_stored(partition_ranges, terms, report).await {
+                Ok(remainder) => remainder,
+                Err((_, ReadError::Stopped)) => return Ok(()),
+                Err((side, error)) => return Err(error.into_error(side)),
+            };
         let (indexes, ranges): (Vec<usize>, Vec<PartitionRange>) = ranges.into_iter().unzip();
-        if !ranges.is_empty() {
-            let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
-            self.compare_decoded(&ranges, terms, &mut report).await?;
+        if ranges.is_empty() {
+            return corrupt.map_or(Ok(()), Err);
         }
-        corrupt.map_or(Ok(()), Err)
+        let mut unconfirmed = BTreeMap::new();
+        let mut report_or_keep = |at: usize, outcome: Compared| {
+            let index = indexes[at];
+            // With `read_committed`, the records themselves show what a consumer receives.
+            if self.reads_committed || sampled.contains(&index) {
+                return report(index, outcome);
+            }
+            unconfirmed.entry(index).or_insert_with(|| Unconfirmed::new(index, &ranges[at])).push(outcome);
+        };
+        let decoded = self.compare_decoded(&ranges, terms, &mut report_or_keep).await;
+        let unconfirmed = unconfirmed.into_values().collect();
+        let confirmed = Box::pin(self.confirm_transactions(unconfirmed, terms, report)).await;
+        decoded.and(confirmed).and(corrupt.map_or(Ok(()), Err))
     }
 
     async fn compare_decoded(

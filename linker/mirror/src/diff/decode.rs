@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use towpath_plans::diff::{HeaderRef, RecordRef, TimestampType};
+use towpath_plans::diff::{HeaderRef, RecordRef, TimestampType, TransactionRole, TransactionalProducer};
 use towpath_wire::batch::{Codec, decompress};
 
 const MAGIC: u8 = 2;
@@ -16,17 +16,17 @@ const CODEC_BITS: i16 = 0b111;
 const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
-/// The producer ID, producer epoch and base sequence, which differ between the sides if the link writes as a
-/// producer.
-const PRODUCER_BYTES: usize = 14;
+const SEQUENCE_BYTES: usize = 4;
+/// Stands for the type of a control record that cannot be decoded.
+const UNKNOWN_MARKER: i16 = -1;
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The bytes are in an older format, corrupt or too large.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Undecodable;
 
-/// The header of a batch, without the fields that a faithful copy may change: the leader epoch, the CRC and
-/// the producer's.
+/// The header of a batch, without the fields that have no effect on consumers: the leader epoch, the CRC and
+/// the base sequence.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) base_offset: i64,
@@ -35,6 +35,7 @@ pub(super) struct Header {
     attributes: i16,
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
+    producer: TransactionalProducer,
     pub(super) record_count: i32,
 }
 
@@ -73,13 +74,16 @@ impl<'a> Input<'a> {
         let last_offset_delta = i64::from(i32::from_be_bytes(body.array()?));
         let base_timestamp_ms = i64::from_be_bytes(body.array()?);
         let max_timestamp_ms = i64::from_be_bytes(body.array()?);
-        body.take(PRODUCER_BYTES)?;
+        let producer_id = i64::from_be_bytes(body.array()?);
+        let producer_epoch = i16::from_be_bytes(body.array()?);
+        body.take(SEQUENCE_BYTES)?;
         let header = Header {
             base_offset,
             next_offset: base_offset.checked_add(last_offset_delta + 1).ok_or(Undecodable)?,
             attributes,
             base_timestamp_ms,
             max_timestamp_ms,
+            producer: TransactionalProducer::new(producer_id, producer_epoch),
             record_count: i32::from_be_bytes(body.array()?),
         };
         Ok(Some(Batch { header, records: body.0 }))
@@ -123,6 +127,26 @@ impl Batch<'_> {
     /// Whether a consumer receives nothing of it: it is a transaction marker, or compaction has emptied it.
     pub(super) fn is_invisible(&self) -> bool {
         self.header.attributes & CONTROL != 0 || (self.header.record_count == 0 && self.records.is_empty())
+    }
+
+    /// `None` if compaction has emptied the batch.
+    pub(super) fn transaction_role(&self) -> Option<TransactionRole> {
+        if self.header.record_count == 0 {
+            return None;
+        }
+        let producer = self.header.is_transactional().then_some(self.header.producer);
+        let is_control = self.header.attributes & CONTROL != 0;
+        let marker = is_control.then(|| self.marker_type().unwrap_or(UNKNOWN_MARKER));
+        Some(TransactionRole { producer, marker })
+    }
+
+    /// The key of a control record has a version, and then the type.
+    fn marker_type(&self) -> Result<i16, Undecodable> {
+        let decompressed = self.decompressed()?;
+        let record = self.header.record(&mut Input(decompressed.as_deref().unwrap_or(self.records)))?;
+        let key = Input(record.contents).nullable()?.ok_or(Undecodable)?;
+        let [_, _, high, low] = Input(key).array()?;
+        Ok(i16::from_be_bytes([high, low]))
     }
 
     /// `None` if the records are not compressed.
@@ -196,6 +220,7 @@ impl Header {
             attributes,
             base_timestamp_ms,
             max_timestamp_ms,
+            producer: _,
             record_count,
         } = *self;
         [

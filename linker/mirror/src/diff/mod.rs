@@ -29,6 +29,7 @@ mod state;
 mod stored;
 mod tally;
 mod topics;
+mod transactions;
 mod unmapped;
 mod verify;
 

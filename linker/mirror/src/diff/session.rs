@@ -161,7 +161,9 @@ impl Session {
             left: 0,
             closed: Vec::new(),
             next_gap_check: Duration::ZERO,
+            silent_since: None,
         };
+        self.consumer.restore_fetches(self.env.elapsed());
         self.consumer.renew();
         // An earlier job's error may be about another family's topic.
         self.consumer.get().context().last_error();
@@ -204,7 +206,7 @@ enum End {
     Through,
     /// A partition EOF event could belong to several topics.
     Undecided,
-    /// The credentials have changed: another consumer continues.
+    /// The credentials or the fetch size have changed: another consumer continues.
     Renewed,
 }
 
@@ -226,6 +228,8 @@ struct Reading<'a> {
     /// The finished ranges whose partitions librdkafka still prefetches.
     closed: Vec<usize>,
     next_gap_check: Duration,
+    /// Set while the consumer is replaced for smaller fetches, which must not postpone [`SILENCE_MAX`].
+    silent_since: Option<Duration>,
 }
 
 impl Reading<'_> {
@@ -350,7 +354,7 @@ impl Reading<'_> {
     ) -> Result<End, ReadError> {
         let consumer = self.session.consumer.get();
         let mut range_index = self.assign(indexes)?;
-        let mut last_record_at = self.session.env.elapsed();
+        let mut last_record_at = self.silent_since.take().unwrap_or(self.session.env.elapsed());
         let mut credentials_at = last_record_at;
         let mut records: u32 = 0;
         let mut undecided = false;
@@ -398,7 +402,9 @@ impl Reading<'_> {
                     // librdkafka reconnects with its original credentials, which may have been rotated.
                     if silence >= GAP_SUSPECTED && now >= credentials_at {
                         credentials_at = now + CREDENTIALS_CHECK_INTERVAL;
+                        let has_shrunk = self.session.consumer.shrink_fetches(silence, now);
                         if self.session.consumer.renew() {
+                            self.silent_since = has_shrunk.then_some(last_record_at);
                             return Ok(End::Renewed);
                         }
                     }

@@ -21,6 +21,7 @@ use towpath_wire::client::Capability;
 use super::omitted::omitted_notes;
 use super::retention::check_target_retains;
 use crate::family::Running;
+use crate::link::start::whole::check_whole_topics;
 use crate::tables::Tables;
 
 /// Groups that are checked concurrently. A check may wait for consumers to leave.
@@ -97,6 +98,7 @@ impl Checks<'_> {
         }
         let mut retention = Box::pin(self.running.link.follow.retention_problems()).await;
         retention.extend(Box::pin(check_target_retains(&self.running.link, &mut found.notes)).await.err());
+        retention.extend(Box::pin(check_whole_topics(&self.running.link)).await.err());
         for problem in retention {
             if self.request.allows(Risk::Diff) {
                 found.notes.push(problem.message_and_fix().0);

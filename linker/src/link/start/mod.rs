@@ -2,6 +2,7 @@
 //! result.
 
 mod boundary;
+pub(crate) mod whole;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,16 +17,13 @@ use towpath_linker_groups::positions::Committed;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::Plan;
-use towpath_plans::gates::{Resource, is_internal_topic};
-use towpath_plans::start::{NEEDED_MARGIN_MS, OmittedRange, OmittedTopic, Start, is_changelog};
-use towpath_wire::client::admin::{
-    OPERATIONS_NOT_REPORTED, OffsetSpec, describe_topic_configs, first_batch, offset_fetch_groups,
-};
+use towpath_plans::gates::Resource;
+use towpath_plans::start::{CopiedWhole, NEEDED_MARGIN_MS, OmittedRange, OmittedTopic, Start};
+use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, OffsetSpec, first_batch, offset_fetch_groups};
 use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
 
 use super::offsets::forecast::{logs, partitions};
 use super::rights::{cluster_operations, lacking};
-use super::settings::value;
 
 /// Limits the load on the source, and the memory of the searches for boundaries.
 const PARTITIONS_AT_ONCE: usize = 8;
@@ -46,23 +44,41 @@ pub(crate) struct Resolved {
     pub omitted: Vec<OmittedTopic>,
     /// The partitions that are copied whole, because their timestamps or transactions give no safe start.
     pub without_start: Vec<String>,
+    /// The topics that are copied whole, because they hold state.
+    pub with_state: Vec<String>,
+    /// The topics that are copied whole, because their retention is unlimited.
+    pub unlimited: Vec<String>,
 }
 
 impl StartResolver<'_> {
+    /// `connector_state` has the topics from which connectors restore their state.
+    ///
     /// # Errors
     /// The source does not respond, or `needed` cannot see all groups.
-    pub async fn resolve(&self, topics: &[String]) -> Result<Resolved, LinkerError> {
-        let topics = self.without_state(topics).await?;
+    pub async fn resolve(
+        &self,
+        new_topics: &[String],
+        connector_state: &BTreeSet<String>,
+    ) -> Result<Resolved, LinkerError> {
+        let mut resolved = Resolved::default();
+        let mut topics = Vec::new();
+        for (topic, reason) in whole::classify(self.plan, self.source, new_topics).await? {
+            let reason = if connector_state.contains(&topic) { Some(CopiedWhole::State) } else { reason };
+            match reason {
+                Some(CopiedWhole::State) => resolved.with_state.push(topic),
+                Some(CopiedWhole::UnlimitedRetention) => resolved.unlimited.push(topic),
+                None => topics.push(topic),
+            }
+        }
         let ids = partitions(self.on_source, &topics);
         let mut logs = Vec::from_iter(logs(self.source, Side::Source, &ids).await?);
         logs.retain(|(_, log)| !log.is_empty());
         if logs.is_empty() {
-            return Ok(Resolved::default());
+            return Ok(resolved);
         }
         let committed = self.lowest_committed(&topics).await?;
         // Without this list, the search still finds the producers that wrote near the start.
         let writers = describe_writers(self.source, &ids).await.unwrap_or_default();
-        let mut resolved = Resolved::default();
         let mut ranges: BTreeMap<&String, Vec<OmittedRange>> = BTreeMap::new();
         for some in logs.chunks(PARTITIONS_AT_ONCE) {
             let mut searches = Vec::new();
@@ -88,23 +104,6 @@ impl StartResolver<'_> {
             resolved.omitted.push(OmittedTopic { topic: topic.clone(), source_topic_id, ranges });
         }
         Ok(resolved)
-    }
-
-    /// Removes the topics whose old records are an application's state.
-    async fn without_state(&self, topics: &[String]) -> Result<Vec<String>, LinkerError> {
-        let mut kept = Vec::new();
-        if topics.is_empty() {
-            return Ok(kept);
-        }
-        let failed = || LinkerError::cluster(Side::Source, "describe topic configs");
-        for (topic, configs) in describe_topic_configs(self.source, topics).await.map_err(failed())? {
-            let only_deletes = value(&configs.map_err(failed())?, "cleanup.policy") == Some("delete");
-            let is_internal = self.plan.groups.iter().any(|group| is_internal_topic(&group.name, &topic));
-            if only_deletes && !is_internal && !is_changelog(&topic) {
-                kept.push(topic);
-            }
-        }
-        Ok(kept)
     }
 
     /// For `needed`, the lowest committed offset of each partition that a group reads. A group that reads the

@@ -48,6 +48,23 @@ async fn needed_begins_an_hour_before_the_slowest_group_and_copies_state_whole()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unlimited_retention_is_cut_only_on_request_and_a_schema_history_never() {
+    let estate = Estate::start(Target::Bundled).await;
+    for name in ["views-kept", "views-listed", "views-schema-history"] {
+        estate.add_topic(NewTopic::new(name, 1).with_config("retention.ms", "-1")).await;
+    }
+    let keys = "start: 265m\nomit_history_of: [views-listed, views-schema-history]";
+    let warnings = estate.link(keys).await.unwrap();
+    for ending in ["does not list them: views-kept", "restore state from them: views-schema-history"] {
+        assert!(warnings.iter().any(|it| it.ends_with(ending)), "{warnings:?}");
+    }
+    let starts =
+        ["views", "views-kept", "views-listed", "views-schema-history"].map(|it| start_of(&estate, it));
+    assert_eq!(starts, [30, 0, 30, 0]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_time_after_the_last_record_means_the_end_and_is_resolved_only_once() {
     for kind in TARGETS {
         let estate = Estate::start(kind).await;

@@ -10,7 +10,10 @@ use towpath_plans::table::TableFile;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
-use towpath_wire::client::admin::{NewTopic, create_partitions, delete_records, offset_fetch_all};
+use towpath_wire::client::admin::{
+    ConfigChange, ConfigResource, NewTopic, alter_configs, create_partitions, delete_records,
+    offset_fetch_all,
+};
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wording::report::report_model;
 
@@ -145,6 +148,23 @@ async fn complete_names_the_readers_without_a_group_that_might_need_omitted_reco
             .await;
     }
     assert_says(&complete(&estate, true).await, "User:spark may read views without a group, and might need");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_topic_with_unlimited_retention_blocks_the_completion_until_the_plan_lists_it() {
+    let estate = Estate::start(Target::Bundled).await;
+    estate.commit("ranker", "views", 60).await;
+    estate.link(START).await.unwrap();
+    let unlimited = ConfigChange::Set("retention.ms".to_owned(), "-1".to_owned());
+    alter_configs(&estate.source, &ConfigResource::Topic("views".to_owned()), &[unlimited]).await.unwrap();
+    estate.assert_equal().await;
+    move_everything(&estate).await;
+    let blocked = complete(&estate, true).await;
+    assert_eq!(blocked.exit_code, Some(exit::GATE_FAILED), "{blocked:#?}");
+    assert_says(&blocked, "may need to read again: views");
+    estate.link(&format!("{START}\nomit_history_of: [views]")).await.unwrap();
+    assert_done(&complete(&estate, false).await);
     estate.stop().await;
 }
 

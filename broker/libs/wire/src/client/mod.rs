@@ -22,6 +22,7 @@ mod credentials;
 mod dial;
 mod downgrade;
 mod error;
+mod fetch_size;
 mod learned;
 mod managed;
 mod pace;
@@ -49,6 +50,7 @@ pub use config::{
 pub use connection::{Connection, DISTANT_ROUND_TRIP, Pending, PendingRaw};
 pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Redactor, Sasl};
 pub use error::{ClientError, code_name};
+pub use fetch_size::FetchSize;
 pub use managed::ManagedService;
 pub use parallel_fetch::FetchConnections;
 pub use pin::{ClusterPin, SavedPin, cluster_id_at};

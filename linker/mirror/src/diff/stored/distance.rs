@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use towpath_wire::client::DISTANT_ROUND_TRIP;
-
-use super::fetch_size::FetchSize;
+use towpath_wire::client::{DISTANT_ROUND_TRIP, FetchSize};
 
 /// librdkafka's sample takes several round trips, during which nothing else is compared.
 const DISTANT_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -14,7 +12,9 @@ const DISTANT_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 pub(in super::super) struct Distance {
     /// The round trip to the source, as of the last fetch of stored batches.
     pub(in super::super) source_round_trip: Duration,
-    pub(super) fetch_size: FetchSize,
+    /// The sides are fetched in step, so they have one size. Otherwise the smaller fetch would limit the rate
+    /// of both. `None` before the first comparison.
+    pub(super) fetch_size: Option<FetchSize>,
     next_sample_at: Duration,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Two batches with the same stored records, the same [meaning](super::super::decode::Header::meaning) and
 //! corresponding offsets are equal without decoding. All others are decoded and compared record by record.
-//! The matcher never classifies a difference: it stops.
+//! Markers, and the transactions that batches belong to, must be the same too. The matcher never classifies a
+//! difference: it stops.
 //!
 //! A range is reported only when the next equal record or the end of both sides was reached. So no record can
 //! hide between a reported range and the offsets that the caller compares next, even where the offset map
@@ -42,7 +43,7 @@ pub(super) enum Stop {
     /// A side needs its next fetch.
     Waiting,
     Finished,
-    /// The records differ, or only librdkafka can read them.
+    /// The records or their transactions differ, or only librdkafka can read them.
     Unlike,
     /// The header of the batch at this offset of `side` is wrong. Some consumers fail on such a batch or
     /// receive other records, but librdkafka may not, so its reading must not overrule this.
@@ -121,7 +122,7 @@ impl Matcher {
                 (Some(batch), None, _) if self.rules.reads_committed && batch.header.is_transactional() => {
                     return Err(Stop::Unlike);
                 }
-                (Some(batch), None, _) if batch.is_invisible() => {
+                (Some(batch), None, _) if batch.is_invisible() && !self.is_mirrored_marker(side, &batch) => {
                     self.pop(side);
                     return Ok(());
                 }
@@ -135,6 +136,9 @@ impl Matcher {
         if logs.iter().all(|log| log.first().is_none()) {
             return Err(Stop::Finished);
         }
+        if logs.iter().any(|log| log.first().is_some_and(|batch| batch.is_invisible())) {
+            return self.compare_markers();
+        }
         if self.digest_same_batches()? {
             SIDES.into_iter().for_each(|side| self.pop(side));
             return Ok(());
@@ -144,6 +148,24 @@ impl Matcher {
 
     fn pop(&mut self, side: Side) {
         self.digests.stored_bytes[side] += self.logs[side].pop();
+    }
+
+    fn is_mirrored_marker(&self, side: Side, batch: &Batch<'_>) -> bool {
+        batch.transaction_role().is_some_and(|role| role.marker.is_some())
+            && self.numbers.paired(side, batch.header.offsets()).is_some()
+    }
+
+    /// Removes the first batches if they are the same marker at corresponding offsets.
+    fn compare_markers(&mut self) -> Result<(), Stop> {
+        let [source, target] = SIDES.map(|side| {
+            let batch = self.logs[side].first()?;
+            Some((self.numbers.paired(side, batch.header.offsets()), batch.transaction_role()))
+        });
+        if source != target {
+            return Err(Stop::Unlike);
+        }
+        SIDES.into_iter().for_each(|side| self.pop(side));
+        Ok(())
     }
 
     /// Returns whether the first batches of both sides are equal as they are stored.
@@ -165,6 +187,9 @@ impl Matcher {
                 (true, true) | (false, false) => Ok(false),
             };
         }
+        if source.transaction_role() != target.transaction_role() {
+            return Err(Stop::Unlike);
+        }
         // The offset map keeps the order, so equally long runs of paired offsets that begin together
         // correspond one to one.
         let is_paired = |side: Side, batch: &Batch<'_>| {
@@ -185,8 +210,8 @@ impl Matcher {
     fn compare_records(&mut self) -> Result<(), Stop> {
         self.logs.source.decompress()?;
         self.logs.target.decompress()?;
-        let [is_transactional_on_source, is_transactional_on_target] =
-            SIDES.map(|side| self.logs[side].first().is_some_and(|batch| batch.header.is_transactional()));
+        let [source_role, target_role] =
+            SIDES.map(|side| self.logs[side].first().and_then(|batch| batch.transaction_role()));
         let has_more = loop {
             let ((mut source, after_source), (mut target, after_target)) =
                 match (self.logs.source.peek()?, self.logs.target.peek()?) {
@@ -202,12 +227,8 @@ impl Matcher {
                     record.timestamp_type = TimestampType::CreateTime;
                 }
             }
-            if source != target {
+            if source != target || source_role != target_role {
                 return Err(Stop::Unlike);
-            }
-            if is_transactional_on_source != is_transactional_on_target {
-                let problem = "differs from the source's in whether it belongs to a transaction";
-                return Err(Stop::Corrupt { side: Side::Target, offset: target_offset, problem });
             }
             self.digests.push_record(&source.decode(&mut Vec::new())?)?;
             self.logs.source.position = after_source;

@@ -6,7 +6,6 @@
 //! decoded records.
 
 mod distance;
-mod fetch_size;
 #[cfg(test)]
 mod fetch_tests;
 mod log;
@@ -14,21 +13,20 @@ mod matcher;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use towpath_wire::client::TopicPartition;
+use towpath_wire::client::{FetchSize, TopicPartition};
 
 pub(super) use self::distance::Distance;
-use self::fetch_size::FetchSize;
 pub(super) use self::log::StoredBatch;
 use towpath_linker_base::error::{LinkerError, Side};
 
 use self::matcher::{EqualRange, Matcher, Rules, Stop};
 use super::bandwidth::Throttle;
-use super::batch_reader::{FETCH_PARTITION_BYTES_MAX, Fetched, Wanted};
+use super::batch_reader::{Fetched, FetchedRanges, INITIAL_SIZE, USUAL_PARTITION_BYTES, Wanted};
 use super::comparison::{Compared, Comparison, Terms};
 use super::inspector::Failed;
 use super::reader::{PartitionRange, ReadError, Reader};
@@ -67,6 +65,8 @@ struct CorruptBatch {
 pub(super) struct Remainder {
     /// The offsets that must be decoded, by the index of their range.
     pub(super) ranges: BTreeMap<usize, PartitionRange>,
+    /// The indexes of the ranges that were equal to their end, so that only their sample remains.
+    pub(super) sampled: BTreeSet<usize>,
     /// A partition cannot be compared any further.
     pub(super) corrupt: Option<LinkerError>,
 }
@@ -99,6 +99,7 @@ struct Request {
 struct Responses {
     /// By the index of the range.
     ranges: HashMap<usize, Fetched>,
+    is_throttled: bool,
     took: Duration,
     round_trip: Duration,
 }
@@ -120,7 +121,7 @@ impl Comparison {
         let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
         let mut throttle = Throttle::new(terms.bytes_per_s);
         let mut wait = Duration::ZERO;
-        let mut size = self.distance.lock().fetch_size;
+        let mut size = self.distance.lock().fetch_size.unwrap_or(INITIAL_SIZE);
         let has_sample = self.distance.lock().take_sample(now);
         loop {
             while open.len() < open_max
@@ -137,12 +138,11 @@ impl Comparison {
                 }
             }
             if open.is_empty() {
-                self.distance.lock().fetch_size = size;
                 return Ok(remainder);
             }
             let is_draining = open.iter().map(OpenRange::all_waiting_bytes).sum::<u64>() > WAITING_BYTES_MAX;
             if is_draining {
-                size = FetchSize::default();
+                size.forget_distance();
             }
             let [from_source, from_target] = SIDES.map(|side| requests(&open, side, is_draining));
             let fetching = async {
@@ -175,13 +175,22 @@ impl Comparison {
                 source: deliver(&mut open, Side::Source, source.ranges),
                 target: deliver(&mut open, Side::Target, target.ranges),
             };
+            // A side that is throttled decides, although the other one has returned batches.
+            let accepted_bytes = match (source.is_throttled, target.is_throttled) {
+                (true, true) => bytes.source.min(bytes.target),
+                (true, false) => bytes.source,
+                (false, true) => bytes.target,
+                (false, false) => bytes.source.max(bytes.target),
+            };
+            size.adapt_to_quota(accepted_bytes, source.is_throttled || target.is_throttled);
             let bytes = bytes.source.max(bytes.target);
             let round_trip = source.round_trip.max(target.round_trip);
             // No bytes arrive during the next request's round trip, so that time is part of the wait.
             wait = throttle.after(bytes, env).saturating_sub(round_trip);
             if wait.is_zero() {
-                size.adapt(bytes, source.took.max(target.took), round_trip);
+                size.adapt_to_distance(bytes, source.took.max(target.took), round_trip);
             }
+            self.distance.lock().fetch_size = Some(size);
         }
     }
 
@@ -268,6 +277,9 @@ impl Comparison {
             exceptions.skipped_until.insert(rest.id.clone(), self.spec.env.elapsed() + SKIPPED_FOR);
         }
         if rest.from < rest.to {
+            if stop == Stop::Finished {
+                remainder.sampled.insert(index);
+            }
             remainder.ranges.insert(index, rest);
         }
     }
@@ -299,7 +311,7 @@ fn requests(open: &[OpenRange], side: Side, is_draining: bool) -> Vec<Request> {
     ranges.retain(|range| {
         range.stop == Stop::Waiting
             && !range.is_cut_off
-            && range.waiting_bytes[side] < FETCH_PARTITION_BYTES_MAX as u64
+            && range.waiting_bytes[side] < USUAL_PARTITION_BYTES as u64
     });
     let request = |range: &OpenRange| Request {
         index: range.index,
@@ -335,10 +347,10 @@ async fn fetch(
         });
         session.batch_reader.get_mut().allow_followers(is_limited);
         let began = session.env.elapsed();
-        let ranges =
-            session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size.scale(), &stop)?;
+        let FetchedRanges { ranges, is_throttled } =
+            session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size, &stop)?;
         let round_trip = session.batch_reader.get_mut().round_trip();
-        Ok(Responses { ranges, took: session.env.elapsed().saturating_sub(began), round_trip })
+        Ok(Responses { ranges, is_throttled, took: session.env.elapsed().saturating_sub(began), round_trip })
     };
     reader.run(&terms.stop, job).await.map_err(|error| (reader.side, error))
 }

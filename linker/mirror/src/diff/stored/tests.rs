@@ -31,6 +31,8 @@ const ATTRIBUTES_END: usize = 22;
 const LAST_OFFSET_DELTA_END: usize = 26;
 const BASE_TIMESTAMP_END: usize = 34;
 const MAX_TIMESTAMP_END: usize = 42;
+const PRODUCER_ID_END: usize = 50;
+const PRODUCER_EPOCH_END: usize = 52;
 const RECORD_COUNT_END: usize = 60;
 
 /// How the target stores a batch of the source.
@@ -107,10 +109,15 @@ impl Logs {
         let mut next = Both { source: 0, target: if is_mapped { MAPPED_START } else { 0 } };
         let mut mapping = OffsetMapping::new(ids, next);
         let (mut source, mut target) = (Vec::new(), Vec::<Planned>::new());
+        let mut mirrored_markers = Vec::new();
         for one in written {
             if one.follows_marker {
                 let marker = BatchBuilder::end_transaction(next.source, ControlKind::Commit, 1, 0, 0, 0);
-                source.push(marker.build().unwrap().to_vec());
+                let marker = marker.build().unwrap().to_vec();
+                if !is_mapped {
+                    mirrored_markers.push(marker.clone());
+                }
+                source.push(marker);
                 mapping.skip(Source, next.source..next.source + 1);
                 next.source += 1;
                 next.target += i64::from(!is_mapped);
@@ -149,7 +156,10 @@ impl Logs {
                 Some((_, Fault::Value | Fault::Timestamp)) | None => Some(batch),
             }
         };
-        let batches = Both { source, target: target.iter().filter_map(stored).collect() };
+        let mut target: Vec<Vec<u8>> = target.iter().filter_map(stored).chain(mirrored_markers).collect();
+        // A batch begins with its base offset.
+        target.sort();
+        let batches = Both { source, target };
         Logs { batches, mapping: is_mapped.then_some(mapping), end: next.source }
     }
 
@@ -334,8 +344,7 @@ fn only_the_batches_that_the_target_stores_differently_are_decoded() {
 
 #[test]
 fn a_header_that_librdkafka_would_not_notice_is_corrupt() {
-    let changes =
-        [(RECORD_COUNT_END, 1), (RECORD_COUNT_END, 2), (LAST_OFFSET_DELTA_END, 7), (ATTRIBUTES_END, 1 << 4)];
+    let changes = [(RECORD_COUNT_END, 1), (RECORD_COUNT_END, 2), (LAST_OFFSET_DELTA_END, 7)];
     for (&codec, (position, bits)) in CODECS.iter().flat_map(|codec| changes.map(|change| (codec, change))) {
         let mut logs = Logs::new(&[same(codec); 3], false, None);
         logs.batches.target[1] = damaged(logs.batches.target[1].clone(), position, bits);
@@ -344,6 +353,36 @@ fn a_header_that_librdkafka_would_not_notice_is_corrupt() {
             matches!(stop, Stop::Corrupt { side: Target, offset: 5, .. }),
             "{codec:?} {position}: {stop:?}"
         );
+    }
+}
+
+#[test]
+fn batches_in_different_transactions_are_not_equal() {
+    let data = |codec| {
+        let batch = encoded(&Planned { base_offset: 0, codec, records: vec![0, 1] }, 1, None);
+        damaged(batch, ATTRIBUTES_END, 1 << 4)
+    };
+    let marker = |kind| BatchBuilder::end_transaction(2, kind, 1, 0, 0, 0).build().unwrap().to_vec();
+    let last = encoded(&Planned { base_offset: 3, codec: Codec::None, records: vec![3] }, 1, None);
+    let stop_with = |mut target: Vec<Vec<u8>>| {
+        target.push(last.clone());
+        let source = vec![data(Codec::None), marker(ControlKind::Commit), last.clone()];
+        Logs { batches: Both { source, target }, mapping: None, end: 4 }.matched_whole().1
+    };
+    // A recompressed batch is decoded.
+    for codec in [Codec::None, Codec::Lz4] {
+        let commit = || marker(ControlKind::Commit);
+        assert_eq!(stop_with(vec![data(codec), commit()]), Stop::Finished);
+        for target in [
+            vec![data(codec), marker(ControlKind::Abort)],
+            vec![data(codec)],
+            vec![data(codec), damaged(commit(), PRODUCER_ID_END, 2)],
+            vec![damaged(data(codec), ATTRIBUTES_END, 1 << 4), commit()],
+            vec![damaged(data(codec), PRODUCER_ID_END, 2), commit()],
+            vec![damaged(data(codec), PRODUCER_EPOCH_END, 1), commit()],
+        ] {
+            assert_eq!(stop_with(target), Stop::Unlike, "{codec:?}");
+        }
     }
 }
 

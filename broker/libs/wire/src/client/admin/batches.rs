@@ -14,7 +14,7 @@ use kafka_protocol::messages::fetch_response::AbortedTransaction;
 
 use super::{CONSUMER, OffsetSpec, list_offset, name};
 use crate::batch::{Batch, ControlKind, split, views};
-use crate::client::{Client, ClientError, To, TopicPartition};
+use crate::client::{Client, ClientError, FetchSize, To, TopicPartition};
 use crate::convert::fetched_batches;
 
 /// Enough for the header of a batch; a broker sends one whole batch whatever its size.
@@ -108,7 +108,9 @@ fn read<'a>(
         let Range { start: mut offset, end } = offsets;
         let leader = To::Leader(id.topic.clone(), id.partition);
         let (mut problem, mut is_always_throttled) = (None, true);
+        let mut size = FetchSize::new(bytes_max as usize, bytes_max as usize);
         for _ in 0..TRIES_MAX {
+            let bytes_max = size.bytes() as i32;
             if offset >= end {
                 return Ok(None);
             }
@@ -120,6 +122,7 @@ fn read<'a>(
                 .await?;
             let throttled = Duration::from_millis(u64::try_from(answer.throttle_time_ms).unwrap_or(0));
             is_always_throttled &= !throttled.is_zero();
+            size.adapt_to_quota(0, !throttled.is_zero());
             // A throttled answer has no topic at all.
             if let Some(data) = answer.responses.into_iter().flat_map(|topic| topic.partitions).next() {
                 match ResponseError::try_from_code(data.error_code) {
