@@ -17,6 +17,23 @@ pub struct OffsetsStatus {
     pub different_topics: Vec<String>,
     /// Where offsets differ although the link tries to keep them. Each range also raises an alarm.
     pub parted: Vec<PartedOffsets>,
+    /// Present if the plan has `offsets: identical`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub searches: Option<SearchesStatus>,
+}
+
+/// The results of sample searches by timestamp on both clusters. Empty partitions, and partitions whose
+/// offsets differ, do not count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SearchesStatus {
+    /// The number of partitions that were searched on both clusters.
+    pub compared_partitions: u64,
+    /// The number of partitions that have not been searched since the service started.
+    pub uncompared_partitions: u64,
+    /// The number of partitions in which a search on the target found nothing, although the record is there.
+    pub hidden_partitions: u64,
+    /// The topics in which a search led to other records on each cluster.
+    pub different_topics: Vec<String>,
 }
 
 /// Whether an offset that is stored outside Kafka is valid on both clusters.
@@ -27,7 +44,7 @@ pub enum OffsetsState {
     /// yet.
     Filling,
     /// No mirrored record has another offset, but one cluster lacks offsets that the other has: the mirror
-    /// lags or has halted.
+    /// lags or has halted. Also while `searches` has uncompared or hidden partitions.
     Behind,
     /// Every mirrored record has the same offset on both clusters. The internal topics of Kafka Streams do
     /// not count.

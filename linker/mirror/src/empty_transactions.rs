@@ -4,6 +4,10 @@
 //! A marker takes several round trips, so records wait for each gap to be filled only with
 //! `offsets: identical`. Otherwise their offsets may differ from the target's, but the end offsets stay close
 //! enough for a producer rollback.
+//!
+//! This padding is not exact. A coordinator sends a marker again if the partition's leader has not confirmed
+//! it, and the leader appends both. No client can prevent that, and a gap of one offset has no room for the
+//! second marker. The offset map then records the shifted records, until the next gap absorbs the surplus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

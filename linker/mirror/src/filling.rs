@@ -4,12 +4,18 @@
 //! Each step writes one batch of these *fillers* in a transaction, aborts it, and sends DeleteRecords. So the
 //! log never has more than one batch, and a `read_committed` consumer receives nothing. The log's offsets are
 //! the only state.
+//!
+//! A coordinator can write an abort marker twice. Each step therefore begins at the observed end offset, and
+//! the last offsets are filled with WriteTxnMarkers if the target allows that.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
 use tokio::sync::Semaphore;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::padding_id_prefix;
@@ -20,6 +26,7 @@ use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition}
 use crate::Mirror;
 use crate::empty_transactions::Producer;
 use crate::identical::{SLOTS, slot_of};
+use crate::padding;
 use crate::pieces::OPENED_BYTES_MAX;
 use crate::producer::{ACKS, RESPONSE_TIMEOUT};
 
@@ -30,6 +37,8 @@ const BATCH_RECORDS_MAX: i64 = 100_000;
 static BATCHES_IN_FLIGHT: Semaphore = Semaphore::const_new(2 * SLOTS);
 /// A step needs up to two offsets besides its records, so a batch also takes a remainder of this size.
 const REMAINDER_MAX: i64 = 2;
+/// The last offsets, which no transaction is meant to fill. They absorb repetitions of its marker.
+const RESERVED_OFFSETS: i64 = 8;
 /// Kafka measures `segment.ms` from a segment's first timestamp, so the first mirrored record begins a new
 /// segment.
 const TIMESTAMP_MS: i64 = 1;
@@ -46,6 +55,10 @@ pub struct Filler {
     id: Option<TopicPartition>,
     /// A broker mutes a throttled connection, so the abort and the deletion use other ones.
     connection: Option<Arc<Connection>>,
+    /// For the requests to the leader that must not be retried.
+    control_connection: Option<Arc<Connection>>,
+    /// Whether the target accepts WriteTxnMarkers. It is checked again for each topic.
+    may_write_markers: Option<bool>,
     /// A broker that recompresses checks the size of the result, so the limit is learned from rejections.
     records_max: i64,
     /// The first batch has one record. If it were rejected for its size, a marker would begin the segment;
@@ -72,6 +85,8 @@ impl Fillers {
                 producer: Producer::new(&mirror.target, transactional_id),
                 id: None,
                 connection: None,
+                control_connection: None,
+                may_write_markers: None,
                 records_max: BATCH_RECORDS_MAX,
                 is_first: true,
                 codec: Codec::Zstd,
@@ -85,8 +100,10 @@ impl Fillers {
         if filler.id.replace(id.clone()).is_some_and(|last| last.topic != id.topic) {
             filler.records_max = BATCH_RECORDS_MAX;
             filler.needs_current_time = false;
+            filler.may_write_markers = None;
         }
         filler.connection = None;
+        filler.control_connection = None;
         filler.is_first = true;
         filler
     }
@@ -127,12 +144,20 @@ impl Filler {
     /// # Errors
     /// As [`Filler::clean`].
     pub async fn step(&mut self, id: &TopicPartition, offsets: Range<i64>) -> Result<Filled, LinkerError> {
+        let reserved = self.reserved_offsets(id).await?;
+        // A transaction needs two offsets. The log begins with one whenever it fits; see `TIMESTAMP_MS`.
+        let transaction_min = if self.is_first { 2 } else { reserved + 2 };
+        if reserved > 0 && offsets.end - offsets.start < transaction_min {
+            self.pad_up_to(id, offsets.end).await?;
+            return Ok(Filled { end: self.clean(id).await?, throttle: Duration::ZERO });
+        }
         let _permit = BATCHES_IN_FLIGHT.acquire().await;
         // A new epoch fences a delayed batch of an earlier step, and begins at sequence number 0.
         let identity = self.producer.initialize().await.map_err(failed(id))?;
         self.producer.add(identity, vec![id.clone()]).await.map_err(failed(id))?;
         // The abort marker takes one offset. Some implementations also use one to begin a transaction.
-        let missing = (offsets.end - self.offset(id, OffsetSpec::LogEnd).await? - 1).max(0);
+        let room = (offsets.end - self.offset(id, OffsetSpec::LogEnd).await? - 1).max(0);
+        let missing = (room - reserved).max(room.min(1));
         let limit = if std::mem::take(&mut self.is_first) { 1 } else { self.records_max };
         let records = if missing <= limit + REMAINDER_MAX { missing } else { limit };
         let written =
@@ -142,10 +167,12 @@ impl Filler {
         }
         self.producer.abort(identity).await.map_err(failed(id))?;
         let mut end = self.offset(id, OffsetSpec::Latest).await?;
-        if written.is_ok() && end == offsets.start + records + 1 {
-            self.delete(id, end).await?;
-        } else {
+        if written.is_err() || end != offsets.start + records + 1 {
             end = self.clean(id).await?;
+        } else if end < offsets.end {
+            self.delete_on_leader(id, end).await?;
+        } else {
+            self.delete(id, end).await?;
         }
         let error = match written {
             Ok(throttle) => return Ok(Filled { end, throttle }),
@@ -166,6 +193,40 @@ impl Filler {
             _ => return Err(error),
         }
         Ok(Filled { end, throttle: Duration::ZERO })
+    }
+
+    /// None are reserved if only transactions can fill them.
+    async fn reserved_offsets(&mut self, id: &TopicPartition) -> Result<i64, LinkerError> {
+        if self.may_write_markers.is_none() {
+            let is_allowed = padding::may_write_markers(&self.mirror.target, &id.topic).await;
+            self.may_write_markers = Some(is_allowed.map_err(failed(id))?);
+        }
+        Ok(if self.may_write_markers == Some(true) { RESERVED_OFFSETS } else { 0 })
+    }
+
+    async fn pad_up_to(&mut self, id: &TopicPartition, end: i64) -> Result<(), LinkerError> {
+        let count = end - self.offset(id, OffsetSpec::LogEnd).await?;
+        if count <= 0 {
+            return Ok(());
+        }
+        let request = padding::request([(id, count)].into_iter(), self.mirror.env.now_ms());
+        let response = self.control_connection(id).await?.send(request).await;
+        let written = response.and_then(|response| padding::check_written(&response, id, count));
+        if written.is_err() {
+            // The permission may have been revoked.
+            self.may_write_markers = None;
+        }
+        written.map_err(failed(id))
+    }
+
+    async fn control_connection(&mut self, id: &TopicPartition) -> Result<Arc<Connection>, LinkerError> {
+        let leader = To::Leader(id.topic.clone(), id.partition);
+        let connection = match self.control_connection.take().filter(|open| open.is_usable()) {
+            Some(open) => open,
+            None => self.mirror.target.connection(leader).await.map_err(failed(id))?,
+        };
+        self.control_connection = Some(connection.clone());
+        Ok(connection)
     }
 
     /// Returns the throttle time.
@@ -232,6 +293,26 @@ impl Filler {
 
     async fn offset(&self, id: &TopicPartition, spec: OffsetSpec) -> Result<i64, LinkerError> {
         Ok(list_offset(&self.mirror.target, id, spec).await.map_err(failed(id))?.offset)
+    }
+
+    /// Deletes without waiting for the followers, which receive the new log start offset with the next batch.
+    /// An idle follower would respond only after `replica.fetch.wait.max.ms`.
+    ///
+    /// A new leader may still have these fillers. The partition's last deletion includes them, and waits.
+    async fn delete_on_leader(&mut self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
+        let partition =
+            DeleteRecordsPartition::default().with_partition_index(id.partition).with_offset(before);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(TopicName(StrBytes::from_string(id.topic.clone())))
+            .with_partitions(vec![partition]);
+        let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(0);
+        // Kafka deletes before it reports the timeout, so only the log start offset shows the outcome.
+        let response = self.control_connection(id).await?.send(request).await;
+        if response.is_ok() && self.offset(id, OffsetSpec::Earliest).await? >= before {
+            return Ok(());
+        }
+        self.control_connection = None;
+        self.delete(id, before).await
     }
 
     async fn delete(&self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {

@@ -35,7 +35,7 @@ pub(crate) fn slot_of(id: &TopicPartition) -> usize {
 pub(crate) struct CopyPadding {
     producers: Option<EmptyTransactions>,
     not_before: Duration,
-    /// After WriteTxnMarkers has failed, the slower empty transactions are used until this time.
+    /// After WriteTxnMarkers was rejected, the slower empty transactions are used until this time.
     markers_not_before: Duration,
 }
 
@@ -137,11 +137,21 @@ impl Mirror {
             let Some(missing) = missing else { return };
             let count = missing.min(MARKERS_MAX);
             let request = padding::request([(id, count)].into_iter(), self.env.now_ms());
-            let response = client.send(To::Leader(id.topic.clone(), id.partition), request).await;
-            if !response.is_ok_and(|response| padding::results(&response).get(id) == Some(&Ok(count))) {
-                padding.markers_not_before = self.env.elapsed() + RETRY_DENIED_AFTER;
-            } else if count == missing {
-                return;
+            let leader = To::Leader(id.topic.clone(), id.partition);
+            let response = client.send(leader.clone(), request).await;
+            match response.and_then(|response| padding::check_written(&response, id, count)) {
+                Ok(()) if count == missing => return,
+                Ok(()) => {}
+                Err(error)
+                    if error.is_unsupported() || error.code().is_some_and(|code| !code.is_retriable()) =>
+                {
+                    padding.markers_not_before = self.env.elapsed() + RETRY_DENIED_AFTER;
+                }
+                // Empty transactions are least exact while brokers restart, so only this gap uses them.
+                Err(_) => {
+                    client.forget_route(&leader);
+                    break;
+                }
             }
         }
         if self.env.elapsed() < padding.not_before {

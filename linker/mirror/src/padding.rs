@@ -170,6 +170,37 @@ pub(crate) fn results(
     results
 }
 
+/// Fails unless the partition has received all `count` markers.
+pub(crate) fn check_written(
+    response: &WriteTxnMarkersResponse,
+    id: &TopicPartition,
+    count: i64,
+) -> Result<(), ClientError> {
+    let code = match results(response).remove(id) {
+        Some(Ok(written)) if written == count => 0,
+        Some(Err(error)) => error.code(),
+        Some(Ok(_)) | None => ResponseError::RequestTimedOut.code(),
+    };
+    ClientError::check("WriteTxnMarkers", || id.to_string(), code, None)
+}
+
+/// Whether the cluster accepts WriteTxnMarkers. The request names a partition that does not exist, so it
+/// writes nothing.
+///
+/// # Errors
+/// The cluster does not respond.
+pub async fn may_write_markers(client: &Client, topic: &str) -> Result<bool, ClientError> {
+    let missing = TopicPartition::new(topic, i32::MAX);
+    let probe = request([(&missing, 1)].into_iter(), client.env().now_ms());
+    match async { client.connection(To::Any).await?.send(probe).await }.await {
+        Ok(response) => {
+            Ok(matches!(results(&response).get(&missing), Some(Err(error)) if error.is_retriable()))
+        }
+        Err(error) if error.is_unsupported() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 impl Mirror {
     /// How the link currently pads the written side, if it does.
     pub(crate) fn padding_method(&self) -> Option<Method> {
@@ -333,15 +364,8 @@ impl Mirror {
             self.padding_denied.lock().transactions = None;
             return Ok(self.permission_to_pad(true));
         }
-        let missing = TopicPartition::new(self.topics().pop_first().unwrap_or_default(), i32::MAX);
-        let probe = request([(&missing, 1)].into_iter(), self.env.now_ms());
-        let granted = match async { self.source.connection(To::Any).await?.send(probe).await }.await {
-            Ok(response) => {
-                matches!(results(&response).get(&missing), Some(Err(error)) if error.is_retriable())
-            }
-            Err(error) if error.is_unsupported() => false,
-            Err(error) => return Err(failed()(error)),
-        };
+        let topic = self.topics().pop_first().unwrap_or_default();
+        let granted = may_write_markers(&self.source, &topic).await.map_err(failed())?;
         if granted {
             self.padding_denied.lock().markers = None;
         }
@@ -393,13 +417,7 @@ impl Mirror {
         let markers = request([(id, count)].into_iter(), self.env.now_ms());
         let padded = async {
             let response = self.target.send(To::Leader(id.topic.clone(), id.partition), markers).await?;
-            let error = results(&response).remove(id).and_then(Result::err);
-            ClientError::check(
-                "WriteTxnMarkers",
-                || id.to_string(),
-                error.map_or(0, |error| error.code()),
-                None,
-            )
+            check_written(&response, id, count.min(MARKERS_MAX))
         };
         padded
             .await

@@ -15,6 +15,7 @@ impl Link {
         alarms.extend(self.mirror.rival_alarms());
         alarms.extend(self.filling_alarms());
         alarms.extend(self.parted_alarms());
+        alarms.extend(self.search_alarms());
         alarms.extend(self.halt.alarm());
         alarms.extend(self.schemas.iter().flat_map(|schemas| schemas.alarms()));
         alarms

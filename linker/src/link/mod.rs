@@ -60,6 +60,7 @@ pub struct Link {
     /// Keeps topics and configs in sync.
     pub follow: Arc<Follow>,
     pub filling: offsets::FillingReport,
+    pub searches: offsets::Searches,
     pub halt: halt::MoveHalt,
     pub translator: Translator,
     /// Each decision is journaled before it takes effect.

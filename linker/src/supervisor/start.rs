@@ -359,6 +359,7 @@ impl Supervisor {
             mirror,
             follow,
             filling: offsets::FillingReport::default(),
+            searches: offsets::Searches::default(),
             halt: MoveHalt::default(),
             translator,
             journal: self.journal.clone(),

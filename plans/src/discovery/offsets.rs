@@ -6,7 +6,7 @@ use super::family::{FamilyFinding, FindingKind, FindingSeverity, ProposedFamily}
 use super::inventory::{GroupForwarding, Inventory, TargetFacts, TopicFacts, TopicRole};
 use super::naming::listed;
 use crate::model::{format_count, format_rounded};
-use crate::offsets::{AFFECTED, PADDED_PER_S, PADDING_MAX, filling_ms};
+use crate::offsets::{AFFECTED, filling_ms};
 
 /// A longer filling is the operator's decision.
 const CHEAP_MS_MAX: u64 = 30 * 60_000;
@@ -28,8 +28,7 @@ pub(super) fn findings(
         remedy,
     };
     let cost = match cheap_filling(inventory, target, &topics) {
-        Ok(0) => "no topic needs filling".to_owned(),
-        Ok(offsets) => filling_time(offsets),
+        Ok(cost) => cost,
         Err(reason) => {
             let remedy = format!(
                 "translate their offsets with `towpath offsets translate`; `offsets: identical` is not proposed, because {reason}"
@@ -42,20 +41,30 @@ pub(super) fn findings(
         severity: FindingSeverity::Note,
         subjects: family.topics.clone(),
         message: format!("the plan keeps the source's offsets on the target; {cost}"),
-        remedy: "remove `offsets: identical` if no application stores offsets outside Kafka".into(),
+        remedy: "remove `offsets: identical` if no application stores offsets outside Kafka; otherwise consider the \
+                 permission for exact padding that `towpath plan permissions` prints"
+            .into(),
     }]
 }
 
-/// The number of offsets to fill, or why identical offsets are not cheap.
-fn cheap_filling(inventory: &Inventory, target: &TargetFacts, topics: &[&TopicFacts]) -> Result<u64, String> {
+/// The cost of the filling, or why identical offsets are slow or harmful.
+fn cheap_filling(
+    inventory: &Inventory,
+    target: &TargetFacts,
+    topics: &[&TopicFacts],
+) -> Result<String, String> {
     if !target.can_pad {
         return Err("the target cannot pad offsets exactly".into());
     }
     let kept = || topics.iter().filter(|topic| topic.role != TopicRole::Streams);
     let offsets: Option<u64> = kept().map(|topic| topic.deleted_offsets).sum();
     let offsets = offsets.ok_or("some log start offsets are not visible")?;
-    if filling_ms(offsets) > CHEAP_MS_MAX {
-        return Err(filling_time(offsets));
+    let partitions: u64 =
+        kept().filter(|topic| topic.deleted_offsets != Some(0)).map(|topic| topic.partitions).sum();
+    let time_ms = filling_ms(offsets, partitions);
+    let cost = format!("filling {} takes about {}", format_count(offsets, "offset"), format_rounded(time_ms));
+    if time_ms > CHEAP_MS_MAX {
+        return Err(cost);
     }
     let transactional: BTreeSet<&String> =
         inventory.transactions.iter().flatten().flat_map(|one| &one.topics).collect();
@@ -66,29 +75,23 @@ fn cheap_filling(inventory: &Inventory, target: &TargetFacts, topics: &[&TopicFa
             topic.name
         ));
     }
-    let may_have_markers =
-        |topic: &TopicFacts| inventory.transactions.is_none() || transactional.contains(&topic.name);
-    // At most every second offset begins a gap.
-    let is_busy =
-        |topic: &TopicFacts| topic.records_per_s.is_some_and(|rate| rate > (2 * PADDED_PER_S) as f64);
-    match kept().find(|topic| may_have_markers(topic) && (is_long(topic) || is_busy(topic))) {
-        Some(topic) => Err(format!(
-            "padding any transactions of {} may be too slow (with the key, `towpath link --dry-run` estimates the time)",
+    if let Some(topic) = kept().find(|topic| transactional.contains(&topic.name)) {
+        return Err(format!(
+            "padding the transactions of {} would make searches by timestamp return earlier offsets",
             topic.name
-        )),
-        None => Ok(offsets),
+        ));
     }
-}
-
-fn filling_time(offsets: u64) -> String {
-    format!("filling {} takes about {}", format_count(offsets, "offset"), format_rounded(filling_ms(offsets)))
+    if inventory.transactions.is_none()
+        && let Some(topic) = kept().find(|topic| topic.producers.is_none())
+    {
+        return Err(format!(
+            "{} may have transactions, whose padding would make searches by timestamp return earlier offsets",
+            topic.name
+        ));
+    }
+    Ok(if offsets == 0 { "no topic needs filling".to_owned() } else { cost })
 }
 
 fn is_compacted(topic: &TopicFacts) -> bool {
     topic.configs.as_ref().is_some_and(|configs| configs.is_compacted)
-}
-
-/// Whether one partition could need more than a little padding.
-fn is_long(topic: &TopicFacts) -> bool {
-    topic.offsets.is_none_or(|offsets| offsets > PADDING_MAX.unsigned_abs())
 }

@@ -27,7 +27,7 @@ steps:
   - delete_records: { on: legacy, topic: views, partition: 0, before: 500000 }
   - environment: { of: service }
   - start: service
-  - towpath: { run: "status views --json", within_s: 90, json: { offsets: { state: identical } } }
+  - towpath: { run: "status views --json", within_s: 90, json: { offsets: { state: identical, searches: { compared_partitions: 2, hidden_partitions: 0 } } } }
   - await_ends: { on: target, reach: legacy, topics: [views] }
   - expect_topic: { on: target, topic: views, holds: [backlog], isolation: read_committed }
   - expect_delivered: { consumers: [early], loads: [backlog], repeats: none }

@@ -21,7 +21,8 @@ use towpath_plans::gates::{
     Condition, Resource, Right, Stage, consumer_rights, forwarding_rights, grant_all, producer_rights,
     quoted, readiness_rights, rights, rolling_rights, seat_rights, transactional_producer_rights,
 };
-use towpath_plans::model::Security;
+use towpath_plans::model::{Offsets, Security};
+use towpath_plans::offsets::{INEXACT_PADDING, exact_padding_right};
 use towpath_plans::{Plan, Side};
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
@@ -285,6 +286,18 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Render
                 "\n# If {}'s brokers enforce ACLs, add this to their configuration; ACLs cannot grant access to the link's private APIs.\n# link_principals: [\"{}\"]",
                 printable(&target.name), printable(&target.service)
             ));
+        }
+    }
+    if arguments.kafka_target && plan.offsets == Offsets::Identical {
+        lines.push(format!("\n# Without the next permissions, {INEXACT_PADDING}."));
+        lines.push("# They also allow changing every ACL, so --apply omits them.".into());
+        for (side, cluster) in [Side::Source, Side::Target].into_iter().zip(clusters) {
+            let grant = Grant {
+                rights: vec![exact_padding_right(side)],
+                cluster,
+                principal: cluster.service.clone(),
+            };
+            lines.push(format!("# {} # {}", grant.command(), grant.purpose()));
         }
     }
     if plan.security == Security::Copy {

@@ -22,7 +22,7 @@ use towpath_wire::client::TopicPartition;
 
 use super::forecast::{Cleanup, Logs, excessive_padding, logs};
 use super::readers::{OtherGroups, Readers};
-use super::segments;
+use super::{searches, segments};
 use crate::link::Link;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -58,6 +58,7 @@ pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
     tokio::select! {
         () = filling.fill_all() => {}
         () = padding => {}
+        () = Box::pin(searches::keep_comparing(&link)) => {}
     }
 }
 

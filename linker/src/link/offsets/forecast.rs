@@ -5,14 +5,17 @@ use std::ops::Range;
 
 use kafka_protocol::messages::ApiKey;
 use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
 use towpath_linker_mirror::maps::Maps;
-use towpath_linker_mirror::padding::describe_writers;
+use towpath_linker_mirror::padding::{describe_writers, may_write_markers};
 use towpath_plans::Plan;
 use towpath_plans::gates::is_internal_topic;
 use towpath_plans::model::{Offsets, format_count, format_rounded};
-use towpath_plans::offsets::{AFFECTED, PADDING_MAX, filling_ms, padding_ms, pads_inexactly};
+use towpath_plans::offsets::{
+    AFFECTED, INEXACT_PADDING, PADDING_MAX, exact_padding_right, filling_ms, padding_ms, pads_inexactly,
+};
 use towpath_plans::start::Omitted;
 use towpath_wire::batch::views;
 use towpath_wire::client::admin::{OffsetSpec, committed, describe_topic_configs, read_batches};
@@ -162,6 +165,8 @@ impl Forecast<'_> {
         let existing = if is_identical { self.existing(&topics).await? } else { BTreeMap::new() };
 
         let (mut warnings, mut different, mut unfilled) = (Vec::new(), Vec::new(), 0);
+        let mut unfilled_partitions = 0;
+        let mut padded = Vec::new();
         for (topic, logs) in &by_topic {
             let cleanup =
                 Cleanup::of(&configs.remove(topic).transpose().map_err(failed())?.unwrap_or_default());
@@ -215,8 +220,12 @@ impl Forecast<'_> {
                 )),
                 None => {}
             }
-            if cleanup.deletes {
+            if has_gaps {
+                padded.push(topic.as_str());
+            }
+            if cleanup.deletes && missing > 0 {
                 unfilled += missing;
+                unfilled_partitions += logs.values().filter(|log| log.start > 0).count() as u64;
             }
         }
         if !different.is_empty() {
@@ -230,12 +239,45 @@ impl Forecast<'_> {
             warnings.push(format!(
                 "the link first fills {} on the target, which takes about {}, or 5.5 minutes more if groups outside the plans run \
                  there. It waits while such a group consumes these topics. Until then, start no `read_uncommitted` consumer there that uses assign() or a share group: the link \
-                 cannot detect it, and it would receive empty records",
+                 cannot detect it, and it would receive empty records. Searches by timestamp can miss records for some minutes afterwards",
                 format_count(unfilled, "offset"),
-                format_rounded(filling_ms(unfilled))
+                format_rounded(filling_ms(unfilled, unfilled_partitions))
             ));
         }
+        if !padded.is_empty() {
+            warnings.push(format!(
+                "searches by timestamp can return earlier offsets on the target in {}, because padding has the time at which \
+                 it is written; fix: remove `offsets: identical` if no application stores offsets outside Kafka",
+                named(&padded)
+            ));
+        }
+        if unfilled > 0 || !padded.is_empty() {
+            warnings.extend(self.inexact_padding(Side::Target, &topics[0]).await?);
+        }
+        // After the producer cutover, the link pads the source for the transactions on the target.
+        let with_transactions = padded.iter().copied().find(|topic| transactional.contains(*topic));
+        if let Some(topic) = with_transactions {
+            warnings.extend(self.inexact_padding(Side::Source, topic).await?);
+        }
         Ok(warnings)
+    }
+
+    /// The warning if a cluster rejects WriteTxnMarkers.
+    async fn inexact_padding(&self, side: Side, topic: &str) -> Result<Option<String>, LinkerError> {
+        let cluster = if side == Side::Source { self.source } else { self.target };
+        let is_exact = Box::pin(may_write_markers(cluster, topic)).await;
+        if is_exact.map_err(LinkerError::cluster(side, "check the permission to pad"))? {
+            return Ok(None);
+        }
+        let fix = if cluster.supports(ApiKey::WriteTxnMarkers as i16, 1) {
+            let right = exact_padding_right(side);
+            let grant = right.grant(&cluster.config().bootstrap.join(","), &principal(cluster.config()));
+            format!("to {}, run {grant}", right.purpose)
+        } else {
+            "check `towpath status` before you move an application that stores offsets outside Kafka"
+                .to_owned()
+        };
+        Ok(Some(format!("the {side} rejects WriteTxnMarkers, so {INEXACT_PADDING}; fix: {fix}")))
     }
 
     async fn existing(&self, topics: &[String]) -> Result<BTreeMap<TopicPartition, Existing>, LinkerError> {

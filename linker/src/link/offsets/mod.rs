@@ -3,6 +3,7 @@
 mod filling;
 pub(crate) mod forecast;
 mod readers;
+mod searches;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,15 +18,17 @@ use towpath_plans::offsets::{AFFECTED, filling_ms};
 use towpath_wire::client::TopicPartition;
 
 pub(crate) use self::filling::run;
+pub use self::searches::Searches;
 use towpath_linker_base::outage::named;
 use towpath_linker_mirror::Placed;
 use towpath_linker_mirror::maps::Both;
+use towpath_linker_mirror::replicator::Replicator;
 
 use super::Link;
 use super::alarms::one_for_each_topic;
 
-/// The status lists the ranges of further topics without an alarm for each.
-const PARTED_ALARMS_MAX: usize = 10;
+/// The status lists further topics without an alarm for each.
+const ALARMS_MAX: usize = 10;
 
 /// What the filling of one link reports.
 #[derive(Default)]
@@ -52,7 +55,6 @@ impl Link {
         if mirror.features.keeps_offsets {
             return None;
         }
-        let now_ms = self.env.now_ms();
         let mut is_filling = false;
         let mut is_behind = mirror.padding_alarm().is_some();
         // Whether new records get other offsets too.
@@ -66,11 +68,10 @@ impl Link {
             };
             is_filling |= mapping.is_filling();
             let positions = replicator.positions();
-            is_behind |= replicator.halted().is_some()
-                || positions
-                    .lag_ms(now_ms, mirror.fresh_ms())
-                    .is_none_or(|ms| ms.unsigned_abs() > self.plan.gates.lag_ms_max)
-                || (mapping.keeps_offsets() && positions.copy().end > positions.origin().end);
+            is_behind |= !self.has_caught_up(&replicator);
+            // A write with an unknown outcome may have landed at other offsets.
+            is_behind |= mapping.keeps_offsets()
+                && (positions.copy().end > positions.origin().end || mapping.flight().is_unknown);
             let differs = if mapping.keeps_offsets() {
                 mapping.parted().is_some() || !mapping.pads_every_gap(mirror.origin().other())
             } else {
@@ -89,6 +90,7 @@ impl Link {
                 target_to: target.end,
             }));
         }
+        let searches = self.searches_status();
         let mut filling = None;
         let (state, summary) = if is_filling {
             let (progress, summary) = self.filling_progress();
@@ -105,17 +107,48 @@ impl Link {
             (OffsetsState::Different, format!("different in {topics}; groups are translated, but {AFFECTED}"))
         } else if is_behind {
             (OffsetsState::Behind, "not valid on both clusters until the mirror has caught up".to_owned())
-        } else if mirror.identical_offsets && self.plan.groups.iter().any(|group| group.is_streams()) {
-            (OffsetsState::Identical, "identical, except in the internal topics of Kafka Streams".to_owned())
+        } else if searches.hidden_partitions > 0 {
+            (
+                OffsetsState::Behind,
+                "searches by timestamp miss records on the target (see the alarms)".to_owned(),
+            )
+        } else if searches.uncompared_partitions > 0 {
+            (OffsetsState::Behind, "not confirmed until searches by timestamp have been compared".to_owned())
         } else if mirror.identical_offsets {
-            (OffsetsState::Identical, "identical on both clusters".to_owned())
+            (OffsetsState::Identical, self.identical_summary(&searches.different_topics))
         } else {
             (
                 OffsetsState::Identical,
                 "identical so far; only `offsets: identical` in the plan keeps them so".to_owned(),
             )
         };
-        Some(OffsetsStatus { state, summary, filling, different_topics: Vec::from_iter(different), parted })
+        Some(OffsetsStatus {
+            state,
+            summary,
+            filling,
+            different_topics: Vec::from_iter(different),
+            parted,
+            searches: mirror.identical_offsets.then_some(searches),
+        })
+    }
+
+    fn has_caught_up(&self, replicator: &Replicator) -> bool {
+        let lag_ms = replicator.positions().lag_ms(self.env.now_ms(), self.mirror.fresh_ms());
+        replicator.halted().is_none()
+            && lag_ms.is_some_and(|ms| ms.unsigned_abs() <= self.plan.gates.lag_ms_max)
+    }
+
+    fn identical_summary(&self, different_searches: &[String]) -> String {
+        let records = if self.plan.groups.iter().any(|group| group.is_streams()) {
+            "identical, except in the internal topics of Kafka Streams"
+        } else {
+            "identical on both clusters"
+        };
+        if different_searches.is_empty() {
+            return records.to_owned();
+        }
+        let topics = named(&Vec::from_iter(different_searches.iter().map(String::as_str)));
+        format!("{records}, but searches by timestamp differ in {topics} (see the alarms)")
     }
 
     fn filling_progress(&self) -> (FillingProgress, String) {
@@ -123,7 +156,8 @@ impl Link {
         let total: u64 = report.reached.values().map(|at| at.source.unsigned_abs()).sum();
         let filled: u64 = report.reached.values().map(|at| at.target.min(at.source).unsigned_abs()).sum();
         let mut summary = format!("filling the target, {filled} of {}", format_count(total, "offset"));
-        let mut remaining_ms = filling_ms(total - filled);
+        let unfilled = report.reached.values().filter(|at| at.target < at.source).count();
+        let mut remaining_ms = filling_ms(total - filled, unfilled as u64);
         if let Some(began) = report.began
             && report.written > 0
         {
@@ -170,7 +204,7 @@ impl Link {
                 .push(Alarm::new(AlarmKind::OffsetsDiffer, cause, fix).of_partition(&id.topic, id.partition));
         }
         let mut alarms = one_for_each_topic(of_partitions);
-        alarms.truncate(PARTED_ALARMS_MAX);
+        alarms.truncate(ALARMS_MAX);
         alarms
     }
 }

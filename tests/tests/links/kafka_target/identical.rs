@@ -11,6 +11,7 @@ use towpath_linker::link::follow::{
 };
 use towpath_linker::status;
 use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};
 use towpath_plans::gates::Verdict;
@@ -157,8 +158,8 @@ async fn both_end_at(estate: &Estate, end: i64) -> FamilyStatus {
 }
 
 async fn assert_identical(estate: &Estate, offsets: Range<i64>) {
-    let status = both_end_at(estate, offsets.end).await;
-    assert_eq!(status.offsets.unwrap().state, OffsetsState::Identical, "{:?}", status.alarms);
+    both_end_at(estate, offsets.end).await;
+    status_when(estate, |status| status.offsets.as_ref().unwrap().state == OffsetsState::Identical).await;
     assert_eq!([log(&estate.source).await, log(&estate.target).await], [offsets.clone(), offsets]);
     assert_eq!(values(&estate.source, true).await, values(&estate.target, true).await);
     estate.assert_equal().await;
@@ -211,6 +212,54 @@ async fn records_keep_their_offsets_and_the_proof_adds_up() {
         assert_eq!(verified.offsets, Some(OffsetSums { source: classes, target: classes }));
         estate.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_markers_do_not_carry_the_filling_past_its_end() {
+    let estate = starting_at(305, &[]).await;
+    estate.target.rules.lock().denies_markers = false;
+    estate.target.rules.lock().repeats_markers = true;
+    assert!(!link(&estate, IDENTICAL).await.contains("WriteTxnMarkers"));
+    assert_identical(&estate, 305..310).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_last_step_of_a_filling_waits_for_the_followers() {
+    let estate = starting_at(305, &[]).await;
+    let warnings = link(&estate, IDENTICAL).await;
+    assert!(warnings.contains("the target rejects WriteTxnMarkers, so a broker restart"), "{warnings}");
+    assert_identical(&estate, 305..310).await;
+    let timeouts_ms = estate.target.rules.lock().deletion_timeouts_ms.clone();
+    assert!(timeouts_ms.contains(&0) && timeouts_ms.last() != Some(&0), "{timeouts_ms:?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_are_not_reported_as_identical_while_a_search_misses_records() {
+    let estate = starting_at(5, &[]).await;
+    estate.target.rules.lock().hides_timestamps = true;
+    link(&estate, IDENTICAL).await;
+    alarm(&estate, "in views-0 finds offset 5 on the source, and nothing on the target").await;
+    let offsets = status_when(&estate, |_| true).await.offsets.unwrap();
+    assert_eq!((offsets.state, offsets.searches.unwrap().hidden_partitions), (OffsetsState::Behind, 1));
+    estate.target.rules.lock().hides_timestamps = false;
+    assert_identical(&estate, 5..10).await;
+    status_when(&estate, |status| status.alarms.is_empty()).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn padding_that_ends_a_search_early_is_announced_and_reported() {
+    let estate = starting_at(0, &[]).await;
+    transactions(&estate.source).await;
+    let warnings = link(&estate, IDENTICAL).await;
+    assert!(warnings.contains("searches by timestamp can return earlier offsets"), "{warnings}");
+    alarm(&estate, "in views-0 finds nothing on the source, and offset 10 on the target").await;
+    assert_identical(&estate, 0..55).await;
+    let offsets = status_when(&estate, |_| true).await.offsets.unwrap();
+    assert_eq!(offsets.searches.unwrap().different_topics, [TOPIC]);
+    estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -347,7 +396,9 @@ async fn records_wait_with_an_alarm_while_padding_fails_and_its_open_transaction
     assert_eq!(values(&estate.target, false).await.len(), 10);
     estate.target.rules.lock().denies_end_txn = false;
     assert_identical(&estate, 0..55).await;
-    status_when(&estate, |status| status.alarms.is_empty()).await;
+    // The padding may be late enough to change a search by timestamp.
+    status_when(&estate, |status| status.alarm_details.iter().all(|it| it.kind == AlarmKind::OffsetsDiffer))
+        .await;
     estate.stop().await;
 }
 

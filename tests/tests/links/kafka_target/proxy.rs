@@ -15,11 +15,13 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse, DescribeGroupsResponse,
-    EndTxnResponse, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
+    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest,
+    DescribeGroupsResponse, EndTxnResponse, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest,
-    ListOffsetsResponse, MetadataResponse, ProduceRequest, ProduceResponse, ResponseHeader,
+    ListOffsetsResponse, MetadataResponse, ProduceRequest, ProduceResponse, ProducerId, ResponseHeader,
+    TopicName, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -88,6 +90,12 @@ pub struct Rules {
     pub denies_markers: bool,
     /// EndTxn requests fail with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`.
     pub denies_end_txn: bool,
+    /// The tests' partition gets another marker after each EndTxn, as if a coordinator had sent it twice.
+    pub repeats_markers: bool,
+    /// Searches by timestamp find nothing, as while a segment with deleted markers exists.
+    pub hides_timestamps: bool,
+    /// How long each DeleteRecords request lets the leader wait for its followers.
+    pub deletion_timeouts_ms: Vec<i32>,
     /// DescribeGroups fails for this group.
     pub undescribed_group: Option<&'static str>,
     /// Metadata denies the topics that do not exist, as it does without Describe on all topics.
@@ -206,10 +214,30 @@ impl Relay {
                     async move { response_of(&mut waiting).await }.boxed()
                 } else {
                     let response = response_of(&mut broker).await?;
+                    let repeats_marker = api == Some(ApiKey::EndTxn) && self.rules.lock().repeats_markers;
+                    if repeats_marker {
+                        self.append_marker().await?;
+                    }
                     ready(self.changed(api, version, response)).boxed()
                 };
             let _ = responses.send(response);
         }
+        Ok(())
+    }
+
+    async fn append_marker(&self) -> Result<()> {
+        let topic = WritableTxnMarkerTopic::default()
+            .with_name(TopicName(TOPIC.into()))
+            .with_partition_indexes(vec![0]);
+        let marker = WritableTxnMarker::default()
+            .with_producer_id(ProducerId((1 << 62) - 1))
+            .with_coordinator_epoch(-1)
+            .with_topics(vec![topic]);
+        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+        let client = connect(&self.broker.to_string()).await?;
+        let response = client.send(To::Leader(TOPIC.into(), 0), request).await?;
+        assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
+        client.close();
         Ok(())
     }
 
@@ -269,6 +297,10 @@ impl Relay {
                 }
                 Ok(None)
             }
+            Ok(ApiKey::DeleteRecords) => {
+                rules.deletion_timeouts_ms.push(DeleteRecordsRequest::decode(&mut body, version)?.timeout_ms);
+                Ok(None)
+            }
             Ok(ApiKey::EndTxn) if rules.denies_end_txn => {
                 let code = ResponseError::TransactionalIdAuthorizationFailed.code();
                 encoded(head.correlation_id, version, &EndTxnResponse::default().with_error_code(code))
@@ -309,6 +341,9 @@ impl Relay {
             Some(ApiKey::ListOffsets) => edited(frame, version, |response: &mut ListOffsetsResponse| {
                 for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                     partition.offset = partition.offset.min(rules.end_max.unwrap_or(i64::MAX));
+                    if rules.hides_timestamps && partition.timestamp >= 0 {
+                        (partition.offset, partition.timestamp) = (-1, -1);
+                    }
                     if rules.hides_offsets {
                         partition.error_code = ResponseError::UnknownServerError.code();
                     }
