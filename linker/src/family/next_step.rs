@@ -7,7 +7,7 @@ use towpath_api::{FamilyStatus, GroupStatus, NextStep, Wait};
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::outage::{named, second};
 use towpath_linker_base::state::{Armed, Part};
-use towpath_plans::alarms::Alarm;
+use towpath_plans::alarms::{Alarm, FixAction};
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
@@ -15,6 +15,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_plans::waves::soaks_until_ms;
 
 use crate::family::Running;
+use crate::producers::early::has_early_writes;
 
 const OPERATOR: &str = "an operator";
 
@@ -36,6 +37,10 @@ impl Running {
         waiting_for.extend(self.admission_wait());
         let mut action = stage.as_ref().map_or("complete the migration".to_owned(), describe);
         let mut command = format!("towpath status {family} --watch");
+        let is_early = matches!(stage, Some(Stage::Groups(_))) && has_early_writes(&self.link);
+        if is_early {
+            action = format!("cut over the producers early, and {action}");
+        }
         if let Some(wait) = self.comparison_wait(status).filter(|_| stage.is_some()) {
             action = format!("mirror and compare the records, then {action}");
             waiting_for.push(wait);
@@ -50,7 +55,13 @@ impl Running {
                         &command,
                     ));
                 }
+                if is_early {
+                    waiting_for.extend(self.early_cutover_waits(status));
+                }
                 waiting_for.extend(self.stage_waits(stage, status));
+                if self.is_migrating() && !self.starvation.is_checked() {
+                    waiting_for.push(Wait::new("the starvation check", "it has no result yet", ""));
+                }
             }
             None if status.source_writes.is_some() => {
                 action = format!("redeploy the producers that still write to {}", status.source.name);
@@ -230,6 +241,33 @@ impl Running {
         waits
     }
 
+    /// What delays the producer cutover that early writes need before the groups have moved.
+    fn early_cutover_waits(&self, status: &FamilyStatus) -> Vec<Wait> {
+        let (link, plan) = (&self.link, &self.link.plan);
+        let until = link
+            .journal
+            .with(|recorded| Some(recorded.migration_of(link.family())?.migration.as_ref()?.until));
+        if until != Some(Until::Producers) {
+            let reason = format!("a producer already writes to {}", link.target.name);
+            return vec![Wait::new(
+                OPERATOR,
+                reason,
+                FixAction::CutoverProducers.of(link.family()).to_string(),
+            )];
+        }
+        let mut waits = self.blockers.lock().get(&Part::Producers).cloned().unwrap_or_default();
+        for group in &status.groups {
+            let name = &group.record.group;
+            if plan.group(name).is_some_and(|planned| plan.is_written_by(planned)) {
+                waits.extend(
+                    self.blockers.lock().get(&Part::Group(name.clone())).cloned().unwrap_or_default(),
+                );
+                waits.extend(self.redeploy_wait(group, &Stage::Producers(Vec::new())));
+            }
+        }
+        waits
+    }
+
     fn redeploy_fix(&self) -> String {
         self.once_admitted(format!("redeploy with the bootstrap.servers of {}", self.link.target.name))
     }
@@ -305,12 +343,12 @@ impl Running {
     }
 
     /// After the producer cutover to a Kafka cluster, producers write to both sides, and a group that moves
-    /// may receive records twice.
+    /// may receive records twice. With early writes, waiting avoids nothing and starves these groups.
     pub(crate) fn readers_before_producers(&self) -> Vec<Wait> {
-        match self.link.mirror.features.forwards_producers {
-            true => Vec::new(),
-            false => self.other_readers(true),
+        if self.link.mirror.features.forwards_producers || has_early_writes(&self.link) {
+            return Vec::new();
         }
+        self.other_readers(true)
     }
 
     /// The unmoved groups of other families that use this family's topics. `only_independent` omits those

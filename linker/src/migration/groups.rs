@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, Wait, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Scope};
 use towpath_linker_base::state::Part;
-use towpath_plans::gates::shell_option;
+use towpath_plans::gates::{Verdict, shell_option};
 use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
@@ -22,6 +23,7 @@ use super::{ArmedMove, TICK};
 use crate::family::{Running, mover_of};
 use crate::moves::{Blocked, Mover};
 use crate::producers::Direct;
+use crate::producers::early::has_early_writes;
 use crate::runner::requested;
 
 /// Gates that block a group are evaluated again after this time, which doubles up to the maximum.
@@ -38,6 +40,8 @@ const RETRY_MAX_MS: u64 = 600_000;
 /// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to
 /// pause.
 const UNDONE_MAX: u32 = 3;
+/// More than the groups that can move at once.
+pub(super) const TURNS: u32 = 1 << 16;
 
 const PRODUCERS: &str = "the producers";
 
@@ -50,6 +54,8 @@ pub(super) struct ArmedGroups<'a> {
     until: Option<Until>,
     waves: Waves,
     evaluations: Semaphore,
+    /// Present for an early cutover of the producers, which ends with the stage that it runs beside.
+    stage_ended: Option<CancellationToken>,
 }
 
 /// Groups that move in one attempt: a single group, or all that move with the producers.
@@ -80,6 +86,19 @@ impl<'a> ArmedGroups<'a> {
             scope,
             until: armed_move.options().map(|it| it.until),
             evaluations: Semaphore::new(EVALUATIONS_MAX),
+            stage_ended: None,
+        }
+    }
+
+    /// See [`super::early`].
+    pub fn early_producers(
+        armed_move: &'a ArmedMove,
+        running: Arc<Running>,
+        stage_ended: CancellationToken,
+    ) -> ArmedGroups<'a> {
+        ArmedGroups {
+            stage_ended: Some(stage_ended),
+            ..ArmedGroups::new(armed_move, running, Scope::Producers)
         }
     }
 
@@ -110,10 +129,10 @@ impl<'a> ArmedGroups<'a> {
         let names: Vec<String> = unit.groups.keys().cloned().collect();
         let group = if self.is_joint() { None } else { names.first().map(String::as_str) };
         loop {
-            let _place = tokio::select! {
+            let _permits = tokio::select! {
                 biased;
                 has_arrived = self.wait_is_over(&names) => return has_arrived,
-                place = Box::pin(self.ready(&mut unit)) => place,
+                permits = Box::pin(self.ready(&mut unit)) => permits,
             };
             let result = CommandResult::of(Box::pin(self.attempt(group)).await);
             if result.exit_code == exit::DONE {
@@ -170,13 +189,14 @@ impl<'a> ArmedGroups<'a> {
 
     /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be
     /// dropped at any time.
-    async fn ready(&self, unit: &mut Unit) -> SemaphorePermit<'_> {
+    async fn ready(&self, unit: &mut Unit) -> [SemaphorePermit<'_>; 2] {
         let (env, armed) = (&self.running.link.env, &self.armed_move.armed);
         if unit.failures > 0 {
             env.sleep(Duration::from_millis(retry_ms(unit.failures))).await;
         }
         let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
         let (since, mut delay) = (env.elapsed(), GATES_RETRY);
+        let turns = if self.is_joint() { TURNS } else { 1 };
         let mut preview_at = (unit.failures == 0).then_some(since);
         loop {
             match self.has_quorum(unit, since) {
@@ -185,10 +205,11 @@ impl<'a> ArmedGroups<'a> {
                     // The members may have changed while the gates were evaluated, or during a soak.
                     if let Some(place) = self.waves.place().await
                         && self.armed_move.soak(&self.waves).await
+                        && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
                         && self.has_quorum(unit, since) == Some(true)
                         && self.may_move()
                     {
-                        return place;
+                        return [place, turn];
                     }
                 }
                 Some(true) => {
@@ -269,7 +290,14 @@ impl<'a> ArmedGroups<'a> {
             }
             let mut direct = self.direct();
             running.declare_writers(verb, &mut direct).await?;
-            running.producers.poll_gates(verb, &direct, request, &self.armed_move.operation).await
+            let report =
+                running.producers.poll_gates(verb, &direct, request, &self.armed_move.operation).await?;
+            // If MirrorMaker 2 is the early writer, the cutover would make its records circulate. Its alarm
+            // stops the migration, but the periodic check may not have raised that alarm yet.
+            if self.is_migration() && report.verdict == Verdict::Pass && has_early_writes(&running.link) {
+                running.link.other_topics.refresh(&running.link).await?;
+            }
+            Ok::<_, LinkerError>(report)
         });
         let blocked = Blocked::by_gates(PRODUCERS, polled.await);
         self.publish(unit, Part::Producers, blocked, request)
@@ -300,8 +328,16 @@ impl<'a> ArmedGroups<'a> {
     /// Only a migration has conditions besides the gates.
     fn may_move(&self) -> bool {
         !self.is_migration()
-            || ((!self.producers_remain() || self.running.readers_before_producers().is_empty())
+            || ((!self.producers_remain() || self.are_producers_due())
                 && self.armed_move.may_migrate(&self.running))
+    }
+
+    fn are_producers_due(&self) -> bool {
+        if self.stage_ended.is_some() {
+            has_early_writes(&self.running.link)
+        } else {
+            self.running.readers_before_producers().is_empty()
+        }
     }
 
     fn producers_remain(&self) -> bool {
@@ -318,7 +354,7 @@ impl<'a> ArmedGroups<'a> {
 
     /// Moves one group, or else the producers with their groups, as the command without `--when-ready` does.
     async fn attempt(&self, group: Option<&str>) -> Result<CommandResult<()>, LinkerError> {
-        let ArmedMove { migrations, operation, armed, results } = self.armed_move;
+        let ArmedMove { migrations, operation, armed, results, .. } = self.armed_move;
         let (link, verb, request) = (&self.running.link, armed.verb, &armed.request);
         // The evidence attributes a move to the latest request, and other people may have made requests since
         // this one was armed.
@@ -361,6 +397,7 @@ impl<'a> ArmedGroups<'a> {
     fn is_interrupted(&self) -> bool {
         self.armed_move.is_interrupted(&self.running)
             || self.armed_move.options().map(|it| it.until) != self.until
+            || self.stage_ended.as_ref().is_some_and(CancellationToken::is_cancelled)
     }
 }
 

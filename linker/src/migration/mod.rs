@@ -4,12 +4,14 @@
 //! plan. This file arms, resumes and ends it, and [`groups`] moves each group when the group is ready.
 //!
 //! A migration (`towpath migrate`) is an armed move with several [`stages`]; [`start`] creates it.
+//! Beside a stage of groups, it may cut the producers over [`early`].
 //! The CLI links the plans first, in `linker/cli/src/commands/migrate.rs`. A migration never runs `complete`.
 //!
 //! [`waves`] schedules the groups of every move of a whole family, armed or not.
 
 mod applications;
 mod connectors;
+mod early;
 mod groups;
 mod soak;
 mod stages;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, Semaphore};
 use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome, SkippedMove, SoakFailure};
 use towpath_api::{MigrationOutcome, Outcome, Request, exit};
 use towpath_env::{Env, Problem};
@@ -34,7 +36,7 @@ use towpath_plans::evidence::Body;
 use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
-use self::groups::ArmedGroups;
+use self::groups::{ArmedGroups, TURNS};
 use self::waves::Waves;
 use crate::family::locks::FamilyLocks;
 use crate::family::{Families, Running};
@@ -173,6 +175,7 @@ impl Migrations {
             operation: operation.clone(),
             armed,
             results: Mutex::default(),
+            turns: Semaphore::new(TURNS as usize),
         };
         // If the service stops, the operation does not end: its clients follow it in the next service.
         self.tasks.spawn(async move {
@@ -222,6 +225,9 @@ struct ArmedMove {
     /// A snapshot from when this service began to wait. The journal has its current groups.
     armed: Armed,
     results: Mutex<Results>,
+    /// The attempt of a group takes one permit and that of the producers takes all, so that an [`early`] cutover
+    /// does not reverse the mirror during a group's pause.
+    turns: Semaphore,
 }
 
 #[derive(Default)]

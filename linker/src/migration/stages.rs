@@ -14,7 +14,7 @@ use towpath_linker_base::text::without_numbers;
 use towpath_plans::Side;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{Verdict, shell_option, shell_word};
-use towpath_plans::migration::Stage;
+use towpath_plans::migration::{Stage, Until};
 use towpath_plans::transition::MoveKind;
 
 use super::groups::{ArmedGroups, GATES_RETRY, GATES_RETRY_MAX};
@@ -22,6 +22,7 @@ use super::waves::Waves;
 use super::{ArmedMove, TICK};
 use crate::family::Running;
 use crate::family::next_step::describe;
+use crate::producers::early::has_early_writes;
 use crate::status;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,10 +79,10 @@ impl ArmedMove {
     }
 
     async fn run_stage(&self, running: &Arc<Running>, stage: Stage) -> bool {
-        let (scope, groups) = match stage {
-            Stage::Groups(groups) => (Scope::Family, groups),
+        match stage {
+            Stage::Groups(groups) => self.run_group_stage(running, groups).await,
             Stage::Connectors(names) => {
-                return self.move_connectors(running, &names).await == ConnectorStage::AllMoved;
+                self.move_connectors(running, &names).await == ConnectorStage::AllMoved
             }
             Stage::Producers(groups) => {
                 // On a Kafka target, a sink that moves while producers write to both sides may receive
@@ -91,10 +92,11 @@ impl ArmedMove {
                 {
                     return false;
                 }
-                (Scope::Producers, groups)
+                ArmedGroups::new(self, running.clone(), Scope::Producers)
+                    .run(&BTreeSet::from_iter(groups))
+                    .await
             }
-        };
-        ArmedGroups::new(self, running.clone(), scope).run(&BTreeSet::from_iter(groups)).await
+        }
     }
 
     /// Waits until the diff has reached the source's end offsets without a difference.
@@ -111,6 +113,14 @@ impl ArmedMove {
             match running.diff.verify(false, &self.operation).await {
                 Ok(report) if report.differences > 0 => {}
                 Ok(report) if report.verdict == Verdict::Pass => return,
+                // Early writes make the verdict inconclusive until the producers have moved.
+                Ok(_)
+                    if has_early_writes(link)
+                        && status::lag_ms(running).is_some()
+                        && self.options().is_some_and(|options| options.until != Until::Linked) =>
+                {
+                    return;
+                }
                 // The verdict is also inconclusive if there is no record to compare.
                 Ok(_)
                     if !running.diff.has_doubts()
@@ -226,7 +236,9 @@ impl ArmedMove {
         let is_polled = running.movers.values().all(|mover| {
             mover.record().state.is_over() || mover.status().is_some_and(|status| status.observed_ms > 0)
         });
-        !opposing.contains(&true) && is_polled && !running.alarms().iter().any(Alarm::stops_migration)
+        // The same holds for starvation, whose alarms are not stored.
+        let are_alarms_known = is_polled && running.starvation.is_checked();
+        !opposing.contains(&true) && are_alarms_known && !running.alarms().iter().any(Alarm::stops_migration)
     }
 
     async fn pause(&self, why: &str) {

@@ -7,6 +7,7 @@ use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
 
 use super::Producers;
+use super::early::{early_writes_fix, is_early_write};
 use crate::link::alarms::one_for_each_topic;
 
 impl Producers {
@@ -38,6 +39,8 @@ impl Producers {
             let alarm = if self.link.mirrors_both_ways() {
                 let Some((cause, fix)) = self.copy_obstacle(&id, side) else { continue };
                 Alarm::new(AlarmKind::DirectWrites, format!("{written}; they cannot be copied: {cause}"), fix)
+            } else if is_early_write(&self.link, side) {
+                Alarm::new(AlarmKind::DirectWrites, written, early_writes_fix(&self.link))
             } else {
                 let fix = Fix::with(FixAction::CopyDirectWrites.of(self.link.family()), |command| {
                     format!("move or stop that producer, then run {command}")

@@ -4,25 +4,20 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::limits::uses_zookeeper;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::gates::{
-    DIRECT_WRITES_MS, DirectWrites, ProducersObserved, QUIET_MS_MIN, QuietPeriod, WriteHistory,
-};
+use towpath_plans::gates::{DIRECT_WRITES_MS, DirectWrites, ProducersObserved, QUIET_MS_MIN, QuietPeriod};
 use towpath_plans::transition::ProducersMove;
-use towpath_wire::client::admin::{OffsetSpec, first_batch, list_offsets, recent_producers};
+use towpath_wire::client::admin::{OffsetSpec, first_batch};
 use towpath_wire::client::{ClientError, TopicPartition};
-use towpath_wire::private::{Forwarded, LinkTopicState, is_forwarded_by};
+use towpath_wire::private::{Forwarded, LinkTopicState};
 
 use super::forwarded::{Account, Accounts, reported};
+use super::history::history;
 use super::route::{Ends, Route, described};
 use super::{Producers, ends_of};
-use crate::link::Link;
 
-/// The history is sampled at ages from this one on. Each is a fifth greater than the one before.
-const FIRST_SAMPLE_AGE_MS: i64 = 5_000;
 /// The target counts a forwarded write within this time after the source has acknowledged it.
 const COUNTED_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 const COUNT_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
@@ -219,53 +214,6 @@ fn unforwarded_range(forwarded: Forwarded, recent: Range<i64>, since_ms: i64) ->
         return Some((to, end));
     }
     if recent < from { Some((recent, from)) } else { (passed_over_ms > since_ms).then_some((from - 1, from)) }
-}
-
-/// Samples one topic's records before `ends` by their timestamps, and lists their producers.
-async fn history(link: &Link, ends: &Ends, last_ms: i64) -> Result<WriteHistory, ClientError> {
-    let (source, ids) = (&link.source.client, Vec::from_iter(ends.keys().cloned()));
-    let mut history = WriteHistory { first_ms: last_ms, ..WriteHistory::default() };
-    // The time before a record is a silence only once an earlier record is found; otherwise the topic begins
-    // there.
-    let (mut age_ms, mut before_first_ms) = (FIRST_SAMPLE_AGE_MS, 0);
-    loop {
-        // The last sample finds the oldest record, however long ago a rare producer has written it.
-        let at_ms = if age_ms > 2 * DIRECT_WRITES_MS { 0 } else { last_ms - age_ms };
-        let mut next_ms = i64::MAX;
-        for (id, listed) in list_offsets(source, &ids, OffsetSpec::At(at_ms)).await? {
-            match listed {
-                Ok(listed) if (0..ends[&id]).contains(&listed.offset) => {
-                    next_ms = next_ms.min(listed.timestamp_ms.min(last_ms))
-                }
-                Ok(_) => {}
-                Err(error) if error.code() == Some(ResponseError::UnsupportedForMessageFormat) => {
-                    history.silence_ms = DIRECT_WRITES_MS
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        if next_ms <= last_ms {
-            if next_ms < history.first_ms {
-                (history.first_ms, history.silence_ms) = (next_ms, history.silence_ms.max(before_first_ms));
-            }
-            (history.latest_ms, before_first_ms) = (history.latest_ms.max(next_ms), next_ms - at_ms);
-        }
-        if at_ms == 0 {
-            break;
-        }
-        age_ms += age_ms / 5;
-    }
-    let mut producers: BTreeMap<i64, i64> = BTreeMap::new();
-    for (_, listed) in recent_producers(source, &ids).await? {
-        for one in listed?.into_iter().filter(|one| !is_forwarded_by(one.producer_id, &link.target.id)) {
-            let written_ms = producers.entry(one.producer_id).or_default();
-            *written_ms = one.last_timestamp_ms.max(*written_ms);
-        }
-    }
-    // A producer that has written since then is a forwarded transactional producer.
-    history.producers_ms = producers.into_values().filter(|ms| *ms <= last_ms).collect();
-    history.producers_ms.sort_unstable();
-    Ok(history)
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@ use towpath_wire::client::{Capability, Protocol};
 
 use super::family_check::{BacklogId, FamilyCheck, OpenTransaction, WatchedBacklog};
 use super::{Findings, StarvationWatch};
+use crate::producers::early::{early_writes_fix, has_early_writes};
 
 /// `now` is on the monotonic clock.
 pub(super) fn findings(check: &FamilyCheck<'_>, now: Duration) -> Findings {
-    let mut findings = Findings::default();
+    let mut findings = Findings { is_checked: check.has_result(), ..Findings::default() };
     let mut by_group: BTreeMap<&str, Vec<(&BacklogId, &WatchedBacklog)>> = BTreeMap::new();
     let mut blocked_topics = BTreeSet::new();
     for (id, watched) in &check.history.backlogs {
@@ -62,8 +63,11 @@ pub(super) fn findings(check: &FamilyCheck<'_>, now: Duration) -> Findings {
 }
 
 fn blockage(watch: &StarvationWatch, id: &BacklogId, transaction: &OpenTransaction) -> String {
-    let producer =
-        transaction.transactional_id.as_ref().map(|name| format!(" of {name}")).unwrap_or_default();
+    let producer = match (&transaction.transactional_id, transaction.producer) {
+        (Some(name), _) => format!(" of {name}"),
+        (None, Some(producer)) => format!(" of producer ID {}", producer.producer_id),
+        (None, None) => String::new(),
+    };
     format!(
         "a transaction{producer} is open on {} from offset {} of {}, and no later record is copied to {}",
         watch.cluster(id.side).name,
@@ -76,23 +80,38 @@ fn blockage(watch: &StarvationWatch, id: &BacklogId, transaction: &OpenTransacti
 fn open_transaction(watch: &StarvationWatch, id: &BacklogId, transaction: &OpenTransaction) -> Alarm {
     let cluster = watch.cluster(id.side);
     let is_secured = cluster.config.security.protocol != Protocol::Plaintext;
-    let command = format!(
-        "kafka-transactions.sh --bootstrap-server {}{} abort {} --partition {}",
+    let tool = format!(
+        "kafka-transactions.sh --bootstrap-server {}{}",
         cluster.config.bootstrap.join(","),
-        if is_secured { " --command-config admin.properties" } else { "" },
+        if is_secured { " --command-config admin.properties" } else { "" }
+    );
+    let command = format!(
+        "{tool} abort {} --partition {}",
         shell_option("--topic", &id.partition.topic),
         id.partition.partition
     );
     let abort = abort_instruction(&command, transaction, cluster.client.offers(Capability::ProducerState));
     let fix = format!(
-        "let its producer end the transaction, or start a producer with the same transactional ID on {}; if the \
-         transaction outlasts its `transaction.timeout.ms`, {abort}; if such long transactions are intended, \
-         raise the groups' `freshness_max` and `gates.open_transaction_max`",
-        cluster.name
+        "if its producer no longer runs on {}, for example after a redeploy, {}; otherwise let the producer end \
+         the transaction; if such long transactions are intended, raise the groups' `freshness_max` and \
+         `gates.open_transaction_max`",
+        cluster.name,
+        end_instruction(&tool, transaction, &abort)
     );
     Alarm::new(AlarmKind::OpenTransaction, blockage(watch, id, transaction), fix)
         .of_cluster(&cluster.name)
         .of_topic(&id.partition.topic)
+}
+
+/// `forceTerminateTransaction` (KIP-939) only sends InitProducerId, so it also works with older brokers. It ends
+/// the transaction in all partitions, but not a hanging one that its coordinator has forgotten.
+fn end_instruction(tool: &str, transaction: &OpenTransaction, abort: &str) -> String {
+    let Some(name) = &transaction.transactional_id else { return abort.to_owned() };
+    format!(
+        "run `{tool} forceTerminateTransaction {}` with the tools of Kafka 4.1 or later, whatever the cluster's \
+         version is; with older tools, or if the transaction stays open, {abort}, and likewise for its other partitions",
+        shell_option("--transactionalId", name)
+    )
 }
 
 /// The tool resolves `--start-offset` with DescribeProducers, and accepts only the exact first offset.
@@ -210,6 +229,11 @@ fn known_cause(
         && let Some(alarm) = limited_mirror(owner)
     {
         return Some(alarm);
+    }
+    if id.side == Side::Target && has_early_writes(&owner.link) {
+        let cause = format!("a producer writes to the target before the producer cutover of {family}");
+        let alarm = Alarm::new(AlarmKind::Starvation, cause, early_writes_fix(&owner.link));
+        return Some(alarm.named(format!("producers of {family}")));
     }
     if check.is_own(owner) {
         return None;

@@ -323,6 +323,12 @@ impl<'a> FamilyCheck<'a> {
         owner.link.family() == self.watch.link.family()
     }
 
+    /// Whether a check has been complete. An open transaction counts only if a second check finds it too.
+    pub(super) fn has_result(&self) -> bool {
+        let has_transaction = self.history.backlogs.values().any(|watched| watched.transaction.is_some());
+        self.history.observed.as_ref().is_some_and(|observed| !observed.is_empty() || !has_transaction)
+    }
+
     /// The shortest limit of the family's groups.
     pub(super) fn limit(&self) -> Duration {
         let without_groups = Duration::from_millis(limit_ms(self.watch.link.mirror.limits.topic_check_ms, 0));

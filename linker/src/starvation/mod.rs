@@ -49,6 +49,7 @@ pub(crate) struct StarvationWatch {
 struct Findings {
     alarms: Vec<Alarm>,
     blocking_transaction: Option<String>,
+    is_checked: bool,
 }
 
 impl StarvationWatch {
@@ -70,6 +71,11 @@ impl StarvationWatch {
 
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         if Safeguard::StarvationWatched.is_on() { self.findings.lock().alarms.clone() } else { Vec::new() }
+    }
+
+    /// Whether the absence of alarms is an observation. It is not directly after the family has started.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.findings.lock().is_checked
     }
 
     /// Describes a transaction that has blocked copying at the last two checks, even if it raises no alarm.

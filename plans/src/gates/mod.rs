@@ -52,7 +52,9 @@ pub use producers::{
     DIRECT_WRITES_MS, DirectWrites, OLD_FORMAT_FIX, ProducersObserved, ShortDeleteRetention,
     evaluate_permissions, evaluate_producers,
 };
-pub use quiet_period::{QUIET_MS_MIN, QuietPeriod, WriteHistory};
+pub use quiet_period::{
+    ATTRIBUTED_MS, ProducerSpan, QUIET_MS_MIN, QuietPeriod, Sequences, WriteHistory, is_attributed,
+};
 pub use readiness::evaluate_readiness;
 pub use risk::{Acceptance, GatedCommand, RISKS, Risk, RiskSpec};
 pub use rolling::{ReturnObserved, evaluate_return};
@@ -333,8 +335,8 @@ pub enum GateName {
     ///
     /// - Applies to: producer cutover to the bundled broker.
     /// - Limit: no such record for twice the longest interval of the topic's known producers, between 1
-    ///   minute and 25 hours. It is 25 hours until some producer of the family has written through the
-    ///   target.
+    ///   minute and 25 hours. It is 25 hours if a producer's interval is unknown, and until some producer
+    ///   of the family has written through the target.
     /// - Fix: Give all producers the target's `bootstrap.servers` and wait for that period. Alternatively,
     ///   `--deny-direct` blocks the remaining producers with ACLs, and `--accept direct-writers` leaves their
     ///   records for `towpath strays copy`.

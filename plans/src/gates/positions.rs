@@ -28,7 +28,10 @@ impl Evaluator<'_> {
                 return Finding::fail(
                     observed,
                     reason,
-                    format!("run `towpath strays copy {family}`, and let the group consume the copied records"),
+                    format!(
+                        "run `towpath strays copy {family}`, and let the group consume the copied records (for a \
+                         redeployed producer on a Kafka target, run `towpath cutover {family} --producers` instead)"
+                    ),
                 );
             }
             if !positions.before_start.is_empty() {

@@ -215,6 +215,15 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                 _ if seen.has_undated => {
                     format!("the last direct writes to {source} have no timestamp, so they may be recent")
                 }
+                Some(QuietPeriod { length_ms, remaining_ms })
+                    if length_ms >= DIRECT_WRITES_MS.unsigned_abs() =>
+                {
+                    format!(
+                        "a producer with an unknown or daily interval has written directly to {source}; the quiet period \
+                     lasts at least {} more",
+                        format_rounded(remaining_ms)
+                    )
+                }
                 Some(QuietPeriod { remaining_ms, .. }) => format!(
                     "a producer has written directly to {source}; the quiet period lasts at least {} more",
                     format_rounded(remaining_ms)

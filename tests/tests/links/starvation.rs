@@ -192,6 +192,7 @@ async fn a_transaction_that_blocks_the_copies_is_named_with_the_records_behind_i
     assert_eq!(alarm.kind, AlarmKind::OpenTransaction, "{alarm}");
     assert_ranker_lacks(&alarm, 20);
     assert!(alarm.cause.contains("of till") && alarm.fix.text.contains("--start-offset 10"), "{alarm}");
+    assert!(alarm.fix.text.contains("forceTerminateTransaction --transactionalId till`"), "{alarm}");
     let waits = status_of(&estate.service).next.unwrap().waiting_for;
     assert!(waits.iter().any(|wait| wait.who == "the end of a transaction"), "{waits:?}");
     assert!(waits.iter().all(|wait| wait.who != "the diff"), "{waits:?}");

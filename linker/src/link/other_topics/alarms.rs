@@ -8,17 +8,19 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::text::named;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::mirror_fix;
-use towpath_plans::topics::{is_cluster_topic, is_state_topic};
+use towpath_plans::topics::{group_named_by, is_cluster_topic, is_state_topic};
 use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse, TopicUse};
 
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
+use super::members::{PlannedMembers, fits_best};
+use super::subscriptions::subscription_alarms;
 use super::survey::{TopicListing, TopicSurvey, records_requests, release_if_unused};
 use crate::link::Link;
 use crate::link::mirror_maker::{Listed, MirrorMakers, is_mirrored_to};
@@ -127,10 +129,28 @@ impl OtherTopics {
         release_if_unused(&link).await;
     }
 
+    /// Checks the topics now, instead of at the next interval.
+    ///
+    /// # Errors
+    /// A cluster or the object store does not respond.
+    pub async fn refresh(&self, link: &Link) -> Result<(), LinkerError> {
+        let raised = Box::pin(self.check_requests(link, Duration::ZERO)).await?;
+        *self.requests.lock() = raised;
+        Ok(())
+    }
+
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
         let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
         let (plan, mut raised) = (&link.plan, Raised::default());
+        // These come first, because only the first alarm about a topic is listed.
+        let starving = match Box::pin(subscription_alarms(link, &listing)).await {
+            Ok(Some(alarms)) => alarms,
+            Ok(None) | Err(_) => self.earlier_subscription_alarms(),
+        };
+        raised.claimed.extend(starving.iter().filter_map(|alarm| alarm.subject.topic.clone()));
+        raised.own.extend(starving);
         raised.own.extend(Box::pin(self.replication_alarms(link, &listing)).await);
+        let is_foreign = |group: &str| plan.group(group).is_none();
         if !records_requests(&link.target) {
             let (appeared, mut may_be_own) = (self.appeared(link, &listing).await?, false);
             for group in &plan.groups {
@@ -143,8 +163,14 @@ impl OtherTopics {
                 );
                 let alarm =
                     Alarm::new(AlarmKind::UnmirroredTopic, cause, mirror_fix(&topic)).of_topic(&topic);
-                if may_be_own || listing.reserved.contains(&topic) {
-                    raised.add(&topic, alarm, may_be_own);
+                // A subscription explains the topic, so the families that merely run on the target are not blamed.
+                let subscribers =
+                    PlannedMembers::on(Side::Target, link, &listing).await?.subscribers_of(&topic);
+                let is_explained =
+                    !subscribers.is_empty() && subscribers.iter().all(|group| is_foreign(group.as_str()));
+                let is_own = may_be_own && !is_explained;
+                if is_own || listing.reserved.contains(&topic) {
+                    raised.add(&topic, alarm, is_own);
                 }
             }
         }
@@ -184,10 +210,18 @@ impl OtherTopics {
                 .of_topic(topic)
                 .with_hosts([printable(&request.what.client_host)])
         };
+        let on_source = PlannedMembers::on(Side::Source, link, &listing).await?;
+        let on_target = PlannedMembers::on(Side::Target, link, &listing).await?;
         for group in &plan.groups {
             let (instances, mut reported) = (Instances::of(link, &group.name).await?, BTreeSet::new());
             for request in requests.iter().filter(|one| self.sender(&group.name, &instances, one).is_some()) {
                 let topic = &request.what.topic;
+                let names_group =
+                    group_named_by(&request.what.client_id, |name| name == group.name).is_some();
+                // A request that fits several families raises only the alarm of the service.
+                if !names_group && !fits_best(&request.what, &group.name, on_source, on_target, is_foreign) {
+                    continue;
+                }
                 raised.claimed.insert(topic.clone());
                 // A subscription to an unmirrored topic has a gate and alarms of its own.
                 if !instances.subscribe_to(topic) && reported.insert(topic) {
@@ -200,6 +234,11 @@ impl OtherTopics {
         requests.retain(|one| one.age_ms < RECENT_MS && listing.reserved.contains(&one.what.topic));
         raised.foreign = requests.iter().map(|one| (one.what.topic.clone(), alarm(one, ""))).collect();
         Ok(raised)
+    }
+
+    /// A failed observation ends no alarm.
+    fn earlier_subscription_alarms(&self) -> Vec<Alarm> {
+        self.requests.lock().own.iter().filter(|alarm| alarm.starvation.is_some()).cloned().collect()
     }
 
     async fn replication_alarms(&self, link: &Link, listing: &TopicListing) -> Vec<Alarm> {

@@ -5,6 +5,8 @@ mod alarms;
 mod elsewhere;
 mod evidence;
 mod history;
+mod members;
+mod subscriptions;
 mod survey;
 
 pub use alarms::{OtherTopics, unclaimed_alarms};

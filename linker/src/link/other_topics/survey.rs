@@ -21,6 +21,7 @@ use towpath_wire::private::{Reservation, TOPIC_USE, TopicUseRequest, TopicUseRes
 
 use super::elsewhere::Creator;
 use super::history::StoredHistory;
+use super::members::PlannedMembers;
 use crate::link::Link;
 use crate::link::mirror_maker::MirrorMakers;
 
@@ -107,6 +108,9 @@ pub(super) struct TopicListing {
     pub creators: tokio::sync::Mutex<BTreeMap<String, Creator>>,
     /// Filled on demand.
     pub mirror_makers: Arc<tokio::sync::OnceCell<MirrorMakers>>,
+    /// Filled on demand.
+    pub members_on_source: tokio::sync::OnceCell<PlannedMembers>,
+    pub members_on_target: tokio::sync::OnceCell<PlannedMembers>,
 }
 
 impl TopicSurvey {
@@ -267,7 +271,7 @@ pub(super) async fn topic_use(
 }
 
 /// The linked and the completed families.
-fn families<'a>(
+pub(super) fn families<'a>(
     recorded: &'a Recorded,
     source: &Cluster,
     target: &Cluster,
@@ -319,6 +323,8 @@ async fn reserve(
         reserved,
         creators: Default::default(),
         mirror_makers: Default::default(),
+        members_on_source: Default::default(),
+        members_on_target: Default::default(),
     })
 }
 

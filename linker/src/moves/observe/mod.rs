@@ -385,6 +385,8 @@ impl Observer<'_> {
             MoveKind::Rollback => Side::Target,
         };
         let mut seen = PositionsObserved::default();
+        let may_have_early_writes =
+            verb == MoveKind::Cutover && !self.link.mirror.features.forwards_producers;
         // With `none`, the consumers' auto.offset.reset decides, which no request shows.
         let may_begin_earliest =
             matches!(self.group.uncommitted, Uncommitted::Earliest | Uncommitted::NoPosition);
@@ -415,7 +417,9 @@ impl Observer<'_> {
                 .filter(|(owning_link, _)| !owning_link.link.mirrors_both_ways())
                 && placed.replicator.mapping().is_some_and(|mapping| {
                     let mapping = mapping.lock();
-                    mapping.strays(side.other()).is_some()
+                    // A group that has consumed no record after the early writes receives each of them once.
+                    let is_exact = may_have_early_writes && mapping.repeated(side, at.offset).is_none();
+                    (mapping.strays(side.other()).is_some() && !is_exact)
                         || mapping.strays(side).is_some_and(|strays| strays.start < at.offset)
                 })
             {

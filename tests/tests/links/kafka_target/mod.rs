@@ -15,6 +15,7 @@ mod leftovers;
 mod loss;
 pub mod member;
 mod mirror_maker;
+mod pipelines;
 mod proof;
 pub mod proxy;
 mod read_ahead;

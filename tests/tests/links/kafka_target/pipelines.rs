@@ -1,0 +1,116 @@
+//! Applications that use more than their group's topics: a service whose output reaches the target before the
+//! producer cutover, and a subscription that no link mirrors.
+
+use std::sync::Arc;
+
+use towpath_api::{FamilyStatus, MigrateBody};
+use towpath_linker::status;
+use towpath_linker_base::operation::Operation;
+use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind, FixAction, Severity};
+use towpath_plans::transition::MoveKind;
+use towpath_tests::mirroring::{ends, produce};
+use towpath_tests::wait;
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{NewTopic, create_topic};
+
+use super::member::Member;
+use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request};
+
+const FREQUENT_CHECK_MS: u64 = 200;
+
+fn status_of(estate: &Estate) -> FamilyStatus {
+    status::family(&estate.service.family(FAMILY).unwrap())
+}
+
+async fn raised(estate: &Estate, kind: AlarmKind) -> Alarm {
+    let found = wait::until("the alarm", LIMIT, async || {
+        Ok(status_of(estate).alarm_details.into_iter().find(|alarm| alarm.kind == kind))
+    });
+    found.await.unwrap()
+}
+
+async fn migrate(estate: &Estate) -> Arc<Operation> {
+    estate.service.migrate(FAMILY, &MigrateBody::default(), &request()).await.unwrap()
+}
+
+/// The group has consumed the source's ten records, which are mirrored and compared.
+async fn link_consumed_topic(estate: &Estate) {
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.commit(10).await;
+    estate.link().await;
+    estate.mirrored(Side::Source, 10).await;
+    estate.assert_equal().await;
+}
+
+/// A service of another family has been redeployed, and has written five records to the target.
+async fn with_early_writes() -> Estate {
+    let estate = Estate::checking_topics_every(FREQUENT_CHECK_MS, &[]).await;
+    link_consumed_topic(&estate).await;
+    produce(&estate.target.client, &partition(), 5).await.unwrap();
+    let alarm = raised(&estate, AlarmKind::DirectWrites).await;
+    assert_eq!(alarm.fix.command, Some(FixAction::CutoverProducers.of(FAMILY)), "{alarm}");
+    estate
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_without_duplicates() {
+    let estate = with_early_writes().await;
+    let migration = migrate(&estate).await;
+    let copied = wait::until("the source to have the service's records", LIMIT, async || {
+        Ok((ends(&estate.source.client, TOPIC).await? == [15]).then_some(()))
+    });
+    copied.await.unwrap_or_else(|error| panic!("{error}: {:#?}", migration.view()));
+
+    let reader = Member::join(&estate.target, "redeployed", "range", &[TOPIC]).await;
+    let ended = wait::until("the migration to end", LIMIT, async || Ok(migration.view().exit_code));
+    ended.await.unwrap_or_else(|error| panic!("{error}: {:#?}", migration.view()));
+    assert_done(&migration.view());
+    reader.await_delivered(5).await;
+    assert_eq!(reader.stop().await, [10, 11, 12, 13, 14]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn early_writes_do_not_keep_their_reader_held() {
+    let estate = with_early_writes().await;
+    let reader = Member::join(&estate.target, "redeployed", "range", &[TOPIC]).await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    reader.await_delivered(5).await;
+    assert_eq!(reader.stop().await, [10, 11, 12, 13, 14]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_moves_nothing_before_the_first_starvation_check() {
+    let estate = Estate::checking_topics_every(600_000, &[]).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    assert_done(&estate.try_link_groups(&[]).await);
+    let migration = migrate(&estate).await;
+    let waiting = wait::until("the migration to wait", LIMIT, async || {
+        let steps = migration.view().steps;
+        let has_step = |part: &str| steps.iter().any(|step| step.text.contains(part));
+        Ok((has_step("next: cut over the producers") && has_step("the starvation check")).then_some(()))
+    });
+    waiting.await.unwrap_or_else(|error| panic!("{error}: {:#?}", migration.view()));
+    assert_eq!(estate.service.family(FAMILY).unwrap().link.mirror.origin(), Side::Source);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_an_unmirrored_topic_that_a_moved_group_subscribes_to_are_counted() {
+    let estate = Estate::checking_topics_every(FREQUENT_CHECK_MS, &[]).await;
+    for cluster in [&estate.source, &estate.target] {
+        create_topic(&cluster.client, NewTopic::new("prices", 1)).await.unwrap();
+    }
+    produce(&estate.source.client, &TopicPartition::new("prices", 0), 7).await.unwrap();
+    link_consumed_topic(&estate).await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    let member = Member::join(&estate.target, "redeployed", "range", &[TOPIC, "prices"]).await;
+    let alarm = raised(&estate, AlarmKind::UnmirroredTopic).await;
+    let starvation = alarm.starvation.as_ref().unwrap();
+    assert_eq!(starvation.groups, [GROUP], "{alarm}");
+    assert_eq!((starvation.records, alarm.severity), (7, Severity::Critical), "{alarm}");
+    member.stop().await;
+    estate.stop().await;
+}
