@@ -13,7 +13,7 @@ use towpath_plans::model::GroupPlan;
 use towpath_plans::starvation;
 
 use crate::commands::describe_alarms;
-use crate::estate::{ESTATE, FAMILY, cluster_name};
+use crate::estate::{ESTATE, cluster_name};
 use crate::history::{cover, note};
 use crate::ledger::{LEDGER, RecordId};
 use crate::runner::Runner;
@@ -60,7 +60,7 @@ pub fn slack_ms() -> u64 {
 
 /// Runs in the process of a service, so that it reads the alarms and the ledger at the same instant.
 pub async fn run(service: Weak<Service>) {
-    let mut watch = AlarmWatch::new();
+    let mut watches: Vec<AlarmWatch> = ESTATE.families().into_iter().map(AlarmWatch::new).collect();
     loop {
         sleep(TICK_MS).await;
         let Some(service) = service.upgrade() else { return };
@@ -68,18 +68,21 @@ pub async fn run(service: Weak<Service>) {
         if host != daemons::active_host() || !world::is_up(host) {
             continue;
         }
-        let Ok(running) = service.family(FAMILY) else { continue };
-        let alarms = running.alarms();
-        watch.note_changes(&alarms);
-        watch.check_starvation(&alarms);
-        if !faults::have_struck() {
-            watch.check_explained(&alarms);
-            watch.check_explained(&service::status(&service).alarm_details);
+        for watch in &mut watches {
+            let Ok(running) = service.family(watch.family) else { continue };
+            let alarms = running.alarms();
+            watch.note_changes(&alarms);
+            watch.check_starvation(&alarms);
+            if !faults::have_struck() {
+                watch.check_explained(&alarms);
+                watch.check_explained(&service::status(&service).alarm_details);
+            }
         }
     }
 }
 
 struct AlarmWatch {
+    family: &'static str,
     groups: Vec<GroupWatch>,
     active: BTreeSet<AlarmKey>,
     checked_at: u64,
@@ -96,23 +99,23 @@ struct GroupWatch {
 }
 
 impl AlarmWatch {
-    fn new() -> AlarmWatch {
-        let groups = ESTATE.groups.iter().map(|group| GroupWatch {
+    fn new(family: &'static str) -> AlarmWatch {
+        let groups = ESTATE.groups_of(family).into_iter().map(|group| GroupWatch {
             name: group.name,
             unreported_since: now(),
             waiting_explains_until: 0,
             counted: None,
         });
-        AlarmWatch { groups: groups.collect(), active: BTreeSet::new(), checked_at: now() }
+        AlarmWatch { family, groups: groups.collect(), active: BTreeSet::new(), checked_at: now() }
     }
 
     fn note_changes(&mut self, alarms: &[Alarm]) {
         let active: BTreeSet<AlarmKey> = alarms.iter().map(Alarm::key).collect();
         for alarm in alarms.iter().filter(|alarm| !self.active.contains(&alarm.key())) {
-            note(format_args!("raises {:?}: {alarm}", alarm.kind));
+            note(format_args!("raises {:?} in {}: {alarm}", alarm.kind, self.family));
         }
         for (kind, _) in self.active.difference(&active) {
-            note(format_args!("ends {kind:?}"));
+            note(format_args!("ends {kind:?} in {}", self.family));
         }
         self.active = active;
     }

@@ -10,17 +10,21 @@ use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubsc
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use crate::client::text;
-use crate::estate::{ESTATE, INPUT, Protocol};
+use crate::estate::{Group, Protocol};
+use crate::topics;
 
 const VERSION: i16 = 3;
 
-pub fn subscription(protocol: Protocol, owned: Vec<i32>, generation: i32) -> JoinGroupRequestProtocol {
-    let mut subscription =
-        ConsumerProtocolSubscription::default().with_topics(vec![text(INPUT)]).with_generation_id(generation);
+pub fn subscription(group: &Group, owned: Vec<i32>, generation: i32) -> JoinGroupRequestProtocol {
+    let mut subscription = ConsumerProtocolSubscription::default()
+        .with_topics(vec![text(group.topic)])
+        .with_generation_id(generation);
     if !owned.is_empty() {
-        subscription.owned_partitions.push(Owned::default().with_topic(text(INPUT)).with_partitions(owned));
+        subscription
+            .owned_partitions
+            .push(Owned::default().with_topic(text(group.topic)).with_partitions(owned));
     }
-    let name = if protocol == Protocol::Eager { "range" } else { "cooperative-sticky" };
+    let name = if group.protocol == Protocol::Eager { "range" } else { "cooperative-sticky" };
     JoinGroupRequestProtocol::default().with_name(text(name)).with_metadata(encode(&subscription))
 }
 
@@ -30,21 +34,19 @@ pub fn partitions(assignment: Bytes) -> Vec<i32> {
 }
 
 /// A cooperative member keeps its share, and a partition changes owners only after its revocation (KIP-429).
-pub fn assign(
-    protocol: Protocol,
-    mut members: Vec<JoinGroupResponseMember>,
-) -> Vec<SyncGroupRequestAssignment> {
+pub fn assign(group: &Group, mut members: Vec<JoinGroupResponseMember>) -> Vec<SyncGroupRequestAssignment> {
     members.sort_by_key(|it| (it.group_instance_id.is_none(), it.member_id.clone()));
     let subscriptions: Vec<ConsumerProtocolSubscription> =
         members.iter().map(|it| decode(it.metadata.clone())).collect();
     let subscribers: Vec<usize> =
         (0..members.len()).filter(|member| !subscriptions[*member].topics.is_empty()).collect();
-    let share = (ESTATE.partitions as usize).div_ceil(subscribers.len());
+    let partition_count = topics::partitions(group.topic);
+    let share = (partition_count as usize).div_ceil(subscribers.len());
     let mut assigned = vec![Vec::new(); members.len()];
     let mut unowned = Vec::new();
-    for partition in 0..ESTATE.partitions {
+    for partition in 0..partition_count {
         let claims = |member: &usize| {
-            protocol == Protocol::Cooperative
+            group.protocol == Protocol::Cooperative
                 && subscriptions[*member].owned_partitions.iter().any(|it| it.partitions.contains(&partition))
         };
         match (0..members.len()).filter(claims).max_by_key(|member| subscriptions[*member].generation_id) {
@@ -64,7 +66,7 @@ pub fn assign(
         if !partitions.is_empty() {
             assignment
                 .assigned_partitions
-                .push(Assigned::default().with_topic(text(INPUT)).with_partitions(partitions));
+                .push(Assigned::default().with_topic(text(group.topic)).with_partitions(partitions));
         }
         SyncGroupRequestAssignment::default()
             .with_member_id(member.member_id)

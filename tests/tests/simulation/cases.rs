@@ -13,8 +13,9 @@ use crate::estate::{ESTATE, INPUT, SHORT_HOLD_MS};
 use crate::ledger::LEDGER;
 use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
+use crate::producer::produce_for;
 use crate::world::{self, Host, NEVER, sleep};
-use crate::{checker, expired_holds, faults, producer, seed, storage};
+use crate::{checker, expired_holds, faults, seed, storage};
 
 const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
@@ -202,11 +203,4 @@ async fn run_with_fault(command: Command, point: &'static str, strike: fn(Host))
         sleep(5_000).await;
     }
     panic!("{command:?} does not reach {point}");
-}
-
-async fn produce_for(seconds: u64) {
-    for _ in 0..seconds {
-        producer::keep_busy();
-        sleep(1_000).await;
-    }
 }

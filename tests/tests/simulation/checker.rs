@@ -7,15 +7,18 @@ use towpath_api::Outcome;
 use towpath_plans::Side;
 use towpath_plans::evidence::{Body, Entry, RedeliveryBasis, verify};
 use towpath_plans::transition::GroupState;
+use towpath_wire::client::admin::OffsetSpec;
 
+use crate::agenda::{self, AGENDA, Change};
 use crate::client::{Client, Offsets};
 use crate::commands::Command;
 use crate::daemons::call;
-use crate::estate::{ESTATE, FAMILY, Group, INPUT, Kind, Services, Target, Writes};
+use crate::estate::{ESTATE, FAMILY, Group, INPUT, Kind, OUTPUT, Services, Target, Writes};
 use crate::faults;
 use crate::history::cover;
 use crate::ledger::{Fate, LEDGER, RecordId};
-use crate::operator::until;
+use crate::operator::until_in;
+use crate::topics::{self, Admin};
 use crate::world::{now, sleep};
 
 /// The offset of each committed record of one topic on one side.
@@ -25,29 +28,51 @@ const CATCH_UP_MS: u64 = 60_000;
 
 pub async fn check() {
     await_deliveries().await;
+    for family in ESTATE.families() {
+        check_family(family).await;
+    }
+}
+
+async fn check_family(family: &'static str) {
     let mut records = 0;
-    for topic in ESTATE.topics() {
+    for topic in ESTATE.topics_of(family) {
         let source = complete_log(Side::Source, topic).await;
         let target = complete_log(Side::Target, topic).await;
         assert!(source.keys().eq(target.keys()), "the sides have different records in {topic}");
         // Padding is not idempotent, so a request that is late or repeated shifts the source's offsets.
-        let is_padded = *topic != INPUT || ESTATE.writes == Writes::Transactional;
-        let may_differ = ESTATE.target == Target::Kafka || (is_padded && faults::have_struck());
+        let is_padded = topic != INPUT || ESTATE.writes == Writes::Transactional;
+        let may_differ =
+            ESTATE.target == Target::Kafka || (is_padded && faults::have_struck()) || topics::was_recreated();
         assert!(may_differ || source == target, "the offsets of {topic} differ");
         records += source.len() as u64;
-        if *topic == INPUT {
-            for group in &ESTATE.groups {
+        for group in &ESTATE.groups {
+            if group.topic == topic {
                 check_rollback_offsets(group, &source).await;
             }
         }
     }
-    check_diff(records).await;
-    let evidence = evidence().await;
-    for group in &ESTATE.groups {
+    check_diff(family, records).await;
+    let evidence = evidence_of(family).await;
+    for group in ESTATE.groups_of(family) {
         let reported = Reported::of(group, &evidence);
         assert_eq!(reported.state, Some(GroupState::OnTarget), "the evidence lacks the last move");
         check_one_side_commits(group, &reported);
         check_redeliveries(group, &reported);
+    }
+}
+
+/// From record `first_disturbed` on, a fault or writes on both clusters may have shifted offsets.
+pub async fn check_identical_offsets(first_disturbed: RecordId) {
+    for topic in ESTATE.topics() {
+        let source = complete_log(Side::Source, topic).await;
+        let target = complete_log(Side::Target, topic).await;
+        for (id, offset) in source.range(..first_disturbed) {
+            assert_eq!(
+                target.get(id),
+                Some(offset),
+                "record {id} of {topic} has another offset on the target"
+            );
+        }
     }
 }
 
@@ -63,14 +88,22 @@ pub async fn check_cancelled() {
 /// Waits until every group has received every acknowledged record.
 pub async fn await_deliveries() {
     for group in &ESTATE.groups {
-        until("a group lacks a record", |_| LEDGER.lock().first_undelivered(group.name).is_none()).await;
+        until_in(group.family, "a group lacks a record", |_| {
+            LEDGER.lock().first_undelivered(group.name).is_none()
+        })
+        .await;
     }
 }
 
-/// Waits until the side has every acknowledged record.
+/// Waits until the side has every acknowledged record that it must keep, and returns only such records.
 pub async fn complete_log(side: Side, topic: &str) -> Log {
     let mut client = Client::new(side, "checker");
-    let mut next: Offsets = (0..ESTATE.partitions).map(|partition| (partition, 0)).collect();
+    let mut next: Offsets = if agenda::is_active() {
+        Admin::connect(side).await.offsets(topic, OffsetSpec::Earliest).await
+    } else {
+        (0..ESTATE.partitions).map(|partition| (partition, 0)).collect()
+    };
+    let produced_to = if topic == OUTPUT { INPUT } else { topic };
     let mut log = Log::new();
     let mut last_of_stream = BTreeMap::new();
     let deadline = now() + CATCH_UP_MS;
@@ -90,10 +123,18 @@ pub async fn complete_log(side: Side, topic: &str) -> Log {
                 );
             }
         }
-        let Some(missing) = LEDGER.lock().acknowledged().find(|id| !log.contains_key(id)) else { return log };
+        let Some(missing) = first_missing(&log, produced_to) else {
+            log.retain(|id, _| LEDGER.lock().records[*id].is_kept);
+            return log;
+        };
         assert!(now() < deadline, "lost: record {missing} of {topic} on the {side}");
         sleep(500).await;
     }
+}
+
+fn first_missing(log: &Log, topic: &str) -> Option<RecordId> {
+    let ledger = LEDGER.lock();
+    ledger.acknowledged(topic).find(|id| ledger.records[*id].is_kept && !log.contains_key(id))
 }
 
 /// A group that returned to the source without the service would repeat nothing.
@@ -101,8 +142,8 @@ async fn check_rollback_offsets(group: &Group, source: &Log) {
     let mut client = Client::new(Side::Source, "checker");
     let deadline = now() + CATCH_UP_MS;
     loop {
-        let committed =
-            client.committed(group.name, (0..ESTATE.partitions).collect()).await.unwrap_or_default();
+        let partitions = (0..topics::partitions(group.topic)).collect();
+        let committed = client.committed(group.name, partitions).await.unwrap_or_default();
         if source
             .iter()
             .all(|(id, offset)| Some(offset) < committed.get(&LEDGER.lock().records[*id].partition))
@@ -114,10 +155,13 @@ async fn check_rollback_offsets(group: &Group, source: &Log) {
     }
 }
 
-async fn check_diff(committed: u64) {
-    let Some(Outcome::Diff(report)) = Command::Diff.repeat_until_done().await.outcome else {
+async fn check_diff(family: &'static str, committed: u64) {
+    let Some(Outcome::Diff(report)) = Command::Diff.repeat_in(family).await.outcome else {
         panic!("the diff has no report")
     };
+    if !AGENDA.keeps_every_record() {
+        return;
+    }
     // The bundled broker also stores aborted records, and the diff compares them.
     let has_aborts =
         ESTATE.is_exactly_once() || LEDGER.lock().records.iter().any(|it| it.fate != Fate::Acknowledged);
@@ -130,11 +174,15 @@ async fn check_diff(committed: u64) {
 }
 
 pub async fn evidence() -> Vec<Body> {
-    let exported = call(|service| {
+    evidence_of(FAMILY).await
+}
+
+pub async fn evidence_of(family: &'static str) -> Vec<Body> {
+    let exported = call(move |service| {
         async move {
-            let bundle = service.evidence_bundle(FAMILY).await.unwrap();
+            let bundle = service.evidence_bundle(family).await.unwrap();
             verify(&bundle, Some(service.public_key())).expect("the evidence verifies");
-            service.evidence_lines(FAMILY).await.unwrap()
+            service.evidence_lines(family).await.unwrap()
         }
         .boxed()
     });
@@ -203,7 +251,9 @@ impl Reported {
 fn check_one_side_commits(group: &Group, reported: &Reported) {
     let ledger = LEDGER.lock();
     let tenures = || ledger.tenures.iter().filter(|it| it.group == group.name);
-    if reported.has_expired_hold && ESTATE.services == Services::ShortHolds {
+    // No seat holds a new partition of a KIP-848 group at first.
+    let may_expire = ESTATE.services == Services::ShortHolds || AGENDA.has(Change::AddedPartition);
+    if reported.has_expired_hold && may_expire {
         cover("expired hold");
     } else if let Some(at) = tenures().find_map(|it| it.stale_commit_at) {
         panic!("two members of {} committed one partition at {at} ms; {reported:?}", group.name);

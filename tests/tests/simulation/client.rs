@@ -15,9 +15,12 @@ use towpath_wire::batch::views;
 use towpath_wire::client::admin::ReadBatches;
 use towpath_wire::client::{ClientConfig, Connection};
 
-use crate::estate::INPUT;
+use crate::estate::ESTATE;
 use crate::ledger::RecordId;
 use crate::{network, world};
+
+/// Compaction removes the records with this key. They are not in the ledger, and consumers ignore them.
+pub const OVERWRITTEN_KEY: &[u8] = b"overwritten";
 
 /// A broken connection is `NetworkException`.
 pub type Result<T> = std::result::Result<T, ResponseError>;
@@ -97,6 +100,7 @@ impl Client {
             let (from, next_offset) = (read.from, read.next_offset());
             let records = read.into_committed().flat_map(|batch| batch.records(1 << 20).unwrap().flatten());
             let records = records.filter(|record| record.offset >= from);
+            let records = records.filter(|record| record.key.as_deref() != Some(OVERWRITTEN_KEY));
             let records = records.map(|record| (record.offset, record.value.unwrap().get_u64() as RecordId));
             fetched.push(Fetched {
                 partition: data.partition_index,
@@ -109,8 +113,9 @@ impl Client {
 
     /// A partition without a committed offset starts at 0.
     pub async fn committed(&mut self, group: &str, partitions: Vec<i32>) -> Result<Offsets> {
-        let topic =
-            OffsetFetchRequestTopic::default().with_name(text(INPUT)).with_partition_indexes(partitions);
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(text(ESTATE.group(group).topic))
+            .with_partition_indexes(partitions);
         let request = OffsetFetchRequest::default()
             .with_group_id(text(group))
             .with_topics(Some(vec![topic]))

@@ -15,11 +15,13 @@ use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, FixAction, FixCommand};
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::Risk;
+use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
 use crate::daemons::call;
-use crate::estate::{ESTATE, FAMILY, Target};
+use crate::estate::{ESTATE, FAMILY, Target, plan_file};
 use crate::history::note;
+use crate::ledger::LEDGER;
 use crate::world::{now, sleep, within};
 
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +31,7 @@ pub enum Command {
     MoveProducers(MoveKind),
     RollbackWithoutTarget,
     Migrate,
+    MigrateUntil(Until),
     Pause,
     Resume,
     Diff,
@@ -43,13 +46,13 @@ pub struct Failure {
 type Begun = Result<Arc<Operation>, LinkerError>;
 
 impl Command {
-    async fn begin(self, service: &Arc<Service>) -> Begun {
+    async fn begin(self, family: &str, service: &Arc<Service>) -> Begun {
         let mut request = operator_request();
         match self {
-            Command::Link => service.link("plan.yaml", &ESTATE.plan(), &request).await,
+            Command::Link => link(service, family, &request).await,
             Command::Move { verb, group, partitions } => {
                 request.partitions = partitions;
-                service.move_groups(verb, FAMILY, Some(group), &request).await
+                service.move_groups(verb, family, Some(group), &request).await
             }
             Command::MoveProducers(verb) => {
                 // The operator has redeployed the only producer, and does not wait for the quiet period.
@@ -57,39 +60,52 @@ impl Command {
                 if accept {
                     request = request.allowing(Risk::DirectWriters);
                 }
-                service.move_producers(verb, FAMILY, Direct { accept, ..Direct::default() }, &request).await
+                service.move_producers(verb, family, Direct { accept, ..Direct::default() }, &request).await
             }
-            Command::RollbackWithoutTarget => service.leave_lost_target(FAMILY, None, true, &request).await,
-            Command::Migrate => service.migrate(FAMILY, &MigrateBody::default(), &request).await,
-            Command::Pause => service.pause(FAMILY, &request).await,
-            Command::Resume => service.resume(FAMILY, Vec::new(), &request).await,
-            Command::Diff => service.diff(FAMILY, true, &request).await,
+            Command::RollbackWithoutTarget => service.leave_lost_target(family, None, true, &request).await,
+            Command::Migrate => service.migrate(family, &MigrateBody::default(), &request).await,
+            Command::MigrateUntil(until) => {
+                let body = MigrateBody { until: Some(until), ..MigrateBody::default() };
+                service.migrate(family, &body, &request).await
+            }
+            Command::Pause => service.pause(family, &request).await,
+            Command::Resume => service.resume(family, Vec::new(), &request).await,
+            Command::Diff => service.diff(family, true, &request).await,
         }
     }
 
     /// Returns the operation if it has succeeded. A migration is detached.
     pub async fn run(self) -> Option<OperationView> {
-        self.try_run().await.ok()
+        self.try_in(FAMILY).await.ok()
     }
 
-    pub async fn try_run(self) -> Result<OperationView, Failure> {
-        let is_detached = matches!(self, Command::Migrate);
-        execute(format!("{self:?}"), is_detached, move |service| {
-            async move { self.begin(&service).await }.boxed()
+    pub async fn try_in(self, family: &'static str) -> Result<OperationView, Failure> {
+        let is_detached = matches!(self, Command::Migrate | Command::MigrateUntil(_));
+        execute(format!("{self:?} in {family}"), is_detached, move |service| {
+            async move { self.begin(family, &service).await }.boxed()
         })
         .await
     }
 
     pub async fn repeat_until_done(self) -> OperationView {
+        self.repeat_in(FAMILY).await
+    }
+
+    pub async fn repeat_in(self, family: &'static str) -> OperationView {
         let deadline = now() + 90_000;
         loop {
-            if let Some(view) = self.run().await {
+            if let Ok(view) = self.try_in(family).await {
                 return view;
             }
             assert!(now() < deadline, "{self:?} keeps failing");
             sleep(5_000).await;
         }
     }
+}
+
+/// Links the family's current plan.
+async fn link(service: &Arc<Service>, family: &str, request: &Request) -> Begun {
+    service.link(&plan_file(family), &ESTATE.plan(family), request).await
 }
 
 fn operator_request() -> Request {
@@ -129,11 +145,12 @@ async fn begin_fix(command: FixCommand, service: Arc<Service>) -> Begun {
         FixAction::Complete => service.complete_family(family, &request).await,
         FixAction::CopyDirectWrites => service.copy_strays(family, &request).await,
         FixAction::ReleaseFence => service.release_fence(family, group.unwrap_or_default(), &request).await,
-        FixAction::RollbackTargetLost
-        | FixAction::Diff
-        | FixAction::TableResume
-        | FixAction::TableDiff
-        | FixAction::TableErase => panic!("the operator has no model for `{command}`"),
+        // The command names the family or its plan file.
+        _ if command.to_string().starts_with("towpath link ") => {
+            let owner = ESTATE.families().into_iter().find(|it| plan_file(it) == command.name);
+            link(&service, owner.unwrap_or(family), &request).await
+        }
+        _ => panic!("the operator has no model for `{command}`"),
     }
 }
 
@@ -180,13 +197,19 @@ pub async fn abort_all() {
     .await;
 }
 
-/// Waits until the family runs, unless it has ended.
 pub async fn status() -> FamilyStatus {
+    status_of(FAMILY).await
+}
+
+/// Waits until the family runs, unless it has ended.
+pub async fn status_of(family: &str) -> FamilyStatus {
     let deadline = now() + 90_000;
     loop {
-        let mut status = call(|service| async move { service::status(&service) }.boxed()).await;
-        if let Some(family) = status.as_mut().and_then(|it| it.families.pop().or_else(|| it.ended.pop())) {
-            return family;
+        let status = call(|service| async move { service::status(&service) }.boxed()).await;
+        if let Some(status) = &status
+            && let Some(found) = status.families.iter().chain(&status.ended).find(|it| it.family == family)
+        {
+            return found.clone();
         }
         assert!(now() < deadline, "the family does not start: {:?}", status.map(|it| it.starting));
         sleep(500).await;
@@ -217,8 +240,10 @@ pub fn explain(status: &FamilyStatus) -> String {
             group.held_members
         ));
     }
+    let undelivered = LEDGER.lock().explain_undelivered();
     format!(
-        "link: {}; producers: {}; groups: {groups:?}; alarms: {}; next: {:?}; {:?}",
+        "undelivered: {undelivered:?}; link of {}: {}; producers: {}; groups: {groups:?}; alarms: {}; next: {:?}; {:?}",
+        status.family,
         status.link.state,
         producers_side(status),
         describe_alarms(&status.alarm_details),

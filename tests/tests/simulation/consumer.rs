@@ -17,14 +17,14 @@ use tokio_util::sync::CancellationToken;
 use towpath_plans::Side;
 use uuid::Uuid;
 
-use crate::assignor;
 use crate::client::{Client, Fetched, Offsets, Result, check, text};
-use crate::estate::{Group, INPUT, Kind, OUTPUT, Protocol};
+use crate::estate::{Group, Kind, OUTPUT, Protocol};
 use crate::history::note;
-use crate::ledger::{Fetch, LEDGER, TenureId};
+use crate::ledger::{Fate, Fetch, LEDGER, TenureId};
 use crate::producer::Producer;
 use crate::seed::noise;
 use crate::world::{now, sleep};
+use crate::{assignor, topics};
 
 const HEARTBEAT_MS: u64 = 1_000;
 const COMMIT_MS: u64 = 2_000;
@@ -34,7 +34,7 @@ const REBALANCE_MS: i32 = 30_000;
 pub struct Consumer {
     group: &'static Group,
     client: Client,
-    /// Only an exactly-once member uses it.
+    /// Only an exactly-once member, or one with an output, uses it.
     producer: Producer,
     stop: CancellationToken,
     member_id: StrBytes,
@@ -44,6 +44,8 @@ pub struct Consumer {
     /// The coordinator has confirmed that the member has left the group.
     has_left: bool,
     topic_id: Uuid,
+    /// The partition count of the topic when the member last checked it.
+    partition_count: i32,
     assigned: Vec<i32>,
     /// The assigned partitions whose committed offsets have been fetched.
     positions: BTreeMap<i32, Position>,
@@ -63,13 +65,14 @@ impl Consumer {
         let mut consumer = Consumer {
             group,
             client: Client::new(side, &format!("{name}-{side}")),
-            producer: Producer::new(side, &name, true),
+            producer: Producer::new(side, &name, group.output.is_none()),
             stop,
             member_id: StrBytes::default(),
             generation: 0,
             must_join: true,
             has_left: false,
             topic_id: Uuid::nil(),
+            partition_count: topics::partitions(group.topic),
             assigned: Vec::new(),
             positions: BTreeMap::new(),
             heartbeat_at: 0,
@@ -107,6 +110,11 @@ impl Consumer {
     }
 
     async fn poll(&mut self) -> Result<()> {
+        let partition_count = topics::partitions(self.group.topic);
+        if partition_count != self.partition_count {
+            self.partition_count = partition_count;
+            self.must_join = true;
+        }
         if self.group.protocol == Protocol::Kip848 {
             if now() >= self.heartbeat_at {
                 return self.reconcile().await;
@@ -149,6 +157,13 @@ impl Consumer {
                 }
                 sleep(400).await;
             }
+            // The application fails, and resumes at its committed offsets after a restart.
+            OffsetOutOfRange if topics::was_recreated() => {
+                note(format_args!("{} is out of range at {:?}", self.client.name, self.offsets()));
+                self.excuse();
+                self.positions.clear();
+                sleep(2_000).await;
+            }
             _ if error.is_retriable() => sleep(200).await,
             _ => panic!("the consumer {} failed with {error:?}", self.client.name),
         }
@@ -190,7 +205,7 @@ impl Consumer {
             .with_session_timeout_ms(SESSION_MS)
             .with_rebalance_timeout_ms(REBALANCE_MS)
             .with_protocol_type(text("consumer"))
-            .with_protocols(vec![assignor::subscription(protocol, self.assigned.clone(), self.generation)]);
+            .with_protocols(vec![assignor::subscription(self.group, self.assigned.clone(), self.generation)]);
         let joined = self.client.send(5, &request).await?;
         if matches!(check(joined.error_code), Ok(()) | Err(ResponseError::MemberIdRequired)) {
             self.member_id = joined.member_id;
@@ -202,7 +217,7 @@ impl Consumer {
             .with_member_id(self.member_id.clone())
             .with_generation_id(self.generation);
         if joined.leader == self.member_id {
-            request.assignments = assignor::assign(protocol, joined.members);
+            request.assignments = assignor::assign(self.group, joined.members);
         }
         let synced = self.client.send(3, &request).await?;
         check(synced.error_code)?;
@@ -228,7 +243,7 @@ impl Consumer {
             .heartbeat_request()
             .with_member_epoch(self.generation)
             .with_rebalance_timeout_ms(REBALANCE_MS)
-            .with_subscribed_topic_names(Some(vec![text(INPUT)]))
+            .with_subscribed_topic_names(Some(vec![text(self.group.topic)]))
             .with_topic_partitions(Some(if self.assigned.is_empty() { Vec::new() } else { vec![owned] }));
         let response = self.client.send(1, &request).await?;
         check(response.error_code)?;
@@ -236,6 +251,11 @@ impl Consumer {
         if let Some(mut assignment) = response.assignment {
             let mut topic = assignment.topic_partitions.pop().unwrap_or_default();
             topic.partitions.sort_unstable();
+            // The partitions of a re-created topic are other partitions.
+            if topics::was_recreated() && !topic.partitions.is_empty() && topic.topic_id != self.topic_id {
+                self.excuse();
+                self.assign(Vec::new());
+            }
             if topic.partitions != self.assigned {
                 self.commit().await?;
                 self.topic_id = topic.topic_id;
@@ -263,13 +283,16 @@ impl Consumer {
             return Ok(());
         }
         let sent_at = now();
-        let fetched = self.client.fetch(INPUT, &self.offsets()).await?;
+        let fetched = self.client.fetch(self.group.topic, &self.offsets()).await?;
         for Fetched { partition, records, next_offset } in &fetched {
             let position = self.positions.get_mut(partition).unwrap();
             let fetch = Fetch { side: self.client.side, sent_at, was_empty: position.next == *next_offset };
             LEDGER.lock().add_fetch(self.group.name, *partition, fetch);
             position.next = *next_offset;
             records.iter().for_each(|(_, id)| LEDGER.lock().deliver(position.tenure, *id));
+        }
+        if let Some(output) = self.group.output {
+            self.write_output(output, &fetched).await;
         }
         if self.group.kind == Kind::ExactlyOnce
             && fetched.iter().any(|it| !it.records.is_empty())
@@ -283,6 +306,27 @@ impl Consumer {
             self.producer.initialize().await?;
         }
         Ok(())
+    }
+
+    /// Writes one record for each partition that had records, before the next commit.
+    async fn write_output(&mut self, output: &'static str, fetched: &[Fetched]) {
+        let began_at = now();
+        for input in fetched {
+            if input.records.is_empty() {
+                continue;
+            }
+            let partition = input.partition % topics::partitions(output);
+            let stream = self.positions[&input.partition].tenure;
+            let id = LEDGER.lock().add(output, partition, stream);
+            let written = self.producer.write(output, partition, &[id]).await;
+            assert_eq!(written, Ok(()), "{} loses its output {id}", self.client.name);
+            LEDGER.lock().settle(id, Fate::Acknowledged);
+        }
+        // The member sends no heartbeat meanwhile, so its coordinator may remove it.
+        if now() > began_at + COMMIT_MS {
+            self.excuse();
+            LEDGER.lock().lose_member(self.group.name, self.client.side);
+        }
     }
 
     async fn transform(&mut self, fetched: &[Fetched]) -> Result<()> {
@@ -314,8 +358,9 @@ impl Consumer {
                 .with_partition_index(partition)
                 .with_committed_offset(offset)
         });
-        let topic =
-            OffsetCommitRequestTopic::default().with_name(text(INPUT)).with_partitions(partitions.collect());
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(text(self.group.topic))
+            .with_partitions(partitions.collect());
         let request = OffsetCommitRequest::default()
             .with_group_id(text(self.group.name))
             .with_member_id(self.member_id.clone())

@@ -1,6 +1,7 @@
 //! The main functions of the brokers and the linking services, and calls into the active service.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,14 +14,26 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 
-use crate::alarm_watch;
-use crate::estate::{ESTATE, SHORT_HOLD_MS, Services, Target};
+use crate::estate::{ESTATE, INPUT, SHORT_HOLD_MS, Services, Target};
 use crate::history::note;
 use crate::network::address;
-use crate::world::{self, Host};
+use crate::world::{self, Host, sleep};
+use crate::{alarm_watch, topics};
 
 /// The service that has opened the journal last.
 static ACTIVE: Mutex<Option<(Host, Handle, Weak<Service>)>> = Mutex::new(None);
+
+/// Returns when the brokers accept connections.
+pub async fn start() {
+    write_signing_key();
+    world::restart(Host::Source, 0);
+    world::restart(Host::Target, 0);
+    world::restart(Host::ServiceA, 500);
+    if ESTATE.services == Services::Standby {
+        world::restart(Host::ServiceB, 1_000);
+    }
+    sleep(300).await;
+}
 
 pub fn main(host: Host) -> BoxFuture<'static, ()> {
     match host {
@@ -48,6 +61,11 @@ async fn broker(side: Side) {
     config.groups.consumer_heartbeat_interval_ms = 1_500;
     if ESTATE.services == Services::ShortHolds {
         config.groups.session_timeout_max_ms = SHORT_HOLD_MS as i32;
+    }
+    if topics::is_compacted(INPUT) {
+        // Only uploaded segments are compacted.
+        config.storage.segment_age_max = Duration::from_secs(8);
+        config.storage.compact_interval = Duration::from_secs(5);
     }
     if side == Side::Target && ESTATE.target == Target::Bundled {
         let source = SourceConfig { bootstrap: address(Side::Source).into(), ..SourceConfig::default() };
@@ -85,7 +103,7 @@ async fn service(host: Host) -> Result<(), LinkerError> {
 }
 
 /// Both services sign with one key.
-pub fn write_signing_key() {
+fn write_signing_key() {
     let key = openssl::pkey::PKey::private_key_from_raw_bytes(&[7; 32], openssl::pkey::Id::ED25519).unwrap();
     std::fs::write("key.pem", key.private_key_to_pem_pkcs8().unwrap()).unwrap();
 }

@@ -82,6 +82,31 @@ impl Deployments {
         }
     }
 
+    /// The groups of the topic, with each side on which their members run.
+    pub fn consumers_of(&self, topic: &str) -> Vec<(&'static Group, Side)> {
+        let mut running = Vec::new();
+        for group in &ESTATE.groups {
+            for side in [Side::Source, Side::Target] {
+                if group.topic == topic && self.has_all_members(group, side) {
+                    running.push((group, side));
+                }
+            }
+        }
+        running
+    }
+
+    pub async fn stop_each(&mut self, consumers: &[(&'static Group, Side)]) {
+        for &(group, side) in consumers {
+            self.stop_group(group, side).await;
+        }
+    }
+
+    pub async fn start_each(&mut self, consumers: &[(&'static Group, Side)]) {
+        for &(group, side) in consumers {
+            self.start_group(group, side).await;
+        }
+    }
+
     pub fn has_all_members(&self, group: &'static Group, side: Side) -> bool {
         (0..group.members).all(|slot| self.consumers.contains_key(&(group.name, side, slot)))
     }
@@ -91,8 +116,12 @@ impl Deployments {
         self.consumers.extract_if(.., |key, _| key.1 == side).for_each(|(_, instance)| instance.task.abort());
     }
 
+    pub fn producer_side(&self) -> Option<Side> {
+        self.producer.as_ref().map(|(side, _)| *side)
+    }
+
     pub async fn deploy_producer(&mut self, side: Side) {
-        if self.producer.as_ref().is_some_and(|(current, _)| *current == side) {
+        if self.producer_side() == Some(side) {
             return;
         }
         self.stop_producer().await;
@@ -116,7 +145,7 @@ impl Deployments {
     /// A second producer writes a record to the first partition, and never commits it.
     pub async fn abandon_transaction(&mut self, side: Side) {
         note(format_args!("a transaction is left open on the {side}"));
-        let record = LEDGER.lock().add(0, self.stream);
+        let record = LEDGER.lock().add(INPUT, 0, self.stream);
         LEDGER.lock().settle(record, Fate::Aborted);
         let mut producer = Producer::new(side, "abandoned", true);
         producer.write(INPUT, 0, &[record]).await.unwrap();

@@ -5,14 +5,23 @@ use std::sync::LazyLock;
 use towpath_linker_base::config::Limits;
 use towpath_plans::Side;
 
+use crate::agenda::{self, AGENDA, Families, History, Offsets};
 use crate::mishaps::Mishap;
 use crate::operator::Ending;
 use crate::seed::{below, choose, choose_for_ending, is_named, one_in};
+use crate::topics;
 
 pub const FAMILY: &str = "shop";
 pub const INPUT: &str = "events";
 /// An exactly-once group copies each record of [`INPUT`] to the same partition of this topic.
 pub const OUTPUT: &str = "results";
+/// No application uses this topic of [`FAMILY`] any more.
+pub const ARCHIVE: &str = "archive";
+/// The second family of [`Families::Pipeline`], and its topic.
+const SCORING: &str = "scoring";
+pub const SCORES: &str = "scores";
+/// The plans' `start` with [`History::RecentHistory`].
+pub const START_AGE_S: u64 = 6;
 /// `group.max.session.timeout.ms` with [`Services::ShortHolds`].
 pub const SHORT_HOLD_MS: u64 = 30_000;
 /// The starvation limit is a multiple of `limits.topic_check_ms`.
@@ -57,6 +66,10 @@ pub enum Writes {
 #[derive(Debug)]
 pub struct Group {
     pub name: &'static str,
+    pub family: &'static str,
+    pub topic: &'static str,
+    /// Where the application writes a new record for those that it has consumed, without a transaction.
+    pub output: Option<&'static str>,
     pub kind: Kind,
     pub protocol: Protocol,
     pub members: usize,
@@ -83,9 +96,13 @@ pub fn cluster_name(side: Side) -> &'static str {
     if side == Side::Source { "old" } else { "new" }
 }
 
+pub fn plan_file(family: &str) -> String {
+    if family == FAMILY { "plan.yaml".to_owned() } else { format!("{family}.yaml") }
+}
+
 /// Few runs end this way, because they wait for the starvation limit and for a quiet period.
 fn ends_with_fixes() -> bool {
-    if is_named(&Ending::Fixes) || Mishap::named().is_some() {
+    if agenda::is_active() || is_named(&Ending::Fixes) || Mishap::named().is_some() {
         return true;
     }
     if is_named(&Ending::Commands) || is_named(&Ending::Migrate) {
@@ -97,13 +114,13 @@ fn ends_with_fixes() -> bool {
 impl Estate {
     fn choose() -> Estate {
         let target = choose(&[Target::Bundled, Target::Kafka]);
-        let services = choose(&[
-            Services::Single,
-            Services::Single,
-            Services::Standby,
-            Services::Standby,
-            Services::ShortHolds,
-        ]);
+        let mut setups = vec![Services::Single, Services::Single, Services::Standby, Services::Standby];
+        if !agenda::is_active() {
+            setups.push(Services::ShortHolds);
+        }
+        let services = choose(&setups);
+        let is_pipeline = AGENDA.families == Families::Pipeline;
+        let protocols = [Protocol::Eager, Protocol::Cooperative, Protocol::Kip848];
         let mut groups = Vec::new();
         for name in ["ranker", "audit"].into_iter().take(if one_in(4) { 2 } else { 1 }) {
             let mut kinds = vec![Kind::Held, Kind::Held, Kind::Held, Kind::Fenced];
@@ -114,9 +131,28 @@ impl Estate {
             if groups.is_empty() && services != Services::ShortHolds {
                 kinds.push(Kind::ExactlyOnce);
             }
+            let output = (is_pipeline && groups.is_empty()).then_some(SCORES);
+            if output.is_some() {
+                // The gate `topics` would see a forwarded member's writes, and ask for another plan.
+                kinds = vec![Kind::Held];
+            } else if agenda::is_active() {
+                kinds.retain(|kind| matches!(kind, Kind::Held | Kind::Forwarded));
+            }
             let kind = choose(&kinds);
-            let protocol = choose(&[Protocol::Eager, Protocol::Cooperative, Protocol::Kip848]);
-            groups.push(Group { name, kind, protocol, members: 1 + below(2) as usize });
+            let protocol = choose(&protocols);
+            let members = 1 + below(2) as usize;
+            groups.push(Group { name, family: FAMILY, topic: INPUT, output, kind, protocol, members });
+        }
+        if is_pipeline {
+            groups.push(Group {
+                name: "notifier",
+                family: SCORING,
+                topic: SCORES,
+                output: None,
+                kind: Kind::Held,
+                protocol: choose(&protocols),
+                members: 1,
+            });
         }
         Estate {
             target,
@@ -129,7 +165,7 @@ impl Estate {
         }
     }
 
-    /// Frequent checks cost time, so only the runs with a [`Mishap`] have them.
+    /// Frequent checks cost time, so only the runs with a [`Mishap`] or an agenda have them.
     pub fn topic_check_ms(&self) -> u64 {
         if self.ends_with_fixes { FREQUENT_TOPIC_CHECK_MS } else { Limits::default().topic_check_ms }
     }
@@ -138,14 +174,49 @@ impl Estate {
         self.groups[0].kind == Kind::ExactlyOnce
     }
 
-    pub fn topics(&self) -> &'static [&'static str] {
-        if self.is_exactly_once() { &[INPUT, OUTPUT] } else { &[INPUT] }
+    pub fn families(&self) -> Vec<&'static str> {
+        if AGENDA.families == Families::Pipeline { vec![FAMILY, SCORING] } else { vec![FAMILY] }
     }
 
-    pub fn plan(&self) -> String {
-        let topics = self.topics().join(", ");
-        let mut plan = format!("family: {FAMILY}\nsource: old\ntarget: new\ntopics: [{topics}]\ngroups:\n");
-        for Group { name, kind, .. } in &self.groups {
+    pub fn group(&self, name: &str) -> &Group {
+        self.groups.iter().find(|group| group.name == name).unwrap()
+    }
+
+    pub fn groups_of(&self, family: &str) -> Vec<&Group> {
+        self.groups.iter().filter(|group| group.family == family).collect()
+    }
+
+    /// The topics that have records of the ledger.
+    pub fn topics(&self) -> Vec<&'static str> {
+        self.families().into_iter().flat_map(|family| self.topics_of(family)).collect()
+    }
+
+    pub fn topics_of(&self, family: &str) -> Vec<&'static str> {
+        if family == SCORING {
+            vec![SCORES]
+        } else if self.is_exactly_once() {
+            vec![INPUT, OUTPUT]
+        } else {
+            vec![INPUT]
+        }
+    }
+
+    /// The current plan of the family.
+    pub fn plan(&self, family: &str) -> String {
+        let mut names = self.topics_of(family);
+        if family == FAMILY && topics::has_archive() {
+            names.push(ARCHIVE);
+        }
+        let mut plan =
+            format!("family: {family}\nsource: old\ntarget: new\ntopics: [{}]\n", names.join(", "));
+        if AGENDA.offsets == Offsets::Identical {
+            plan += "offsets: identical\n";
+        }
+        if AGENDA.history == History::RecentHistory {
+            plan += &format!("start: {START_AGE_S}s\n");
+        }
+        plan += "groups:\n";
+        for Group { name, kind, .. } in self.groups_of(family) {
             let keys = match kind {
                 Kind::Held => "redeploy: held".to_owned(),
                 Kind::Forwarded => "redeploy: rolling".to_owned(),

@@ -139,6 +139,11 @@ pub fn cut_off(cluster: Host, for_ms: u64) {
     LAST_END.fetch_max(now() + for_ms, Relaxed);
 }
 
+pub fn restart_broker(cluster: Host, after_ms: u64) {
+    world::restart(cluster, after_ms);
+    LAST_END.fetch_max(now() + after_ms, Relaxed);
+}
+
 pub fn disarm() {
     TRAPS.lock().clear();
 }

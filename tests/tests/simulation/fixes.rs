@@ -8,13 +8,16 @@ use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
 
-use crate::commands::{Command, Failure, explain, producers_side, run_fix};
+use crate::agenda::{self, AGENDA, Offsets, Restart};
+use crate::commands::{Command, Failure, explain, is_at_rest, producers_side, run_fix, status_of};
 use crate::deployments::Deployments;
-use crate::estate::{ESTATE, FAMILY};
-use crate::faults;
+use crate::estate::{ESTATE, INPUT, SCORES};
 use crate::history::{cover, note};
-use crate::operator::{RECOVERY_MS, has_finished, has_moved, record_of, until};
+use crate::ledger::{LEDGER, RecordId};
+use crate::operator::{RECOVERY_MS, has_finished, has_moved, record_of, until_in};
+use crate::producer::produce_for;
 use crate::world::{now, sleep};
+use crate::{faults, topics};
 
 /// The coverage of an applied fix. The kind of its alarm follows.
 pub const FIX_OF: &str = "fix of ";
@@ -27,6 +30,11 @@ const EFFECT_MS: u64 = 60_000;
 /// Where the fixes must lead. No alarm may be left there, except one that ends with time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
+    /// The groups have received the earlier records. Only for this goal, the operator takes no next step.
+    Delivered {
+        before: RecordId,
+    },
+    GroupsMoved,
     /// All groups and the producers are on the target.
     Moved,
     Completed,
@@ -44,6 +52,8 @@ enum Model {
     AwaitExpiry,
     StartMembers,
     StopHeldMembers,
+    /// The consumers of the input topic are stopped while the command runs.
+    RestartConsumers,
     RedeployProducer,
     EndTransaction,
 }
@@ -113,41 +123,71 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
 /// Fails if a command is rejected, if a fix does not end its alarm, or if the fixes go in a circle. Each further
 /// fault gives the operator a new start.
 pub async fn follow(deployments: &mut Deployments, goal: Goal) {
-    let mut attempt = Attempt::new();
+    let mut attempts: Vec<Attempt> = ESTATE.families().into_iter().map(Attempt::new).collect();
     loop {
-        let status = until("the faults do not end", |_| true).await;
-        if attempt.has_met_fault() {
-            attempt = Attempt::new();
+        let mut is_reached = true;
+        for attempt in &mut attempts {
+            is_reached &= attempt.pursue(deployments, goal).await;
         }
-        let alarms: Vec<&Alarm> =
-            status.alarm_details.iter().filter(|alarm| model_of(alarm) != Some(Model::AwaitExpiry)).collect();
-        if alarms.is_empty() && goal.is_reached(&status) {
+        if is_reached {
             return;
-        }
-        let Some(next) = &status.next else {
-            panic!("the family is {} instead of {goal:?}", status.link.state)
-        };
-        attempt.observe(&status.alarm_details);
-        assert!(
-            now() < attempt.deadline(),
-            "the fixes do not lead to {goal:?}; last failure: {:?}; {}",
-            attempt.last_failure,
-            explain(&status)
-        );
-        if now() >= attempt.settled_at {
-            if alarms.is_empty() {
-                attempt.take_next_step(deployments, next, &status).await;
-            } else {
-                attempt.apply_first_fix(deployments, &alarms, &status).await;
-            }
         }
         sleep(1_000).await;
     }
 }
 
+/// Ends the faults, and follows the fixes until the groups have received every record so far.
+pub async fn settle(deployments: &mut Deployments) {
+    for family in ESTATE.families() {
+        until_in(family, "a move does not end", is_at_rest).await;
+    }
+    faults::disarm();
+    produce_for(2).await;
+    let before = LEDGER.lock().records.len();
+    Box::pin(follow(deployments, Goal::Delivered { before })).await;
+}
+
+/// As [`model_of`], with the alarms that the agenda of this run causes.
+fn model_in_this_run(alarm: &Alarm) -> Option<Model> {
+    let action = alarm.fix.command.as_ref().map(|command| command.action);
+    let topic = alarm.subject.topic.as_deref();
+    match alarm.kind {
+        AlarmKind::TopicRecreated | AlarmKind::MirrorHalted
+            if topics::was_recreated() && action != Some(FixAction::Cancel) =>
+        {
+            let restarts = action.is_some() && AGENDA.restart == Restart::RestartedConsumers;
+            Some(if restarts { Model::RestartConsumers } else { Model::Nothing })
+        }
+        // The service has one bootstrap address, so its owner cannot move its output alone.
+        AlarmKind::DirectWrites if topic == Some(SCORES) => Some(Model::Nothing),
+        // Producers write to both clusters for a while, which nothing undoes. These alarms stop no move.
+        AlarmKind::OffsetsDiffer if AGENDA.offsets == Offsets::Identical => Some(Model::AwaitExpiry),
+        AlarmKind::KeysUncertain | AlarmKind::KeysReordered if topic.is_some_and(topics::is_compacted) => {
+            Some(Model::AwaitExpiry)
+        }
+        _ => model_of(alarm).or_else(|| model_of_change(alarm)),
+    }
+}
+
+/// An alarm about a changed topic is right, unless it reports harm to records.
+fn model_of_change(alarm: &Alarm) -> Option<Model> {
+    let is_changed =
+        !AGENDA.events.is_empty() && alarm.subject.topic.as_deref().is_some_and(|it| it != SCORES);
+    if !is_changed || alarm.kind == AlarmKind::Differences || alarm.kind.spec().harms_records {
+        return None;
+    }
+    Some(if alarm.kind.lasts_ms() > 0 { Model::AwaitExpiry } else { Model::Nothing })
+}
+
 impl Goal {
     fn is_reached(self, status: &FamilyStatus) -> bool {
         match self {
+            Goal::Delivered { before } => {
+                let ledger = LEDGER.lock();
+                let groups = ESTATE.groups_of(&status.family);
+                groups.iter().all(|group| ledger.first_undelivered(group.name).is_none_or(|id| id >= before))
+            }
+            Goal::GroupsMoved => status.groups.iter().all(|group| has_moved(&group.record)),
             Goal::Moved => has_finished(status),
             Goal::Completed => status.link.state == "completed",
             Goal::Cancelled => status.link.state == "cancelled",
@@ -155,8 +195,9 @@ impl Goal {
     }
 }
 
-/// What the operator has done since the last fault.
+/// What the operator has done in one family since the last fault.
 struct Attempt {
+    family: &'static str,
     began_at: u64,
     last_fault_end: u64,
     /// The operator does nothing before this time.
@@ -175,8 +216,9 @@ struct Applied {
 }
 
 impl Attempt {
-    fn new() -> Attempt {
+    fn new(family: &'static str) -> Attempt {
         Attempt {
+            family,
             began_at: now(),
             last_fault_end: faults::last_end(),
             settled_at: faults::last_end() + SETTLE_MS,
@@ -187,14 +229,49 @@ impl Attempt {
         }
     }
 
+    /// Takes at most one action. Returns whether the family has reached the goal.
+    async fn pursue(&mut self, deployments: &mut Deployments, goal: Goal) -> bool {
+        let status = until_in(self.family, "the faults do not end", |_| true).await;
+        if self.has_met_fault() {
+            *self = Attempt::new(self.family);
+        }
+        let mut alarms: Vec<&Alarm> = status.alarm_details.iter().collect();
+        alarms.retain(|alarm| model_in_this_run(alarm) != Some(Model::AwaitExpiry));
+        // A fix that delivers only the records so far must have the time to fail.
+        let is_too_early = matches!(goal, Goal::Delivered { .. }) && now() < self.settled_at;
+        if alarms.is_empty() && !is_too_early && goal.is_reached(&status) {
+            return true;
+        }
+        let Some(next) = &status.next else {
+            panic!("the family is {} instead of {goal:?}; {}", status.link.state, explain(&status))
+        };
+        self.observe(&status.alarm_details);
+        assert!(
+            now() < self.deadline(),
+            "the fixes do not lead to {goal:?}; last failure: {:?}; {}",
+            self.last_failure,
+            explain(&status)
+        );
+        if now() >= self.settled_at {
+            if !alarms.is_empty() {
+                self.apply_first_fix(deployments, &alarms, &status).await;
+            } else if !matches!(goal, Goal::Delivered { .. }) {
+                self.take_next_step(deployments, next, &status).await;
+            }
+        }
+        false
+    }
+
     fn has_met_fault(&self) -> bool {
         faults::last_end() != self.last_fault_end
     }
 
-    /// A quiet period is twice the longest interval between the writes of the run so far.
+    /// A quiet period is twice the longest interval between the writes of the run so far. A family may first
+    /// wait for the other one.
     fn deadline(&self) -> u64 {
         let quiet_period_max_ms = 2 * self.began_at;
-        self.began_at + RECOVERY_MS + quiet_period_max_ms + self.expiry_ms
+        let families = ESTATE.families().len() as u64;
+        self.began_at + families * (RECOVERY_MS + quiet_period_max_ms) + self.expiry_ms
     }
 
     fn observe(&mut self, alarms: &[Alarm]) {
@@ -231,7 +308,7 @@ impl Attempt {
                     explain(status)
                 );
             }
-            let Some(model) = model_of(alarm) else {
+            let Some(model) = model_in_this_run(alarm) else {
                 panic!("the operator has no model for {kind:?}; {}", explain(status))
             };
             let only_waits =
@@ -250,10 +327,11 @@ impl Attempt {
         status: &FamilyStatus,
     ) {
         note(format_args!("applies the fix of {:?}: {}", alarm.kind, alarm.fix));
+        let mut stopped = Vec::new();
         match model {
             Model::Nothing | Model::AwaitCluster | Model::AwaitExpiry => {}
             Model::StartMembers => {
-                for group in &ESTATE.groups {
+                for group in ESTATE.groups_of(self.family) {
                     if alarm.subject.group.as_deref() == Some(group.name) {
                         let side =
                             if has_moved(record_of(status, group)) { Side::Target } else { Side::Source };
@@ -262,12 +340,21 @@ impl Attempt {
                 }
             }
             Model::StopHeldMembers => deployments.stop_groups(Side::Target).await,
+            Model::RestartConsumers => {
+                stopped = deployments.consumers_of(INPUT);
+                deployments.stop_each(&stopped).await;
+            }
             Model::RedeployProducer => deployments.deploy_producer(producers_side(status)).await,
             Model::EndTransaction => deployments.abort_abandoned_transaction().await,
         }
         self.settled_at = now() + SETTLE_MS;
         if let Some(command) = &alarm.fix.command {
             let result = run_fix(command.clone()).await;
+            deployments.start_each(&stopped).await;
+            // `migrate` runs throughout an agenda, and may have begun the same move first.
+            if result.is_err() && agenda::is_active() && ends_by_itself(self.family, alarm).await {
+                return;
+            }
             let what = format!("`{command}`, the fix of {:?}", alarm.kind);
             // An alarm must not send the operator to a gate that fails.
             if !self.has_succeeded(result, &[exit::GATE_INCONCLUSIVE], &what, status) {
@@ -284,7 +371,8 @@ impl Attempt {
         next: &NextStep,
         status: &FamilyStatus,
     ) {
-        for group in &ESTATE.groups {
+        let family = self.family;
+        for group in ESTATE.groups_of(family) {
             let is_awaited = next.waiting_for.iter().any(|wait| wait.group.as_deref() == Some(group.name));
             if is_awaited && !deployments.has_all_members(group, Side::Target) {
                 deployments.start_group(group, Side::Target).await;
@@ -293,10 +381,12 @@ impl Attempt {
             }
         }
         if has_finished(status) {
-            deployments.stop_groups(Side::Source).await;
+            for group in ESTATE.groups_of(family) {
+                deployments.stop_group(group, Side::Source).await;
+            }
         }
         let line = &next.command;
-        if *line == format!("towpath status {FAMILY} --watch") {
+        if *line == format!("towpath status {family} --watch") {
             return;
         }
         assert!(
@@ -304,10 +394,10 @@ impl Attempt {
             "a circle: `{line}` is the next step again; {}",
             explain(status)
         );
-        let result = if *line == format!("towpath migrate {FAMILY}") {
-            Command::Migrate.try_run().await
+        let result = if *line == format!("towpath migrate {family}") {
+            Command::Migrate.try_in(family).await
         } else {
-            run_fix(command_of(line)).await
+            run_fix(command_of(family, line)).await
         };
         // The status lists no gates before a command has been given, so the operator may come too early.
         let blocked = [exit::GATE_FAILED, exit::GATE_INCONCLUSIVE];
@@ -334,18 +424,26 @@ impl Attempt {
     }
 }
 
+async fn ends_by_itself(family: &str, alarm: &Alarm) -> bool {
+    sleep(SETTLE_MS).await;
+    let status = status_of(family).await;
+    status.alarm_details.iter().all(|active| active.key() != alarm.key())
+}
+
 /// The command that the CLI would run for this command line.
-fn command_of(line: &str) -> FixCommand {
-    if line == format!("towpath complete {FAMILY} --dry-run") {
+fn command_of(family: &str, line: &str) -> FixCommand {
+    if line == format!("towpath complete {family} --dry-run") {
         // The clusters have no ACLs, so the operator has stopped the clients on the source instead.
-        return FixAction::Complete.of(FAMILY).accepting(Risk::NoStop);
+        return FixAction::Complete.of(family).accepting(Risk::NoStop);
     }
     let mut known = vec![
-        FixAction::Resume.of(FAMILY),
-        FixAction::ResumeMigration.of(FAMILY),
-        FixAction::CutoverProducers.of(FAMILY),
+        FixAction::Resume.of(family),
+        FixAction::ResumeMigration.of(family),
+        FixAction::CutoverProducers.of(family),
     ];
-    known.extend(ESTATE.groups.iter().map(|group| FixAction::Cutover.of(FAMILY).for_group(group.name)));
+    known.extend(
+        ESTATE.groups_of(family).iter().map(|group| FixAction::Cutover.of(family).for_group(group.name)),
+    );
     let mut commands: BTreeMap<String, FixCommand> =
         known.into_iter().map(|command| (command.to_string(), command)).collect();
     commands.remove(line).unwrap_or_else(|| panic!("the operator has no model for the next step `{line}`"))

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use parking_lot::Mutex;
 use towpath_plans::Side;
 
+use crate::estate::ESTATE;
 use crate::world::{self, Host, now};
 
 /// A member that owns a partition fetches it at least this often, in milliseconds.
@@ -52,10 +53,13 @@ pub struct Starving {
 }
 
 pub struct Record {
+    pub topic: &'static str,
     pub partition: i32,
     /// The order of a partition's records is guaranteed within a stream.
     pub stream: usize,
     pub fate: Fate,
+    /// Whether both clusters must still have the record at the end.
+    pub is_kept: bool,
     /// When the producer learned the fate.
     settled_at: u64,
 }
@@ -84,9 +88,17 @@ pub struct Tenure {
 }
 
 impl Ledger {
-    pub fn add(&mut self, partition: i32, stream: usize) -> RecordId {
-        self.records.push(Record { partition, stream, fate: Fate::Unknown, settled_at: now() });
+    pub fn add(&mut self, topic: &'static str, partition: i32, stream: usize) -> RecordId {
+        let fate = Fate::Unknown;
+        self.records.push(Record { topic, partition, stream, fate, is_kept: true, settled_at: now() });
         self.records.len() - 1
+    }
+
+    /// A cluster may lack the topic's records so far. The groups must still receive them.
+    pub fn release(&mut self, topic: &str) {
+        for record in self.records.iter_mut().filter(|record| record.topic == topic) {
+            record.is_kept = false;
+        }
     }
 
     pub fn settle(&mut self, id: RecordId, fate: Fate) {
@@ -133,6 +145,7 @@ impl Ledger {
         assert!(record.fate != Fate::Aborted, "{group} received the aborted record {id} on the {side}");
         let precedes = |it: &Record| {
             (it.partition, it.stream, it.fate) == (partition, record.stream, Fate::Acknowledged)
+                && it.topic == record.topic
         };
         if let Some(previous) = self.records[..id].iter().rposition(precedes) {
             assert!(
@@ -156,13 +169,20 @@ impl Ledger {
         tenure.has_own_fault = false;
     }
 
-    pub fn acknowledged(&self) -> impl Iterator<Item = RecordId> {
-        (0..self.records.len()).filter(|id| self.records[*id].fate == Fate::Acknowledged)
+    pub fn acknowledged(&self, topic: &str) -> impl Iterator<Item = RecordId> {
+        (0..self.records.len()).filter(move |id| {
+            let record = &self.records[*id];
+            record.fate == Fate::Acknowledged && record.topic == topic
+        })
     }
 
-    /// The first acknowledged record that the group has not received.
+    /// The acknowledged records that the group has not received.
+    pub fn undelivered(&self, group: &'static str) -> impl Iterator<Item = RecordId> {
+        self.acknowledged(ESTATE.group(group).topic).filter(move |id| !self.delivered.contains(&(group, *id)))
+    }
+
     pub fn first_undelivered(&self, group: &'static str) -> Option<RecordId> {
-        self.acknowledged().find(|id| !self.delivered.contains(&(group, *id)))
+        self.undelivered(group).next()
     }
 
     /// Whether the group has received record `since` or a later one from this partition.
@@ -174,8 +194,7 @@ impl Ledger {
 
     /// The record that the group has been unable to receive for the longest time.
     pub fn starving(&self, group: &'static str) -> Option<Starving> {
-        self.acknowledged()
-            .filter(|id| !self.delivered.contains(&(group, *id)))
+        self.undelivered(group)
             .filter_map(|id| Some(Starving { record: id, since: self.unavailable_since(group, id)? }))
             .min_by_key(|starving| starving.since)
     }
@@ -224,6 +243,22 @@ impl Ledger {
             self.members_on(group, Side::Source),
             self.members_on(group, Side::Target)
         )
+    }
+
+    /// Describes each group that has not received every acknowledged record.
+    pub fn explain_undelivered(&self) -> Vec<String> {
+        let mut described = Vec::new();
+        for group in &ESTATE.groups {
+            if let Some(first) = self.first_undelivered(group.name) {
+                let count = self.undelivered(group.name).count();
+                described.push(format!(
+                    "{} lacks {count} records: {}",
+                    group.name,
+                    self.explain(group.name, first)
+                ));
+            }
+        }
+        described
     }
 
     fn members_on(&self, group: &'static str, side: Side) -> Members {

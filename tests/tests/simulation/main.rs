@@ -1,10 +1,13 @@
 //! Runs the real linking service between two brokers in simulated time; see
 //! `docs/internals/group-protocol.md#simulation`.
 //!
-//! `operator` is the course of a run, and `checker` and `ledger` have the guarantees.
+//! `operator` is the course of a run, or `weeks` if the seed has an `agenda`. `checker` and `ledger` have the
+//! guarantees.
 
 #![allow(clippy::print_stdout)]
 
+mod administrator;
+mod agenda;
 mod alarm_watch;
 mod assignor;
 mod cases;
@@ -29,6 +32,8 @@ mod safeguards;
 mod seed;
 mod storage;
 mod threads;
+mod topics;
+mod weeks;
 mod world;
 
 use cases::Case;

@@ -8,9 +8,9 @@ use towpath_wire::client::{Client, ClientConfig};
 
 use crate::alarm_watch::{self, WITHOUT_FAULTS};
 use crate::cases::Case;
-use crate::commands::{self, Command, explain, is_at_rest, producers_side, status};
+use crate::commands::{self, Command, explain, is_at_rest, producers_side, status, status_of};
 use crate::deployments::Deployments;
-use crate::estate::{ESTATE, Group, Kind, Protocol, Services, Target};
+use crate::estate::{ESTATE, FAMILY, Group, Kind, Protocol, Target};
 use crate::faults::{self, Fault};
 use crate::fixes::{self, Goal};
 use crate::history::{cover, note};
@@ -18,11 +18,11 @@ use crate::ledger::LEDGER;
 use crate::mishaps::Mishap;
 use crate::seed::{below, choose, one_in};
 use crate::world::{self, Host, NEVER, now, sleep, within};
-use crate::{checker, daemons, network, producer};
+use crate::{checker, daemons, network, producer, topics};
 
 /// About how many failpoints each kind of move passes.
-const GROUP_FAILPOINTS: u64 = 34;
-const PRODUCER_FAILPOINTS: u64 = 5;
+pub const GROUP_FAILPOINTS: u64 = 34;
+pub const PRODUCER_FAILPOINTS: u64 = 5;
 /// How long the estate may take to recover after the last fault. It exceeds every session and quiet period.
 pub const RECOVERY_MS: u64 = 110_000;
 pub const COMPLETED: &str = "complete";
@@ -100,18 +100,11 @@ pub async fn run() {
 
 impl Operator {
     async fn link(&mut self) {
-        daemons::write_signing_key();
-        world::restart(Host::Source, 0);
-        world::restart(Host::Target, 0);
-        world::restart(Host::ServiceA, 500);
-        if ESTATE.services == Services::Standby {
-            world::restart(Host::ServiceB, 1_000);
-        }
-        sleep(300).await;
+        daemons::start().await;
         let config = ClientConfig::plaintext(network::address(Side::Source));
         let source = Client::connect(config, world::env()).await.unwrap();
         for topic in ESTATE.topics() {
-            create_topic(&source, NewTopic::new(*topic, ESTATE.partitions)).await.unwrap();
+            create_topic(&source, NewTopic::new(topic, ESTATE.partitions)).await.unwrap();
         }
         self.deployments.deploy_producer(Side::Source).await;
         self.deployments.start_groups(Side::Source).await;
@@ -290,21 +283,31 @@ async fn cancel(deployments: &mut Deployments) {
     cover("cancel");
 }
 
-async fn await_progress() {
+pub async fn await_progress() {
     producer::keep_busy();
     let since = LEDGER.lock().records.len();
     for group in &ESTATE.groups {
         let has_progressed = |partition| LEDGER.lock().has_progressed(group.name, partition, since);
-        until("a group receives no new records", |_| (0..ESTATE.partitions).all(has_progressed)).await;
+        let partitions = topics::partitions(group.topic);
+        until_in(group.family, "a group receives no new records", |_| (0..partitions).all(has_progressed))
+            .await;
     }
 }
 
 /// Fails with `problem` unless the condition holds within [`RECOVERY_MS`] after the last fault.
 pub async fn until(problem: &str, condition: impl Fn(&FamilyStatus) -> bool) -> FamilyStatus {
+    until_in(FAMILY, problem, condition).await
+}
+
+pub async fn until_in(
+    family: &str,
+    problem: &str,
+    condition: impl Fn(&FamilyStatus) -> bool,
+) -> FamilyStatus {
     let mut deadline = now() + RECOVERY_MS;
     loop {
         if faults::have_ended() {
-            let status = status().await;
+            let status = status_of(family).await;
             if faults::have_ended() && condition(&status) {
                 return status;
             }

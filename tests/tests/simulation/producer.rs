@@ -1,8 +1,8 @@
 //! An idempotent or transactional producer that retries as the Java client does.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -20,20 +20,43 @@ use tokio_util::sync::CancellationToken;
 use towpath_plans::Side;
 use towpath_wire::batch::BatchBuilder;
 
-use crate::client::{Client, Offsets, Result, check, text};
-use crate::estate::{ESTATE, INPUT, Target, Writes};
+use crate::client::{Client, OVERWRITTEN_KEY, Offsets, Result, check, text};
+use crate::estate::{ARCHIVE, ESTATE, INPUT, Target, Writes};
 use crate::history::note;
 use crate::ledger::{Fate, LEDGER, RecordId};
+use crate::operator::RECOVERY_MS;
 use crate::seed::noise;
+use crate::topics;
 use crate::world::{now, sleep, within};
 
 static BUSY_UNTIL: AtomicU64 = AtomicU64::new(3_000);
 static WOKEN: Notify = Notify::const_new();
+/// The size of the next record, until that record has been written; otherwise zero.
+static LARGE_RECORD_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Records cause most of a run's work, so the producer writes often only while something happens.
 pub fn keep_busy() {
     BUSY_UNTIL.store(now() + 3_000, Relaxed);
     WOKEN.notify_waiters();
+}
+
+pub async fn produce_for(seconds: u64) {
+    for _ in 0..seconds {
+        keep_busy();
+        sleep(1_000).await;
+    }
+}
+
+/// Returns when the running producer has written a record of this size.
+pub async fn write_large_record(bytes: usize) {
+    note(format_args!("the producer writes a record of {bytes} bytes"));
+    LARGE_RECORD_BYTES.store(bytes, Relaxed);
+    let deadline = now() + RECOVERY_MS;
+    while LARGE_RECORD_BYTES.load(Relaxed) > 0 {
+        assert!(now() < deadline, "the large record is not written");
+        keep_busy();
+        sleep(200).await;
+    }
 }
 
 pub struct Producer {
@@ -42,6 +65,8 @@ pub struct Producer {
     /// With the epoch.
     id: Option<(ProducerId, i16)>,
     sequences: BTreeMap<i32, i32>,
+    /// Zeros after the ID in the value of the next record.
+    extra_bytes: usize,
 }
 
 /// Writes to the input topic until `stop`. The records of one `stream` must keep their order.
@@ -50,8 +75,12 @@ pub async fn run(side: Side, stream: usize, stop: CancellationToken) {
     let is_direct = ESTATE.target == Target::Bundled && side == Side::Source;
     let is_transactional = ESTATE.writes == Writes::Transactional && !is_direct;
     let mut producer = Producer::new(side, "till", is_transactional);
-    for partition in (0..ESTATE.partitions).cycle().take_while(|_| !stop.is_cancelled()) {
-        let records: Vec<RecordId> = (0..=noise(3)).map(|_| LEDGER.lock().add(partition, stream)).collect();
+    let mut partition = 0;
+    while !stop.is_cancelled() {
+        let large_record_bytes = LARGE_RECORD_BYTES.load(Relaxed);
+        producer.extra_bytes = large_record_bytes;
+        let records: Vec<RecordId> =
+            (0..=noise(3)).map(|_| LEDGER.lock().add(INPUT, partition, stream)).collect();
         let mut written = producer.write(INPUT, partition, &records).await;
         let mut fate = Fate::Acknowledged;
         if is_transactional {
@@ -67,12 +96,17 @@ pub async fn run(side: Side, stream: usize, stop: CancellationToken) {
             };
         }
         if let Err(error) = written {
-            assert!(is_transactional, "the producer on the {side} failed with {error:?}");
+            let may_abort = is_transactional && error != ResponseError::MessageTooLarge;
+            assert!(may_abort, "the producer on the {side} failed with {error:?}, and loses {records:?}");
             note(format_args!("the transaction of {records:?} failed with {error:?}"));
             producer.initialize().await.unwrap();
         }
         tracing::debug!(%side, partition, ?records, ?fate);
         records.iter().for_each(|id| LEDGER.lock().settle(*id, fate));
+        if large_record_bytes > 0 {
+            LARGE_RECORD_BYTES.store(0, Relaxed);
+        }
+        partition = (partition + 1) % topics::partitions(INPUT);
         sleep(noise(900)).await;
         if now() > BUSY_UNTIL.load(Relaxed) {
             within(5_000, stop.run_until_cancelled(WOKEN.notified())).await;
@@ -87,6 +121,7 @@ impl Producer {
             transactional_id: is_transactional.then(|| text(name)),
             id: None,
             sequences: BTreeMap::new(),
+            extra_bytes: 0,
         }
     }
 
@@ -129,7 +164,8 @@ impl Producer {
         let (id, epoch) = self.id().await?;
         let sequence = self.sequences.entry(partition).or_default();
         let mut batch = BatchBuilder::new(0).producer(id.0, epoch, *sequence);
-        *sequence += records.len() as i32;
+        let has_keys = topics::is_compacted(topic) || topic == ARCHIVE;
+        *sequence += records.len() as i32 + i32::from(has_keys);
         if let Some(transactional_id) = self.transactional_id.clone() {
             batch = batch.transactional();
             let topic =
@@ -144,8 +180,15 @@ impl Producer {
             })
             .await?;
         }
+        if has_keys {
+            batch.append(self.client.env.now_ms(), Some(OVERWRITTEN_KEY), Some(OVERWRITTEN_KEY), &[]);
+        }
         for record in records {
-            batch.append(self.client.env.now_ms(), None, Some(&(*record as u64).to_be_bytes()), &[]);
+            let id_bytes = (*record as u64).to_be_bytes();
+            let key = has_keys.then_some(id_bytes.as_slice());
+            let mut value = id_bytes.to_vec();
+            value.resize(id_bytes.len() + std::mem::take(&mut self.extra_bytes), 0);
+            batch.append(self.client.env.now_ms(), key, Some(value.as_slice()), &[]);
         }
         let data = PartitionProduceData::default()
             .with_index(partition)

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::history::{self, COVERED, PASSED, VIOLATION};
 use crate::seed::{ONLY_VARIABLE, SEED_VARIABLE, WITHOUT_VARIABLE};
-use crate::{operator, world};
+use crate::{agenda, operator, weeks, world};
 
 const ENTRY_POINT: &str = "a_seed_replays_every_packet_and_object";
 const GETRANDOM: &str = include_str!("../../../broker/src/broker/tests/cluster/getrandom.c");
@@ -85,7 +85,10 @@ impl Runner {
             if seeds.end - seeds.start == 1 {
                 println!("{}", run.history);
             } else if run.violation.is_some() {
-                println!("{}", lines[lines.len().saturating_sub(HISTORY_LINES)..].join("\n"));
+                // The change that causes a failure can be minutes older than the failure.
+                let first =
+                    if seed >= agenda::FIRST_SEED { 0 } else { lines.len().saturating_sub(HISTORY_LINES) };
+                println!("{}", lines[first..].join("\n"));
             }
             if let Some(violation) = &run.violation {
                 println!(
@@ -109,7 +112,7 @@ pub fn run_in_this_process() -> ! {
     history::begin();
     // A new thread has created no hash map yet, however the test harness was configured.
     let thread = std::thread::Builder::new().stack_size(64 << 20).spawn(|| {
-        world::run(operator::run().boxed());
+        world::run(if agenda::is_active() { weeks::run().boxed() } else { operator::run().boxed() });
         history::end();
     });
     thread.unwrap().join().unwrap();

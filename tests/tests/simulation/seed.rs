@@ -20,6 +20,7 @@ pub static ONLY: LazyLock<String> = LazyLock::new(|| variable(ONLY_VARIABLE).unw
 static CHOICES: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap(), 0));
 static NOISE: LazyLock<Env> = LazyLock::new(|| Env::seeded(!SEED.unwrap(), 0));
 static ENDINGS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 63), 0));
+static AGENDAS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 62), 0));
 
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
@@ -51,6 +52,14 @@ pub fn choose<T: Copy + Debug>(options: &[T]) -> T {
 /// As [`choose`], with a sequence of its own, so that the ending does not change a seed's steps and faults.
 pub fn choose_for_ending<T: Copy + Debug>(options: &[T]) -> T {
     choose_with(&ENDINGS, options)
+}
+
+/// As [`choose`], with a sequence of its own. [`ONLY`] can also exclude an option, as in `-RetiredTopic`.
+pub fn choose_for_agenda<T: Copy + Debug>(options: &[T]) -> T {
+    let mut allowed = options.to_vec();
+    allowed.retain(|option| !ONLY.split(',').any(|name| name == format!("-{option:?}")));
+    assert!(!allowed.is_empty(), "{ONLY_VARIABLE} excludes all of {options:?}");
+    choose_with(&AGENDAS, &allowed)
 }
 
 fn choose_with<T: Copy + Debug>(sequence: &Env, options: &[T]) -> T {
