@@ -41,6 +41,7 @@ pub mod evidence;
 pub mod gates;
 pub mod migration;
 pub mod model;
+pub mod offset_copies;
 pub mod offsets;
 pub mod readiness;
 pub mod rollout;

@@ -20,6 +20,7 @@ pub mod seats;
 mod session;
 #[cfg(test)]
 mod simulation;
+pub mod stalls;
 mod static_member;
 pub mod survey;
 pub mod together;

@@ -208,6 +208,11 @@ impl Mover {
         self.group.alarms()
     }
 
+    /// Raises an alarm about a past event that a check outside the group's task has found.
+    pub fn report_incident(&self, alarm: Alarm) {
+        self.group.findings.raise_first(alarm);
+    }
+
     /// Ends the group's alarms about past events, and returns them.
     pub fn acknowledge_incidents(&self) -> Vec<Alarm> {
         self.group.findings.acknowledge()

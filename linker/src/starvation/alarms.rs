@@ -56,7 +56,13 @@ pub(super) fn findings(check: &FamilyCheck<'_>, now: Duration) -> Findings {
              the family started",
             id.partition.topic
         );
-        let fix = "resume the mirror if it is paused, or let the producer end its open transaction";
+        let fix = match &id.stopped_group {
+            Some(group) => stopped(check, group, id.side).fix,
+            None => Fix::from(
+                "resume the mirror if it is paused, or let the producer end its open transaction; otherwise wait \
+                 until the mirror has caught up, or another alarm names the cause",
+            ),
+        };
         findings.alarms.push(Alarm::new(AlarmKind::StarvationUnknown, cause, fix).named("restart"));
     }
     findings

@@ -9,11 +9,12 @@ use towpath_linker_mirror::maps::Both;
 use towpath_plans::Side;
 use towpath_plans::gates::shell_word;
 use towpath_plans::starvation::{Backlog, ObservationTime, limit_ms};
-use towpath_plans::transition::GroupState;
+use towpath_plans::transition::{GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::ActiveProducer;
 
 use super::StarvationWatch;
+use super::deletions::Deletions;
 use super::groups::{StoppedPartition, WatchedGroup};
 use super::logs::{ClusterLogs, Ends, Log, LogQuery};
 use super::missing::compare;
@@ -21,6 +22,8 @@ use super::missing::compare;
 /// A broker that is starting reports existing topics as unknown (see `link/follow_gone`), so the backlog of an
 /// absent partition is kept for this long.
 const ABSENT_MAX: Duration = Duration::from_secs(30);
+/// After a start, a working mirror has this time to copy the records that were already waiting.
+const FIRST_COPY_MAX: Duration = Duration::from_secs(5);
 
 /// What the earlier checks have found.
 #[derive(Default)]
@@ -28,6 +31,7 @@ pub(super) struct History {
     pub groups: BTreeMap<String, WatchedGroup>,
     /// Only those that are not empty.
     pub backlogs: BTreeMap<BacklogId, WatchedBacklog>,
+    pub deletions: Deletions,
     /// The family's topics that have another ID on the source than the link has mirrored.
     pub recreated_topics: BTreeSet<String>,
     /// Since when every check has been incomplete, on the monotonic clock.
@@ -351,19 +355,35 @@ impl<'a> FamilyCheck<'a> {
         starving
     }
 
-    /// Whether a group lacks records that nothing copies, and whose age is unknown because they were already
-    /// missing when the family started. The group may have been starving before that restart.
+    /// Whether a group lacks records whose age is unknown, because they were already missing when the family
+    /// started. The group may have been starving before that restart, whatever the cause is.
     pub(super) fn has_unknown_age(&self, id: &BacklogId, watched: &WatchedBacklog) -> bool {
         let Some(observed) = &self.history.observed else { return false };
-        let is_paused = self.owner(&id.partition.topic).is_some_and(|owner| owner.link.is_paused());
-        let is_blocked = watched.transaction.as_ref().is_some_and(|transaction| transaction.is_lasting);
         let age = watched.backlog.age();
+        if observed.is_empty() || age < observed.end - observed.start {
+            return false;
+        }
+        let is_lasting = age >= FIRST_COPY_MAX.min(self.limit() / 2);
+        if let Some(name) = &id.stopped_group {
+            let Some(group) = self.history.groups.get(name) else { return false };
+            // A move stops its group on purpose, and no group has waited for longer than its plan is linked.
+            return is_lasting
+                && age < group.limit
+                && group.record.route() != Route::Draining
+                && self.linked_for() >= age + group.limit;
+        }
+        let is_paused = self.owner(&id.partition.topic).is_some_and(|owner| owner.link.is_paused());
         let is_lacking =
             |group: &WatchedGroup| age < group.limit && group.needs(&id.partition, id.side.other());
-        (is_paused || is_blocked)
-            && !observed.is_empty()
-            && age >= observed.end - observed.start
-            && self.history.groups.values().any(is_lacking)
+        (is_paused || is_lasting) && self.history.groups.values().any(is_lacking)
+    }
+
+    fn linked_for(&self) -> Duration {
+        let link = &self.watch.link;
+        let now_ms = link.env.now_ms();
+        let linked_ms =
+            link.journal.with(|recorded| Some(recorded.families.get(link.family())?.linked.at_ms));
+        Duration::from_millis(u64::try_from(now_ms - linked_ms.unwrap_or(now_ms)).unwrap_or(0))
     }
 
     /// For how long an ordinary transaction may be open in the backlog's log. Applications such as Flink commit

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use towpath_api::PositionSeen;
 use towpath_plans::Side;
-use towpath_plans::starvation::{Members, Readers};
+use towpath_plans::starvation::{Members, PolledCommit, Readers};
 use towpath_plans::transition::{GroupMove, Route};
 use towpath_wire::client::TopicPartition;
 
@@ -34,6 +34,13 @@ pub(super) struct StoppedPartition {
     pub id: TopicPartition,
     pub side: Side,
     pub committed: i64,
+}
+
+/// A partition in which the group has committed on the side where it belongs.
+pub(super) struct ConsumedPartition {
+    pub id: TopicPartition,
+    pub side: Side,
+    pub commit: PolledCommit,
 }
 
 impl WatchedGroup {
@@ -91,6 +98,26 @@ impl WatchedGroup {
     pub(super) fn needs(&self, id: &TopicPartition, side: Side) -> bool {
         self.topics.contains(&id.topic)
             && self.members.readers(&self.record, &id.topic, id.partition).need(side)
+    }
+
+    pub(super) fn consumed_partitions(&self) -> Vec<ConsumedPartition> {
+        let mut consumed = Vec::new();
+        for at in self.committed.iter().filter(|at| self.topics.contains(&at.topic)) {
+            let side = match self.members.readers(&self.record, &at.topic, at.partition) {
+                Readers::On(side) | Readers::Stopped(side) => side,
+                Readers::OnBothSides => continue,
+            };
+            let (committed, members) = match side {
+                Side::Source => (at.source, self.members.on_source),
+                Side::Target => (at.target, self.members.active_on_target + self.members.forwarded),
+            };
+            if let Some(offset) = committed.filter(|offset| *offset >= 0) {
+                let id = TopicPartition::new(at.topic.as_str(), at.partition);
+                let commit = PolledCommit { offset, has_members: members > 0, is_new: self.has_new_poll };
+                consumed.push(ConsumedPartition { id, side, commit });
+            }
+        }
+        consumed
     }
 
     pub(super) fn stopped_partitions(&self) -> Vec<StoppedPartition> {

@@ -42,7 +42,10 @@ pub(super) async fn search_backlogs(checks: &mut [FamilyCheck<'_>], now: Duratio
     for (family, check) in checks.iter().enumerate() {
         for (id, watched) in check.history.backlogs.iter().filter(|(_, watched)| watched.is_observed) {
             let Some(owner) = check.owner(&id.partition.topic) else { continue };
-            if check.starving_groups(id, watched).is_empty() && !check.is_blocked_too_long(id, watched) {
+            if check.starving_groups(id, watched).is_empty()
+                && !check.is_blocked_too_long(id, watched)
+                && !check.has_unknown_age(id, watched)
+            {
                 continue;
             }
             match watched.backlog.search_need() {
@@ -107,7 +110,7 @@ async fn examine_last_batch(
     })
 }
 
-async fn find_record(
+pub(super) async fn find_record(
     client: &Client,
     id: &TopicPartition,
     mut search: RecordSearch,
@@ -218,7 +221,7 @@ fn blocking_producer(producers: &[ActiveProducer], last_stable: i64) -> Option<A
 }
 
 /// The results that arrive within the deadline.
-async fn run<T>(inquiries: Vec<BoxFuture<'static, T>>) -> Vec<T> {
+pub(super) async fn run<T>(inquiries: Vec<BoxFuture<'static, T>>) -> Vec<T> {
     let mut results = Vec::new();
     let mut running = stream::iter(inquiries).buffer_unordered(AT_ONCE);
     let all = async {

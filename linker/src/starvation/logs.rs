@@ -1,5 +1,5 @@
-//! The topic IDs and end offsets of one cluster: one Metadata request, and one ListOffsets request for each
-//! leader and kind of offset.
+//! The topic IDs, start offsets and end offsets of one cluster: one Metadata request, and one ListOffsets
+//! request for each leader and kind of offset.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +30,7 @@ pub(super) enum Ends {
 pub(super) struct Log {
     /// Nil if the cluster has no topic IDs.
     pub topic_id: Uuid,
+    pub start: i64,
     pub end: i64,
     /// Equals `end` unless a transaction is open, and [`Ends::LastStable`] was requested.
     pub last_stable: i64,
@@ -85,7 +86,7 @@ impl LogQuery {
                 let id = TopicPartition::new(name.as_str(), partition.index);
                 if let Some(leader) = partition.leader {
                     requests.entry((leader, *ends)).or_default().push(id);
-                    partitions.push(Ok(Log { topic_id: topic.topic_id, end: 0, last_stable: 0 }));
+                    partitions.push(Ok(Log { topic_id: topic.topic_id, start: 0, end: 0, last_stable: 0 }));
                 } else {
                     partitions.push(Err(format!("{id} has no leader")));
                 }
@@ -104,6 +105,7 @@ impl LogQuery {
 }
 
 struct ListedEnds {
+    start: i64,
     end: i64,
     last_stable: i64,
 }
@@ -115,7 +117,10 @@ async fn list_ends(
     ends: Ends,
 ) -> Vec<(TopicPartition, Result<ListedEnds, String>)> {
     let spec = if ends == Ends::LogEnd { OffsetSpec::LogEnd } else { OffsetSpec::Latest };
-    let latest = within_deadline(list_offsets(client, &partitions, spec)).await;
+    let (latest, earliest) = tokio::join!(
+        within_deadline(list_offsets(client, &partitions, spec)),
+        within_deadline(list_offsets(client, &partitions, OffsetSpec::Earliest))
+    );
     // In the other order, a record that arrives between the requests would look like an open transaction.
     let stable = if ends == Ends::LastStable && latest.is_ok() {
         Some(within_deadline(list_offsets(client, &partitions, OffsetSpec::ReadCommittedLatest)).await)
@@ -125,7 +130,7 @@ async fn list_ends(
     let ends_of = |id: &TopicPartition| -> Result<ListedEnds, String> {
         let end = offset_of(&latest, id)?;
         let last_stable = offset_of(stable.as_ref().unwrap_or(&latest), id)?.min(end);
-        Ok(ListedEnds { end, last_stable })
+        Ok(ListedEnds { start: offset_of(&earliest, id)?, end, last_stable })
     };
     partitions.iter().map(|id| (id.clone(), ends_of(id))).collect()
 }
@@ -137,7 +142,7 @@ fn offset_of(
     match listed.as_ref().map(|listed| listed.get(id)) {
         Ok(Some(Ok(found))) if found.offset >= 0 => Ok(found.offset),
         Ok(Some(Err(error))) => Err(error.to_string()),
-        Ok(_) => Err(format!("the leader of {id} reports no end offset")),
+        Ok(_) => Err(format!("the leader of {id} reports no offset")),
         Err(error) => Err(format!("ListOffsets of {id}: {error}")),
     }
 }
@@ -154,7 +159,8 @@ impl ClusterLogs {
         let Some(Ok(partitions)) = self.0.get_mut(&id.topic) else { return };
         let Some(partition) = partitions.get_mut(id.partition as usize) else { return };
         let Ok(Log { topic_id, .. }) = *partition else { return };
-        *partition = listed.map(|ListedEnds { end, last_stable }| Log { topic_id, end, last_stable });
+        *partition =
+            listed.map(|ListedEnds { start, end, last_stable }| Log { topic_id, start, end, last_stable });
     }
 
     fn partitions(&self, topic: &str) -> Result<&[Result<Log, String>], &str> {

@@ -32,9 +32,33 @@ pub(super) struct Comparison {
 
 /// A log is `None` if its cluster has no such partition.
 pub(super) fn compare(mirror: &Mirror, id: &TopicPartition, logs: Both<Option<Log>>) -> Comparison {
+    let compared = with_linked(mirror, id, |linked| Comparison {
+        missing: Both {
+            source: linked.missing(Side::Source, logs),
+            target: linked.missing(Side::Target, logs),
+        },
+        is_source_recreated: logs.source.is_some_and(|log| linked.is_recreated(Side::Source, log)),
+    });
+    compared.unwrap_or_else(|| unmirrored(mirror.origin(), logs))
+}
+
+/// The offsets at which the other side still has the records at these `offsets` of `side`. The range may be
+/// empty.
+pub(super) fn retained_copies(
+    mirror: &Mirror,
+    id: &TopicPartition,
+    side: Side,
+    offsets: Range<i64>,
+    logs: Both<Log>,
+) -> Range<i64> {
+    with_linked(mirror, id, |linked| linked.retained_copies(side, offsets, logs)).unwrap_or_default()
+}
+
+/// `None` if the partition is not mirrored.
+fn with_linked<T>(mirror: &Mirror, id: &TopicPartition, inspect: impl FnOnce(&Linked<'_>) -> T) -> Option<T> {
     let origin = mirror.origin();
     let produces = mirror.produces();
-    let Some(placed) = mirror.partition(id) else { return unmirrored(origin, logs) };
+    let placed = mirror.partition(id)?;
     let replicator = &placed.replicator;
     let positions = replicator.positions();
     let source_id = replicator.source_topic_id();
@@ -51,13 +75,7 @@ pub(super) fn compare(mirror: &Mirror, id: &TopicPartition, logs: Both<Option<Lo
         },
         mapping,
     };
-    Comparison {
-        missing: Both {
-            source: linked.missing(Side::Source, logs),
-            target: linked.missing(Side::Target, logs),
-        },
-        is_source_recreated: logs.source.is_some_and(|log| linked.is_recreated(Side::Source, log)),
-    }
+    Some(inspect(&linked))
 }
 
 /// A log on the other side may belong to an unrelated topic of the same name.
@@ -75,6 +93,23 @@ impl Linked<'_> {
     fn is_recreated(&self, side: Side, log: Log) -> bool {
         let linked = self.topic_ids[side];
         !linked.is_nil() && !log.topic_id.is_nil() && linked != log.topic_id
+    }
+
+    /// Fillers, markers and the range before the plan's `start` have no counterpart in the map.
+    fn retained_copies(&self, side: Side, offsets: Range<i64>, logs: Both<Log>) -> Range<i64> {
+        let other = side.other();
+        if self.is_recreated(side, logs[side]) || self.is_recreated(other, logs[other]) {
+            return Range::default();
+        }
+        let mut copies = offsets.clone();
+        if let Some(mapping) = self.mapping {
+            copies =
+                mapping.next_counterpart(side, offsets.start)..mapping.last_counterpart(side, offsets.end);
+            if self.produces {
+                copies.end = copies.end.min(mapping.end()[other]);
+            }
+        }
+        copies.start.max(logs[other].start).max(self.starts[other])..copies.end.min(logs[other].end)
     }
 
     fn missing(&self, side: Side, logs: Both<Option<Log>>) -> Vec<Range<i64>> {
@@ -130,7 +165,7 @@ mod tests {
     const IDS: Both<Uuid> = Both { source: Uuid::from_u128(1), target: Uuid::from_u128(2) };
 
     fn logs(source_end: i64, target_end: i64) -> Both<Option<Log>> {
-        let log = |topic_id, end| Some(Log { topic_id, end, last_stable: end });
+        let log = |topic_id, end| Some(Log { topic_id, start: 0, end, last_stable: end });
         Both { source: log(IDS.source, source_end), target: log(IDS.target, target_end) }
     }
 
@@ -185,8 +220,22 @@ mod tests {
     fn the_map_does_not_apply_to_a_topic_that_was_created_again() {
         let mapping = mapping();
         let written_back = Linked { origin: Side::Target, ..linked(Some(&mapping)) };
-        let source = Some(Log { topic_id: Uuid::from_u128(3), end: 2, last_stable: 2 });
+        let source = Some(Log { topic_id: Uuid::from_u128(3), start: 0, end: 2, last_stable: 2 });
         assert_eq!(missing(&written_back, Both { source, ..logs(0, 5) }), [vec![0, 1], vec![4]]);
+    }
+
+    #[test]
+    fn only_mapped_records_that_the_other_side_retains_are_copies_of_deleted_ones() {
+        let mapping = mapping();
+        let copies = |linked: &Linked<'_>, side, offsets, start| {
+            let log = |topic_id| Log { topic_id, start, end: 6, last_stable: 6 };
+            let logs = Both { source: log(IDS.source), target: log(IDS.target) };
+            Vec::from_iter(linked.retained_copies(side, offsets, logs))
+        };
+        assert_eq!(copies(&linked(Some(&mapping)), Side::Source, 1..6, 2), [2, 3]);
+        assert!(copies(&linked(Some(&mapping)), Side::Source, 4..6, 0).is_empty());
+        let omitted = Linked { starts: Both { source: 4, target: 0 }, ..linked(None) };
+        assert_eq!(copies(&omitted, Side::Target, 0..5, 0), [4]);
     }
 
     #[test]

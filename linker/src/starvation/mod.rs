@@ -3,9 +3,10 @@
 //!
 //! `logs` observes each cluster, `groups` reads the polls of the groups' own tasks, and `missing` compares
 //! the two sides. `family_check` keeps the backlogs, `inquiries` reads the overdue ones, and `alarms` names
-//! them with any cause that is known.
+//! them with any cause that is known. `deletions` reports the records that a group has lost on its own side.
 
 mod alarms;
+mod deletions;
 mod family_check;
 mod groups;
 mod inquiries;
@@ -131,11 +132,13 @@ pub(crate) async fn check(env: &Env, watches: &[Arc<StarvationWatch>]) {
             (clusters.get(&link.source.name), clusters.get(&link.target.name))
         {
             family.record(Both { source, target }, time);
+            deletions::record(family, Both { source, target }, time);
         }
     }
 
     inquiries::search_backlogs(&mut checks, time.received).await;
     inquiries::describe_transactions(&mut checks).await;
+    deletions::report(&mut checks).await;
     for family in checks {
         *family.watch.findings.lock() = alarms::findings(&family, time.received);
         *family.watch.history.lock() = family.history;

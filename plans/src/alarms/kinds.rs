@@ -46,7 +46,7 @@ pub enum Ending {
     /// This many milliseconds after the last occurrence.
     After(u64),
     /// When a person acknowledges the event. The alarm of a group also ends with its next move or its
-    /// completion, and when the service restarts. The evidence keeps it.
+    /// completion, but not with a restart. The evidence keeps it.
     Acknowledged,
     /// When the service restarts.
     Restart,
@@ -162,6 +162,8 @@ alarm_kinds! {
     "A group's holder or fence expired, so members could consume on both clusters."
     ConsumedWhileInactive "consumed_while_inactive" Critical, Migration, Acknowledged, harms_records: true;
     "A client consumed or committed on the cluster where its group is inactive."
+    RecordsSkipped "records_skipped" Critical, Migration, Acknowledged, harms_records: true;
+    "A group's cluster deleted records before the group consumed them, and the other cluster still has them."
     JobOnInactiveSide "job_on_inactive_side" Critical, Migration, After(10 * MINUTE_MS), harms_records: true;
     "A consumer that uses `assign()` runs on the cluster where its group is inactive."
     OppositeMirrors "opposite_mirrors" Critical, Migration, After(10 * MINUTE_MS), harms_records: true;
@@ -208,6 +210,8 @@ alarm_kinds! {
     "A group's committed offsets are not copied to the other cluster."
     OffsetUntranslatable "offset_untranslatable" Warning, Migration, Resolved, follows_from: MIRROR_STOPS;
     "A committed offset has no counterpart on the other cluster."
+    OffsetsChanged "offsets_changed" Warning, Nothing, Acknowledged, follows_from: &[AlarmKind::HoldExpired];
+    "A group's committed offsets were deleted or have expired, or their copies on the inactive side were changed."
     TransactionalIdExpiry "transactional_id_expiry" Warning, Migration, Resolved;
     "The transactional ID of a held producer expires soon, or has expired."
     TopicSync "topic_sync" Warning, Migration, Resolved, starves_groups: true, follows_from: OUTAGES;

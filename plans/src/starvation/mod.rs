@@ -3,14 +3,17 @@
 //!
 //! A [`Backlog`] has the missing offsets of one partition and their age. Offsets may also be markers or
 //! aborted records, so a [`RecordSearch`] reads an overdue backlog. [`Members`] says where a group reads.
+//! A [`DeletionWatch`] finds the records that a group has lost for good, because its own cluster deleted them.
 
 mod backlog;
+mod deletions;
 mod readers;
 mod search;
 #[cfg(test)]
 mod tests;
 
 pub use self::backlog::{Backlog, ObservationTime, SearchNeed};
+pub use self::deletions::{DeletionWatch, PolledCommit};
 pub use self::readers::{Members, Readers};
 pub use self::search::{BatchKind, FirstRecord, LoggedBatch, RecordSearch, SearchResult};
 

@@ -1,5 +1,8 @@
 //! A group that cannot receive records raises an alarm, whatever the cause is. A slow group raises none.
 
+#[path = "starvation/incidents.rs"]
+mod incidents;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -78,6 +81,17 @@ impl Estate {
         producer.init().await.unwrap();
         producer.send(&[(partition(topic), vec![("key".into(), "value".into())])].into()).await.unwrap();
         producer
+    }
+
+    async fn restarted(self) -> Estate {
+        let Estate { source, target, service, folder } = self;
+        service.close().await;
+        drop(service);
+        let config = ServiceConfig::read(&folder.path().join("service.yaml")).unwrap();
+        let service = Service::open(config, Env::real(), prometheus::Registry::new()).await.unwrap();
+        let running = wait::until("the family", LIMIT, async || Ok(service.family(FAMILY).ok()));
+        running.await.unwrap();
+        Estate { source, target, service, folder }
     }
 
     async fn stop(self) {
@@ -248,18 +262,23 @@ async fn a_cluster_that_cannot_be_observed_is_unknown_and_ends_no_starvation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_restart_the_age_of_waiting_records_is_unknown_until_it_reaches_the_limit() {
-    let mut estate = Estate::with_moved_group(Target::Bundled).await;
+    let estate = Estate::with_moved_group(Target::Bundled).await;
     estate.pause().await;
     produce(&estate.source.client, &partition("views"), 7).await.unwrap();
-    estate.service.close().await;
-    drop(estate.service);
-    let config = ServiceConfig::read(&estate.folder.path().join("service.yaml")).unwrap();
-    estate.service = Service::open(config, Env::real(), prometheus::Registry::new()).await.unwrap();
-    let running = wait::until("the family", LIMIT, async || Ok(estate.service.family(FAMILY).ok()));
-    running.await.unwrap();
+    let estate = estate.restarted().await;
     raised(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
     assert_ranker_lacks(&raised(&estate.service, starves).await, 7);
     ended(&estate.service, |alarm| alarm.kind == AlarmKind::StarvationUnknown).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restart_waiting_records_are_reported_whatever_keeps_them_from_the_group() {
+    let estate = Estate::with_moved_group(Target::Bundled).await;
+    estate.source.rules.lock().denies_fetches = true;
+    produce(&estate.source.client, &partition("views"), 7).await.unwrap();
+    let estate = estate.restarted().await;
+    raised(&estate.service, |alarm| alarm.subject.name.as_deref() == Some("restart")).await;
     estate.stop().await;
 }
 

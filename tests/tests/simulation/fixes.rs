@@ -82,12 +82,14 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         | StarvationUnknown
         | HoldExpired
         | ConsumedWhileInactive
+        | RecordsSkipped
         | MigrationPaused
         | ForeignFence
         | Forwarding
         | MirrorBehind
         | OffsetSync
         | OffsetUntranslatable
+        | OffsetsChanged
         | TopicSync
         | KeyOrderUnchecked
         | EvidenceUnwritten => Some(Model::Nothing),

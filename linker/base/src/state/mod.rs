@@ -3,6 +3,7 @@
 
 mod armed;
 pub mod cache;
+mod incidents;
 mod index;
 pub mod journal;
 pub mod lease;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use towpath_api::Request;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::start::Omitted;
 use towpath_plans::transition::{
@@ -44,6 +45,8 @@ pub enum Entry {
         /// Source offsets, sorted by topic and partition.
         positions: Vec<Position>,
     },
+    /// All unacknowledged alarms about a group's past events. Versions up to 0.4.0 reject a journal that has one.
+    Incidents { family: String, group: String, alarms: Vec<Alarm> },
     /// Where a family's producers write. Version 0.1.0 rejects a journal that has one.
     Producers(Box<ProducersMove>),
     /// Entries that were decided at the same time, in order. Version 0.1.0 rejects a journal that has one.
@@ -200,6 +203,9 @@ pub struct Recorded {
     /// The parts that were rolled back, each with its family. No migration moves them again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rolled_back: BTreeSet<(String, Part)>,
+    /// The unacknowledged alarms about past events, by family and group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) incidents: BTreeMap<String, BTreeMap<String, Vec<Alarm>>>,
     /// Tables by name; removed ones stay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tables: BTreeMap<String, TableRecord>,
@@ -270,6 +276,7 @@ impl Recorded {
     /// no such entry.
     pub fn apply(&mut self, entry: &Entry) {
         self.track_rollbacks(entry);
+        self.track_incidents(entry);
         self.update_index(entry);
         match entry {
             Entry::Opened { .. } | Entry::Rehearsed { .. } => {}
@@ -328,6 +335,7 @@ impl Recorded {
                     family.connectors.insert(moved.connector.clone(), (**moved).clone());
                 }
             }
+            Entry::Incidents { .. } => {}
             Entry::Together(entries) => entries.iter().for_each(|entry| self.apply(entry)),
             Entry::SourcePositions { family, group, positions } => {
                 if let Some(family) = self.families.get_mut(family) {
@@ -335,7 +343,11 @@ impl Recorded {
                     // An entry with an unknown outcome is written again. The duplicate must not count as
                     // another commit.
                     if last != positions {
-                        *before = std::mem::replace(last, positions.clone());
+                        // The source keeps the offset of a partition that later commits omit.
+                        let partitions: BTreeSet<_> =
+                            last.iter().map(|at| (&at.topic, at.partition)).collect();
+                        before.retain(|at| !partitions.contains(&(&at.topic, at.partition)));
+                        before.extend(std::mem::replace(last, positions.clone()));
                     }
                 }
             }

@@ -81,6 +81,8 @@ pub struct Network {
     /// Whether the broker handles a connection's next request while a JoinGroup or SyncGroup waits, as
     /// Redpanda and AutoMQ do.
     pub reads_ahead: Mutex<bool>,
+    /// The broker reads no request before this time.
+    pub frozen_until: Mutex<Duration>,
     /// Whether `group.max.size` is readable, which placeholders require.
     pub shows_configs: Mutex<bool>,
     /// The coordinator restarts after this many further requests.
@@ -100,6 +102,7 @@ impl Network {
             is_busy: Mutex::new(false),
             is_overloaded: Mutex::new(false),
             reads_ahead: Mutex::new(false),
+            frozen_until: Mutex::default(),
             shows_configs: Mutex::new(false),
             restarts_in: Mutex::new(None),
             broken: watch::Sender::new(0),
@@ -151,6 +154,10 @@ impl Network {
         let working = async {
             while let Some((at, frame)) = arriving.recv().await {
                 self.until(at).await;
+                let frozen_until = *self.frozen_until.lock();
+                if self.env.elapsed() < frozen_until {
+                    self.until(frozen_until).await;
+                }
                 if *self.is_overloaded.lock() {
                     self.env.sleep(Duration::from_millis(STALL_MAX_MS)).await;
                 } else if *self.is_busy.lock() && self.env.random_u64().is_multiple_of(4) {

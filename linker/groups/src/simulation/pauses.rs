@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use towpath_plans::Side;
 use towpath_plans::model::GroupPlan;
 
 use super::consumer::{HEARTBEAT, Make};
@@ -10,6 +11,7 @@ use super::{Schedule, simulate};
 use crate::fence::Membership;
 use crate::holder::{Parking, Removed, ResumeTimes, Stop};
 use crate::pause_limit::PauseLimit;
+use crate::stalls::StallWatch;
 
 /// A poll and some round trips; far less than librdkafka waits before a second rebalance.
 pub(super) const SLACK: Duration = Duration::from_millis(150);
@@ -250,6 +252,35 @@ fn spared_members_are_still_in_the_group_when_the_limit_expires() {
             group.leave(None, "undone").await.unwrap();
             assert!(removed.late.is_empty());
             assert_eq!(group.describe_group().await.unwrap().live.len(), before.live.len());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn late_members_are_removed_only_if_no_broker_has_stalled_during_the_stop() {
+    let limit = PauseLimit::of(&GroupPlan { pause_max_ms: 2_500, ..GroupPlan::named("ranker") });
+    // The shorter freeze ends before the members' time does, and the longer one just before `pause_max`.
+    for (freeze_ms, removed_count) in [(0, 3), (1_400, 0), (2_100, 0)] {
+        simulate(0, async |mut schedule| {
+            start_members(&mut schedule, false, Duration::from_secs(8)).await;
+            let (env, group) = (&schedule.env, &schedule.group);
+            let before = group.describe_group().await.unwrap();
+            let clusters = vec![(Side::Source, schedule.client.clone())];
+            let watch = StallWatch { env: env.clone(), limit: limit.clone(), clusters };
+            let freeze = async {
+                env.sleep(Duration::from_millis(300)).await;
+                let until = env.elapsed() + Duration::from_millis(freeze_ms);
+                *schedule.world.network.frozen_until.lock() = until;
+            };
+            let mut removed = Removed::default();
+            let stopping = group.holder.stop(&before, limit.stop(true), &mut removed);
+            let (stopped, ()) = tokio::join!(watch.guard(group.holder.read_on(), stopping), freeze);
+            assert_eq!((stopped.is_ok(), removed.late.len()), (freeze_ms == 0, removed_count), "{stopped:?}");
+            if stopped.is_err() {
+                group.leave(None, "undone").await.unwrap();
+                assert_eq!(group.describe_group().await.unwrap().live.len(), before.live.len());
+            }
             Ok(())
         });
     }

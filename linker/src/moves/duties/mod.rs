@@ -1,5 +1,7 @@
 //! What a group needs while no command runs: recovery, heartbeats, offset sync, and its status.
 
+mod copy_refresh;
+mod copy_watch;
 pub mod heartbeats;
 mod id_expiry;
 mod jobs;

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 
 use towpath_linker_base::error::{Kind, LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
-use towpath_linker_groups::route::from_wire;
+use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use towpath_plans::offset_copies::CopyRefresh;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
+use super::copy_watch::{CopyWatch, Poll, offsets_of};
 use super::status::StatusPoller;
 use crate::moves::group::LinkedGroup;
 
@@ -21,13 +23,29 @@ pub struct Rounds<'a> {
     synced: BTreeMap<TopicPartition, (i64, Option<String>)>,
     /// The attempt to which `synced` belongs.
     attempt: u64,
+    on_target: Copies,
+    on_source: Copies,
     /// Whether the alarm about the sync has a cause that no outage of a cluster explains.
     has_lasting_error: bool,
 }
 
+/// The copies of the group's committed offsets on one side.
+#[derive(Default)]
+struct Copies {
+    watch: CopyWatch,
+    refresh: CopyRefresh<TopicPartition>,
+}
+
 impl<'a> Rounds<'a> {
     pub fn new(group: &'a LinkedGroup) -> Rounds<'a> {
-        Rounds { group, synced: BTreeMap::new(), attempt: 0, has_lasting_error: false }
+        Rounds {
+            group,
+            synced: BTreeMap::new(),
+            attempt: 0,
+            on_target: Copies::default(),
+            on_source: Copies::default(),
+            has_lasting_error: false,
+        }
     }
 
     /// The next round copies every offset again.
@@ -58,14 +76,15 @@ impl<'a> Rounds<'a> {
             self.reconcile_route(&record, &state).await?;
             group.sync_standby_tasks(&record).await?;
             match record.state {
-                GroupState::OnSource => self.sync_forward().await,
+                GroupState::OnSource => self.keep_copies_on_target(&state).await,
                 GroupState::OnTarget => {
                     Box::pin(group.watch_old_deployment()).await?;
                     if let Membership::Gone(_) = group.source.commit_back(&group.record()).await? {
                         group.restore_fence().await;
                     }
+                    Box::pin(self.watch_copies_on_source(&state)).await?;
                     match record.share {
-                        Some(_) => self.sync_forward().await,
+                        Some(_) => self.keep_copies_on_target(&state).await,
                         None => Ok(()),
                     }
                 }
@@ -108,6 +127,9 @@ impl<'a> Rounds<'a> {
         }
         let requested = group.link.env.elapsed();
         let at_source = group.source.describe_with_offsets_batched().await;
+        if let Ok(found) = &at_source.1 {
+            Box::pin(group.refresh_on_source(&mut self.on_source.refresh, found)).await;
+        }
         if let Ok(seen) = &at_source.0 {
             group.source.guard_topics(seen);
             group.source.watch_released(&group.record(), seen).await;
@@ -158,9 +180,33 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
+    /// `state` is the group on the target at the beginning of the round.
+    async fn watch_copies_on_source(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
+        let group = self.group;
+        let Some(read) = group.source.take_copies_read() else { return Ok(()) };
+        let poll = Poll {
+            active_side: Side::Target,
+            active: offsets_of(positions_of(state)),
+            copies: offsets_of(read.found),
+            written: offsets_of(read.written),
+        };
+        if !self.on_source.watch.observe(group, poll).await?.is_empty() {
+            group.source.doubt_copies();
+        }
+        Ok(())
+    }
+
+    /// The refresh comes first, because it must neither wait for the source nor overwrite newer copies.
+    async fn keep_copies_on_target(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
+        let group = self.group;
+        let refreshed = Box::pin(group.refresh_on_target(&mut self.on_target.refresh, state)).await;
+        self.sync_forward(state).await?;
+        refreshed
+    }
+
     /// Translates the source's committed offsets, and copies those that have changed to the target. An
     /// out-of-range offset is copied unchanged.
-    async fn sync_forward(&mut self) -> Result<(), LinkerError> {
+    async fn sync_forward(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
         let group = self.group;
         let mut read = group.family.at_source.committed(group.name()).await?;
         let record = group.record();
@@ -172,12 +218,24 @@ impl<'a> Rounds<'a> {
             !is_there && group.topics.placed(id).is_some()
         });
         group.findings.retain_untranslated(Side::Source, |id| read.contains_key(id));
+        let poll = Poll {
+            active_side: Side::Source,
+            active: read.iter().map(|(id, at)| (id.clone(), at.offset)).collect(),
+            copies: offsets_of(positions_of(state)),
+            written: self.synced.iter().map(|(id, (offset, _))| (id.clone(), *offset)).collect(),
+        };
+        let outdated = Box::pin(self.on_target.watch.observe(group, poll)).await?;
+        for id in outdated {
+            self.synced.remove(&id);
+        }
         let mut offsets = Vec::new();
         for (id, at) in read {
             let there = group.topics.translate_for_sync(Side::Source, &id, at.offset);
             let Some(offset) = group.findings.counterpart(&id, there) else { continue };
             let value = (offset, at.metadata.clone());
             if self.synced.get(&id) != Some(&value) {
+                // If the request fails, the target may have either offset.
+                self.synced.remove(&id);
                 let (topic, partition) = (id.topic, id.partition);
                 let metadata = at.metadata;
                 offsets.push(GroupOffset { topic, partition, offset, leader_epoch: -1, metadata });

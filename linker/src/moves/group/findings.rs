@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use towpath_linker_base::error::Side;
 use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending};
@@ -22,10 +23,11 @@ const UNTRANSLATED_FIX: &str = "let the mirror reach this offset: resume it if i
 const EXPIRY_FIX: &str = "tell the group's owners that records may have been processed twice, and run a standby so \
                           that holds do not expire";
 
-/// Shared by the group's steps and duties. It is kept only in memory.
+/// Shared by the group's steps and duties. Only the incidents survive a restart.
 pub struct Findings {
     group: String,
     found: Mutex<Found>,
+    incident_changes: Notify,
 }
 
 #[derive(Default)]
@@ -48,7 +50,7 @@ fn is_incident(kind: AlarmKind) -> bool {
 
 impl Findings {
     pub fn new(group: &str) -> Findings {
-        Findings { group: group.into(), found: Mutex::default() }
+        Findings { group: group.into(), found: Mutex::default(), incident_changes: Notify::new() }
     }
 
     /// Raises an alarm about the group, and replaces any earlier alarm with the same kind and subject.
@@ -56,7 +58,28 @@ impl Findings {
         let alarm = alarm.of_group(&self.group);
         let mut found = self.found.lock();
         found.before_move.remove(&alarm.key());
+        if is_incident(alarm.kind) {
+            self.incident_changes.notify_one();
+        }
         found.raised.insert(alarm.key(), alarm);
+    }
+
+    /// For an incident that a later one must not hide. The first alarm with this kind and subject stays until
+    /// it is acknowledged, and the evidence lists each occurrence.
+    pub fn raise_first(&self, alarm: Alarm) {
+        let alarm = alarm.of_group(&self.group);
+        self.keep_evidence(None, vec![Body::Noted { sentence: alarm.headline() }]);
+        let first = self.found.lock().raised.get(&alarm.key()).cloned();
+        self.raise(first.unwrap_or(alarm));
+    }
+
+    pub fn incidents(&self) -> Vec<Alarm> {
+        self.found.lock().raised.values().filter(|alarm| is_incident(alarm.kind)).cloned().collect()
+    }
+
+    /// Returns when [`Findings::incidents`] may have changed since the last call.
+    pub async fn incidents_changed(&self) {
+        self.incident_changes.notified().await;
     }
 
     /// Raises the alarm about an expired hold on `cluster`. Its bound includes the expiries there that have not
@@ -87,6 +110,7 @@ impl Findings {
     /// Ends the incidents, and returns them.
     pub fn acknowledge(&self) -> Vec<Alarm> {
         let mut found = self.found.lock();
+        self.incident_changes.notify_one();
         found.raised.extract_if(.., |_, alarm| is_incident(alarm.kind)).map(|(_, alarm)| alarm).collect()
     }
 
@@ -109,6 +133,7 @@ impl Findings {
     pub fn finish_move(&self) -> Vec<Alarm> {
         let found = &mut *self.found.lock();
         let keys = std::mem::take(&mut found.before_move);
+        self.incident_changes.notify_one();
         keys.iter().filter_map(|key| found.raised.remove(key)).collect()
     }
 

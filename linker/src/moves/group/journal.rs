@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::transition::GroupMove;
 
 use super::retry::{RETRY_BACKOFF, wait_to_retry};
@@ -43,6 +44,12 @@ impl GroupJournal {
             recorded.families.get(family).and_then(|family| family.groups.get(group)).cloned()
         });
         journaled.unwrap_or_else(|| GroupMove::new(family, group, self.family.link.env.now_ms()))
+    }
+
+    /// The alarms about past events that no person has acknowledged.
+    pub fn incidents(&self) -> Vec<Alarm> {
+        let link = &self.family.link;
+        link.journal.with(|recorded| recorded.incidents_of(link.family(), &self.group).to_vec())
     }
 
     /// Appends the entry, and retries until it is durable.

@@ -3,6 +3,7 @@
 mod alarms;
 mod evidence;
 pub mod findings;
+mod incidents;
 pub mod journal;
 pub mod owning_links;
 pub mod progress;
@@ -60,6 +61,9 @@ impl LinkedGroup {
         let (link, topics) = (family.link.clone(), family.topics.clone());
         let (findings, stop) = (Arc::new(Findings::new(&group.name)), CancellationToken::new());
         let journal = GroupJournal::new(family.clone(), &group.name, stop.clone());
+        for incident in journal.incidents() {
+            findings.raise(incident);
+        }
         let source = SourceSide::new(&family, &group, &target, &journal, &findings, &stop);
         let progress = ProgressTracker::new(
             group.name.clone(),

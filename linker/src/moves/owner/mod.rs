@@ -112,13 +112,15 @@ impl Owner {
     /// journal at the next start.
     pub async fn run(mut self, stop: CancellationToken) {
         let link = self.group.link.clone();
-        let group_stop = self.group.stop.clone();
+        let group = self.group.clone();
+        let group_stop = group.stop.clone();
         let mut running = std::pin::pin!(async {
             let stopped = async {
                 stop.cancelled().await;
                 group_stop.cancel();
             };
-            tokio::join!(stopped, self.serve());
+            tokio::join!(stopped, self.serve(), Box::pin(group.journal_incidents()));
+            Box::pin(group.journal_last_incidents()).await;
         });
         // This guard is dropped before `running`, so the caller of a cancelled command sees the group as
         // stopped.

@@ -204,6 +204,7 @@ impl SourceSide {
         // The requests are batched, because every group on the target sends them in each round.
         let (seen, now) = self.describe_with_offsets_batched().await;
         let (now, mut seen) = (to_positions(&now?), seen?);
+        self.remember_copies(&now);
         let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if is_held {
             // Held members are expected. If one commits nevertheless, the offsets reveal it.

@@ -6,6 +6,7 @@
 
 pub mod alone;
 mod commits;
+mod copies;
 mod fence_expiry;
 mod rollback_window;
 mod seating;
@@ -89,6 +90,7 @@ struct Memory {
     acknowledged: Option<Vec<Position>>,
     /// A commit that was journaled and sent, and whose outcome is unknown.
     sent: Option<Vec<Position>>,
+    copies_read: Option<copies::CopiesRead>,
     delayed: Option<written_back::Delayed>,
     /// For each partition, the last reported offset that another client committed on the source.
     reported: BTreeMap<TopicPartition, i64>,
@@ -319,6 +321,7 @@ impl SourceSide {
         let how = self.target.pause_limit.stop(stop == StopMode::InOrder);
         let holder = &self.at_source.holder;
         let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
+        let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
         let stopping = async {
             failpoint::wait(&self.link.env, "before:stop").await;
             match &record.fence {
@@ -330,7 +333,8 @@ impl SourceSide {
                 _ => holder.stop(seen, how, &mut report.removed).await,
             }
         };
-        let hold = await_stop(report.run, record.state, holder.read_on(), Box::pin(stopping)).await??;
+        let stopping = stalls.guard(holder.read_on(), Box::pin(stopping));
+        let hold = await_stop(report.run, record.state, holder.read_on(), stopping).await??;
         Ok(Fenced { hold, held: seen.live.clone() })
     }
 

@@ -83,7 +83,9 @@ impl SourceSide {
         let how = self.target.pause_limit.stop(stop == StopMode::InOrder);
         let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
         let never_resumed = watch::Sender::default().subscribe();
-        let stopping = seats.stop(partitions, how, &mut report.removed);
+        let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
+        let stopping = Box::pin(seats.stop(partitions, how, &mut report.removed));
+        let stopping = stalls.guard(never_resumed.clone(), stopping);
         let hold = await_stop(report.run, record.state, never_resumed, stopping).await??;
         Ok(Some(Fenced { hold, held: seen.live.clone() }))
     }

@@ -180,6 +180,7 @@ impl LinkedGroup {
         let until = self.link.env.elapsed() + self.target.pause_limit.stop(true).stop_timeout;
         let mut report =
             StopReport { run, side: Side::Target, mode: StopMode::InOrder, removed: Removed::default() };
+        let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
         let withdrawing = async {
             loop {
                 match self.target.withdraw(&mut report.removed).await {
@@ -190,6 +191,7 @@ impl LinkedGroup {
                 }
             }
         };
+        let withdrawing = stalls.guard(self.target.read_on(), Box::pin(withdrawing));
         let withdrawal = await_stop(report.run, record.state, self.target.read_on(), withdrawing).await??;
         match withdrawal {
             Withdrawal::UnderWay if self.group.is_streams() => {

@@ -1,0 +1,101 @@
+//! Fails a stop before it removes members, if a broker has stalled meanwhile.
+//!
+//! A member cannot commit or rejoin while its coordinator, a replica of `__consumer_offsets`, or the leader of
+//! a partition that it writes to does not respond. It is then late through no fault of its own. The following
+//! steps need both clusters too, so the move would probably be undone after the removal. No API shows which
+//! brokers a member waits for, so every broker is probed.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use kafka_protocol::messages::MetadataRequest;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use towpath_env::Env;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_wire::client::{Client, To};
+
+use crate::holder::ResumeTimes;
+use crate::pause_limit::PauseLimit;
+
+/// A stop that ends sooner sends no probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// A broker that takes longer has stalled. Distant clusters get more time.
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
+/// The stop fails this long before it would remove members.
+const REMOVAL_MARGIN: Duration = Duration::from_millis(100);
+
+/// Watches the brokers during one stop.
+pub struct StallWatch {
+    pub env: Env,
+    pub limit: PauseLimit,
+    /// Empty for a stop that must succeed whatever the brokers do.
+    pub clusters: Vec<(Side, Client)>,
+}
+
+impl StallWatch {
+    /// Runs `stopping`, whose members get their time again whenever `read_on` reports that they have resumed.
+    ///
+    /// # Errors
+    /// `stopping` fails, or it is cancelled because a broker has stalled and the members have not stopped in
+    /// time.
+    pub async fn guard<T>(
+        self,
+        read_on: watch::Receiver<ResumeTimes>,
+        stopping: impl Future<Output = Result<T, LinkerError>>,
+    ) -> Result<T, LinkerError> {
+        tokio::select! {
+            biased;
+            error = Box::pin(self.before_removal(read_on)) => Err(error),
+            stopped = stopping => stopped,
+        }
+    }
+
+    async fn before_removal(&self, read_on: watch::Receiver<ResumeTimes>) -> LinkerError {
+        let began = self.env.elapsed();
+        let error = self.first_stall().await;
+        loop {
+            let paused_at = began.max(read_on.borrow().until);
+            let fails_at = paused_at + self.limit.stop_timeout().saturating_sub(REMOVAL_MARGIN);
+            let now = self.env.elapsed();
+            if now >= fails_at {
+                return error;
+            }
+            self.env.sleep(fails_at - now).await;
+        }
+    }
+
+    async fn first_stall(&self) -> LinkerError {
+        let mut probes = FuturesUnordered::new();
+        for (side, client) in &self.clusters {
+            for broker in client.brokers() {
+                probes.push(self.probe(*side, client, broker.id));
+            }
+        }
+        match probes.next().await {
+            Some(error) => error,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns when the broker has stalled.
+    async fn probe(&self, side: Side, client: &Client, broker: i32) -> LinkerError {
+        let response_max = RESPONSE_MAX + self.limit.round_trips() / 2;
+        loop {
+            self.env.sleep(PROBE_INTERVAL).await;
+            let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+            let response = timeout(response_max, client.send(To::Broker(broker), request)).await;
+            if !matches!(response, Ok(Ok(_))) {
+                return LinkerError::Answer {
+                    side,
+                    problem: format!(
+                        "broker {broker} did not respond while the members were stopping, so the late members \
+                         are not removed"
+                    ),
+                    fix: "repeat the command when every broker responds".into(),
+                };
+            }
+        }
+    }
+}
