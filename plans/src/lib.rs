@@ -12,6 +12,7 @@
 //! | [`waves`]      | which groups of a family move at the same time, and how long these soak                  |
 //! | [`rollout`]    | when a group is ready to follow its redeployed members, and when it has stopped          |
 //! | [`alarms`]     | the kinds of alarms, what each stops, and the list that people see                       |
+//! | [`changes`]    | which cluster has changed a topic, group or user, and whether the link follows            |
 //! | [`starvation`] | which records a group cannot receive on its side, and for how long                       |
 //! | [`acls`]       | what ACLs allow, which of them move with a family, whom the target would deny            |
 //! | [`diff`]       | record and range digests, comparison and classification, bisecting, compacted topics      |
@@ -34,6 +35,7 @@
 
 pub mod acls;
 pub mod alarms;
+pub mod changes;
 pub mod cost;
 pub mod diff;
 pub mod discovery;

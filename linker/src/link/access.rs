@@ -2,9 +2,7 @@
 //! the SCRAM users that these ACLs name, copies their quotas, and checks for the gate `access` whether the
 //! source's consumers would be authorized there.
 //!
-//! This module only adds ACLs. An ACL that exists only on the target is listed with the command that removes
-//! it, since an administrator may have added it. The ACLs of a group are copied until the group moves: later
-//! the source gets ACLs that deny the group.
+//! [`super::access_changes`] decides what a later change on either cluster requires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::{AccessSeen, ExtraAcl};
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_base::cluster::acls::{Listing, add_acls, list_acls, refused};
+use towpath_linker_base::cluster::acls::{Listing, add_acls, list_acls, refused, remove_acls};
 use towpath_linker_base::config::{Passwords, ServiceConfig};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::Ledger;
@@ -25,17 +23,20 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
 use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::changes::Phase;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::GroupState;
+use towpath_plans::transition::{GroupState, ProducersState};
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
+use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Situation, produced_topics};
 use super::admission::{Accounts, Admission};
-use super::quotas::Quotas;
-use super::removals::RemovalWatch;
+use super::agreements::{AgreedAccess, Stored};
+use super::quotas::{self, Quotas};
+use super::removals::Removal;
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 pub(super) const TOPIC_CHECKS_PER_POLL: u32 = 6;
@@ -53,6 +54,9 @@ pub struct Compared {
     pub seen: AccessSeen,
     /// Whether the target accepts the applications once it has the missing ACLs and the new users.
     pub admission: Admission,
+    listed: AclsAndUsers,
+    /// The users that the source's ACLs allow to use the topics and groups.
+    named_users: BTreeSet<String>,
 }
 
 impl Compared {
@@ -94,15 +98,14 @@ impl Sides {
         groups: &[GroupPlan],
         is_on_source: impl Fn(&str) -> bool,
     ) -> Result<Compared, LinkerError> {
-        let AclsAndUsers { at_source, at_target, source_users, target_users } = self.read().await?;
+        let listed = self.read().await?;
+        let AclsAndUsers { at_source, at_target, source_users, target_users } = listed.clone();
         // The routes are checked after the ACLs were read. If a group is still on the source, its ACLs
         // therefore predate its move.
         let has_moved = groups.iter().any(|group| !is_on_source(&group.name));
         let on_source: Vec<_> = groups.iter().filter(|group| is_on_source(&group.name)).collect();
         let topics = Vec::from_iter(topics);
-        let is_output =
-            |topic: &String| groups.iter().any(|group| group.is_application() && group.is_writer_of(topic));
-        let produced = Vec::from_iter(topics.iter().filter(|topic| !is_output(topic)).cloned());
+        let produced = produced_topics(&topics, groups);
         // The links of other families copy the ACLs of the topics under `uses`.
         let usage = Usage {
             groups: on_source.iter().map(|group| group.name.clone()).collect(),
@@ -132,7 +135,9 @@ impl Sides {
             Err(error) => (Quotas::default(), Some(Quotas::not_copied(&error))),
         };
         let mut lacking: BTreeSet<String> = match &target_users {
-            Some(known) => named.into_iter().filter(|user| !can_log_in(user, &source_users, known)).collect(),
+            Some(known) => {
+                named.iter().filter(|user| !can_log_in(user, &source_users, known)).cloned().collect()
+            }
             None => BTreeSet::new(),
         };
         let mut new_users = Vec::new();
@@ -168,7 +173,7 @@ impl Sides {
             target.users.get_or_insert_default().entry(new.user.clone()).or_default().push(new.mechanism);
         }
         let admission = Admission::of(&source, &target, &usage).boxed().await;
-        Ok(Compared { missing, new_users, quotas, seen, admission })
+        Ok(Compared { missing, new_users, quotas, seen, admission, listed, named_users: named })
     }
 
     /// Checks whether the principals that may consume on a group's current side could authenticate, fetch and
@@ -284,11 +289,12 @@ pub fn groups_and_sinks(plan: &Plan) -> Vec<GroupPlan> {
 }
 
 /// The ACLs and SCRAM users of both clusters.
-struct AclsAndUsers {
-    at_source: Vec<Acl>,
-    at_target: Vec<Acl>,
-    source_users: Option<Users>,
-    target_users: Option<Users>,
+#[derive(Clone, Debug)]
+pub(super) struct AclsAndUsers {
+    pub at_source: Vec<Acl>,
+    pub at_target: Vec<Acl>,
+    pub source_users: Option<Users>,
+    pub target_users: Option<Users>,
 }
 
 /// SCRAM users by name.
@@ -312,18 +318,23 @@ pub struct Access {
     /// Present while the latest comparison has failed.
     failure: Mutex<Option<Alarm>>,
     admission: Mutex<Option<Admission>>,
-    removals: Mutex<RemovalWatch>,
+    removal: Mutex<Option<Removal>>,
+    /// The changes that the link does not follow.
+    unfollowed: Mutex<Vec<Alarm>>,
+    /// Locked during a comparison, so that no comparison has an older listing than the agreed state.
+    agreed: tokio::sync::Mutex<Stored<AgreedAccess>>,
     /// The evidence that has not been written to the store yet.
     unwritten: Mutex<Vec<Body>>,
 }
 
 impl Access {
-    pub fn new(
+    pub(crate) fn new(
         plan: Arc<Plan>,
         sides: Sides,
         mirror: Arc<Mirror>,
         journal: Journal,
         ledger: Ledger,
+        agreed: Stored<AgreedAccess>,
     ) -> Access {
         Access {
             plan,
@@ -334,7 +345,9 @@ impl Access {
             seen: Mutex::default(),
             failure: Mutex::default(),
             admission: Mutex::default(),
-            removals: Mutex::default(),
+            removal: Mutex::default(),
+            unfollowed: Mutex::default(),
+            agreed: tokio::sync::Mutex::new(agreed),
             unwritten: Mutex::default(),
         }
     }
@@ -348,7 +361,10 @@ impl Access {
     pub fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = Vec::from_iter(password_alarm(&self.seen.lock(), &self.sides.target.name));
         alarms.extend(self.failure.lock().clone());
-        alarms.extend(self.removals.lock().alarm(self.mirror.env.elapsed()));
+        alarms.extend(
+            self.removal.lock().as_ref().and_then(|removal| removal.alarm(self.mirror.env.elapsed())),
+        );
+        alarms.extend(self.unfollowed.lock().clone());
         alarms
     }
 
@@ -388,9 +404,9 @@ impl Access {
         }
     }
 
-    /// Compares the clusters once, and adds what the target lacks. [`Access::seen`] reports a failure.
+    /// Compares the clusters once, and gives the target the source's changes. [`Access::seen`] reports a failure.
     pub async fn sync(&self) {
-        let Err(error) = self.follow().await else {
+        let Err(error) = Box::pin(self.follow()).await else {
             *self.failure.lock() = None;
             return;
         };
@@ -403,31 +419,57 @@ impl Access {
     }
 
     async fn follow(&self) -> Result<(), LinkerError> {
+        let stored = self.agreed.lock().await;
+        let mut agreed = stored.get();
         let is_on_source = |group: &str| is_on_source(&self.journal, &self.plan.family, group);
-        let mut compared =
-            self.sides.compare(self.mirror.topics(), &groups_and_sinks(&self.plan), is_on_source).await?;
-        // After a producer cutover, the principals that the source denies must be able to write to the
-        // target.
-        if self.journal.with(|recorded| {
-            recorded.families.get(&self.plan.family).is_some_and(|family| family.producers.is_some())
-        }) {
-            compared.missing.retain(|acl| acl.allows || acl.kind == ResourceType::TransactionalId);
+        let topics = Vec::from_iter(self.mirror.topics());
+        let groups = groups_and_sinks(&self.plan);
+        let mut compared = self.sides.compare(topics.clone(), &groups, is_on_source).await?;
+        // The source's last quota may have been removed.
+        if compared.seen.quota_problem.is_none()
+            && compared.quotas.target.is_none()
+            && !agreed.quotas.is_empty()
+        {
+            match quotas::describe(&self.sides.target, Side::Target, &compared.named_users).await {
+                Ok(limits) => compared.quotas.target = Some(limits),
+                Err(error) => compared.seen.quota_problem = Some(Quotas::not_copied(&error)),
+            }
         }
-        let passwords = compared.users().into_iter().map(|user| format!("the password of {user}"));
-        self.removals
-            .lock()
-            .observe(compared.acls().into_iter().chain(passwords).collect(), self.mirror.env.elapsed());
+        let changes = self.decide(&compared, &topics, &groups, &mut agreed);
+        stored.set(&agreed);
+        stored.save().await?;
+        compared.missing.clone_from(&changes.added_acls);
         let copied = self.sides.copy(&compared).await;
         *self.admission.lock() = copied.is_ok().then(|| compared.admission.clone());
         copied?;
-        match compared.quotas.copy(&self.sides.target).await {
-            Ok(copied) if copied.is_empty() => {}
-            Ok(copied) => {
-                let sentence = format!("copied to the target: {}", copied.join("; "));
-                self.unwritten.lock().push(Body::Noted { sentence });
-            }
-            Err(error) => compared.seen.quota_problem = Some(Quotas::not_copied(&error)),
+        if !changes.removed_acls.is_empty() {
+            remove_acls(&self.sides.target, Side::Target, &changes.removed_acls).await?;
+            let removed = Vec::from_iter(changes.removed_acls.iter().map(ToString::to_string));
+            compared.seen.extra.retain(|extra| !removed.contains(&extra.what));
+            let sentence = format!("removed from the target, as on the source: {}", removed.join("; "));
+            self.unwritten.lock().push(Body::Noted { sentence });
         }
+        let mut quota_alarm = None;
+        if !changes.quotas.is_empty() {
+            match quotas::change(&self.sides.target, &changes.quotas).await {
+                Ok(()) => {
+                    changes.acknowledge_quotas(&mut agreed.quotas);
+                    stored.set(&agreed);
+                    let sentence =
+                        format!("copied to the target: {}", quotas::in_words(&changes.quotas).join("; "));
+                    self.unwritten.lock().push(Body::Noted { sentence });
+                }
+                Err(error) => {
+                    // Without the optional permission, quotas are never copied, and a warning is enough.
+                    if changes.changes_agreed_quota {
+                        let (cause, fix) = error.message_and_fix();
+                        quota_alarm = Some(Alarm::new(AlarmKind::AccessNotCopied, cause, fix).named(QUOTAS));
+                    }
+                    compared.seen.quota_problem = Some(Quotas::not_copied(&error));
+                }
+            }
+        }
+        self.unfollowed.lock().extend(quota_alarm);
         let (acls, users) = (compared.acls(), compared.users());
         let seen = compared.seen;
         let before = std::mem::replace(&mut *self.seen.lock(), seen.clone());
@@ -446,6 +488,57 @@ impl Access {
             self.unwritten.lock().clear();
         }
         Ok(())
+    }
+
+    /// Also updates the alarms.
+    fn decide(
+        &self,
+        compared: &Compared,
+        topics: &[String],
+        groups: &[GroupPlan],
+        agreed: &mut AgreedAccess,
+    ) -> AccessChanges {
+        let Compared { listed, named_users, new_users, .. } = compared;
+        let situation = self.situation(groups);
+        let acls = FamilyAcls::of(listed, topics, groups, &situation, &self.sides.service());
+        let mut changes = AccessChanges::default();
+        changes.decide_acls(&acls, listed, &situation, agreed);
+        changes.decide_credentials(named_users, new_users, listed, &situation, &mut agreed.credentials);
+        if let Some(target) = &compared.quotas.target {
+            changes.decide_quotas(&compared.quotas.source, target, situation.phase, &mut agreed.quotas);
+        }
+        if let Some(item) = changes.restored.first() {
+            *self.removal.lock() = Some(Removal { item: item.clone(), at: self.mirror.env.elapsed() });
+        }
+        let mut unfollowed = self.unfollowed.lock();
+        // Quotas that a cluster has not described keep their alarm.
+        unfollowed.retain(|alarm| {
+            compared.seen.quota_problem.is_some() && alarm.subject.name.as_deref() == Some(QUOTAS)
+        });
+        unfollowed.extend(changes.alarms.iter().cloned());
+        changes
+    }
+
+    /// Must be called after the ACLs were read. If something has not moved, its ACLs therefore predate its move.
+    fn situation(&self, groups: &[GroupPlan]) -> Situation {
+        let family = &self.plan.family;
+        let producers =
+            self.journal.with(|recorded| Some(recorded.families.get(family)?.producers.as_ref()?.state));
+        let mut moved_groups = BTreeSet::from_iter(groups.iter().map(|group| group.name.clone()));
+        moved_groups.retain(|group| !is_on_source(&self.journal, family, group));
+        let phase = match producers {
+            None | Some(ProducersState::AtSource) if moved_groups.is_empty() => Phase::Linked,
+            None | Some(ProducersState::AtSource) => Phase::GroupsMoved,
+            Some(_) if self.mirror.features.forwards_producers => Phase::WritingBack,
+            Some(_) => Phase::BothWays,
+        };
+        Situation {
+            phase,
+            moved_groups,
+            have_producers_ever_moved: producers.is_some(),
+            source_bootstrap: self.sides.source.config.bootstrap.join(","),
+            target_bootstrap: self.sides.target.config.bootstrap.join(","),
+        }
     }
 }
 

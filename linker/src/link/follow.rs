@@ -3,7 +3,8 @@
 //!
 //! Compares both clusters every few seconds, and immediately when a broker fails or rejects a partition.
 //! Differences are listed by [`Follow::differences`]; a change that would make the mirror wrong halts its
-//! partitions. While producers write to the target, the source follows ([`super::follow_back`]).
+//! partitions. [`super::follow_back`] compares while producers write to the target. In both directions,
+//! [`towpath_plans::changes`] decides which side follows a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,26 +20,29 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, Placed, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::changes::Phase;
 use towpath_plans::gates::Resource;
 use towpath_plans::start::Omitted;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, ConfigSource, NewTopic, OffsetSpec, alter_configs, create_partitions,
+    ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs, create_partitions,
     describe_topic_configs, list_offsets,
 };
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use towpath_wire::private::MIRROR_APPEND;
 use uuid::Uuid;
 
+use super::agreements::{AgreedTopics, Stored};
+use super::config_alarms::ConfigAlarms;
 use super::create::{TopicCreator, WantedTopic};
 use super::durability::SourceDurability;
+use super::follow_configs::TopicChange;
 use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
 use super::mutations::Mutations;
 use super::rejections::Rejections;
-use super::retention::RetentionWatch;
 use super::rights::lacking;
-use super::settings::{self, Configs};
+use super::settings;
 
 /// Config of a mirror topic: the link that may write it.
 pub const MIRROR_LINK: &str = "towpath.mirror.link";
@@ -91,8 +95,11 @@ pub struct Follow {
     pub(super) gone_since: GoneSince,
     pub(super) creator: Arc<TopicCreator>,
     pub(super) source_mutations: Mutations,
-    rejected_changes: Rejections<TopicChange>,
-    pub(super) retention: RetentionWatch,
+    pub(super) rejected_changes: Rejections<TopicChange>,
+    pub(super) agreed: Stored<AgreedTopics>,
+    pub(super) config_alarms: ConfigAlarms,
+    /// About the source's topics that the link cannot add after the producer cutover.
+    pub(super) late_topics: Mutex<Option<Alarm>>,
 }
 
 /// What keeps one topic from being mirrored.
@@ -105,13 +112,6 @@ impl TopicProblem {
     pub(super) fn new(topic: &str, error: LinkerError) -> TopicProblem {
         TopicProblem { topic: topic.to_owned(), error }
     }
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct TopicChange {
-    side: Side,
-    topic: String,
-    change: ConfigChange,
 }
 
 impl Follow {
@@ -131,13 +131,20 @@ impl Follow {
             creator: Arc::default(),
             source_mutations: Mutations::default(),
             rejected_changes: Rejections::default(),
-            retention: RetentionWatch::default(),
+            agreed: Stored::default(),
+            config_alarms: ConfigAlarms::default(),
+            late_topics: Mutex::default(),
         }
     }
 
     /// Continues with the creator of an earlier attempt to start the link.
     pub fn with_creator(self, creator: Arc<TopicCreator>) -> Follow {
         Follow { creator, ..self }
+    }
+
+    /// Keeps the configs that the clusters agree on in the store, instead of only in memory.
+    pub(crate) fn with_agreed(self, agreed: Stored<AgreedTopics>) -> Follow {
+        Follow { agreed, ..self }
     }
 
     /// Shares the listings of the source with its other families.
@@ -155,11 +162,21 @@ impl Follow {
         self.differences.lock().iter().cloned().collect()
     }
 
-    /// What keeps topics from being mirrored, and the configs that endanger records.
+    /// What keeps topics from being mirrored, and the changes that the link does not follow.
     pub(super) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.alarms.lock().values().cloned().collect();
-        alarms.extend(self.retention.alarms(self.mirror.env.elapsed()));
+        alarms.extend(self.config_alarms.all(self.mirror.env.elapsed()));
+        alarms.extend(self.late_topics.lock().clone());
         alarms
+    }
+
+    /// The groups' routes do not matter for a change of a topic.
+    pub(super) fn phase(&self) -> Phase {
+        match self.mirror.direction() {
+            Direction::Forward => Phase::Linked,
+            Direction::Back if self.mirror.features.forwards_producers => Phase::WritingBack,
+            Direction::Back => Phase::BothWays,
+        }
     }
 
     /// The source's topic IDs by name, as of the last comparison.
@@ -211,7 +228,7 @@ impl Follow {
         let _comparing = self.comparing.lock().await;
         let compared = match self.mirror.direction() {
             Direction::Forward => self.sync_from_source(age_max).await,
-            Direction::Back => self.sync_from_target().await,
+            Direction::Back => self.sync_from_target(age_max).await,
         };
         let now = self.mirror.env.elapsed();
         self.creator.end_comparison(now);
@@ -227,6 +244,7 @@ impl Follow {
     }
 
     async fn sync_from_source(&self, age_max: Duration) -> Result<(), LinkerError> {
+        *self.late_topics.lock() = None;
         let requested = self.mirror.env.elapsed();
         let source = self.source_topics(age_max).await;
         self.gone_since.note_response(self.mirror.env.elapsed() - requested, source.is_ok());
@@ -268,11 +286,7 @@ impl Follow {
                 problems.push(TopicProblem::new(name, error));
             }
         }
-        problems.extend(
-            selected
-                .iter()
-                .filter_map(|(name, topic)| extra_partitions(name, topic, target.topics.get(*name)?)),
-        );
+        problems.extend(self.follow_target_partitions(&selected, &target, &mut found).await);
         let mut placed_on = self.place(&selected).await?;
         // The metadata of a new topic takes a moment to reach all brokers.
         let until = self.mirror.env.elapsed() + CREATED_WITHIN;
@@ -288,7 +302,7 @@ impl Follow {
         }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.compare_replicas(&selected, &placed_on, &mut found);
-        self.follow_configs(&selected, &placed_on, &mut found).await?;
+        Box::pin(self.follow_configs(&selected, &placed_on, &mut found)).await?;
         if !self.mirror.features.has_mirror_topics {
             let placed = self.mirror.partitions().into_iter();
             let starts = placed
@@ -376,6 +390,17 @@ impl Follow {
                 topic.partitions.iter().map(|one| TopicPartition::new(name.as_str(), one.index))
             })
             .collect())
+    }
+
+    /// The source's topics that the plan selects now. Empty, and without a request, unless the plan has a
+    /// pattern.
+    pub(super) async fn matching_topics(&self, age_max: Duration) -> Result<BTreeSet<String>, LinkerError> {
+        if self.selection.patterns.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let mut topics = self.source_topics(age_max).await?.topics;
+        topics.retain(|name, topic| topic.error.is_none() && self.selection.selects(name, topic));
+        Ok(topics.into_keys().collect())
     }
 
     /// The topics that have partitions in the mirror.
@@ -737,148 +762,6 @@ impl Follow {
         Ok(held)
     }
 
-    /// Sets the configs of mirror topics to the source's values.
-    async fn follow_configs(
-        &self,
-        selected: &Selected<'_>,
-        placed_on: &ClusterMetadata,
-        found: &mut BTreeSet<Difference>,
-    ) -> Result<(), LinkerError> {
-        if selected.is_empty() {
-            return Ok(());
-        }
-        let names: Vec<&str> = selected.keys().map(|name| name.as_str()).collect();
-        let describe = async |client, side| {
-            describe_topic_configs(client, &names)
-                .await
-                .map_err(LinkerError::cluster(side, "describe topic configs"))
-        };
-        let source = describe(&self.mirror.source, Side::Source).await?;
-        let mut target = describe(&self.mirror.target, Side::Target).await?;
-        for (name, source) in source {
-            if source
-                .as_ref()
-                .is_err_and(|error| error.code() == Some(ResponseError::TopicAuthorizationFailed))
-            {
-                self.mirror.report_denial();
-            }
-            let (Ok(source), Some(Ok(target))) = (source, target.remove(&name)) else { continue };
-            // `config_changes` restores the overrides that were removed.
-            self.retention.observe(&name, &source, &target, |_| false, self.mirror.env.elapsed());
-            let mut left = settings::left_on(self.mirror.features, &source, &target);
-            let mut changes = self.config_changes(&name, &source, &target, found);
-            if self.mirror.features.relies_on_replicas
-                && let (Some(topic), Some(copy)) = (selected.get(&name), placed_on.topics.get(&name))
-            {
-                for (key, value) in SourceDurability::of(topic, &source).raised_configs(copy, &target) {
-                    left.retain(|(what, _)| !what.starts_with(&key));
-                    let before = settings::value(&target, &key).unwrap_or("unset");
-                    changes.push((
-                        Some(format!("{key}: source {value}, target {before}")),
-                        ConfigChange::Set(key, value),
-                    ));
-                }
-            }
-            for (what, outcome) in left {
-                self.differ(found, &name, what, &outcome);
-            }
-            self.change_configs(&name, changes, found).await;
-        }
-        Ok(())
-    }
-
-    /// Config changes for the target, each with the difference to report. Nothing is reported where the
-    /// target's default has the same value and it is only pinned on the topic.
-    fn config_changes(
-        &self,
-        topic: &str,
-        source: &Configs,
-        target: &Configs,
-        found: &mut BTreeSet<Difference>,
-    ) -> Vec<(Option<String>, ConfigChange)> {
-        let wanted = settings::wanted_on(self.mirror.features, source);
-        let mut changes = Vec::new();
-        for (key, value) in &wanted {
-            let Some(held) = target.get(key) else {
-                self.differ(found, topic, settings::described(key, value), "the target has no such config");
-                continue;
-            };
-            let same = held.value.as_deref() == Some(value);
-            if !same || held.source != ConfigSource::Resource {
-                let before = held.value.as_deref().unwrap_or("unset");
-                let what = (!same).then(|| format!("{}, target {before}", settings::described(key, value)));
-                changes.push((what, ConfigChange::Set(key.clone(), value.clone())));
-            }
-        }
-        for (key, held) in target {
-            let ours = key.starts_with(OWN_CONFIGS)
-                || (!self.mirror.features.copies_cluster_configs && settings::is_left(key));
-            if held.source == ConfigSource::Resource
-                && !ours
-                && source.contains_key(key)
-                && !wanted.contains_key(key)
-            {
-                let what = format!("{key}: default on the source");
-                changes.push((Some(what), ConfigChange::Unset(key.clone())));
-            }
-        }
-        changes
-    }
-
-    /// Sets all configs in one request, or one by one if the target rejects that request.
-    pub(super) async fn change_configs(
-        &self,
-        topic: &str,
-        mut changes: Vec<(Option<String>, ConfigChange)>,
-        found: &mut BTreeSet<Difference>,
-    ) {
-        let now = self.mirror.env.elapsed();
-        let all: Vec<ConfigChange> = changes.iter().map(|(_, change)| change.clone()).collect();
-        let has_rejected = all.iter().any(|change| {
-            let request = TopicChange { side: Side::Target, topic: topic.to_owned(), change: change.clone() };
-            self.rejected_changes.check(&request, now).is_err()
-        });
-        let resource = ConfigResource::Topic(topic.to_owned());
-        let all_set = all.len() > 1
-            && !has_rejected
-            && alter_configs(&self.mirror.target, &resource, &all).await.is_ok();
-        // The policy `delete` comes last. Without the source's retention, it would delete records that the
-        // source keeps.
-        changes.sort_by_key(|(_, change)| enables_deletion(change));
-        let mut lacks_retention = false;
-        for (what, change) in changes {
-            let outcome = if all_set {
-                "set on the target".to_owned()
-            } else if lacks_retention && enables_deletion(&change) {
-                "not copied until the target accepts the source's retention".to_owned()
-            } else if let Err(error) = self.change_config(Side::Target, topic, &change).await {
-                let (ConfigChange::Set(key, _) | ConfigChange::Unset(key)) = &change;
-                lacks_retention |= what.is_some() && settings::RETAINING.contains(&key.as_str());
-                format!("rejected by the target: {error}")
-            } else {
-                "set on the target".to_owned()
-            };
-            if let Some(what) = what {
-                self.differ(found, topic, what, &outcome);
-            }
-        }
-    }
-
-    /// Changes one config, unless the cluster has recently rejected the same change.
-    pub(super) async fn change_config(
-        &self,
-        side: Side,
-        topic: &str,
-        change: &ConfigChange,
-    ) -> Result<(), ClientError> {
-        let request = TopicChange { side, topic: topic.to_owned(), change: change.clone() };
-        self.rejected_changes.check(&request, self.mirror.env.elapsed())?;
-        let resource = ConfigResource::Topic(topic.to_owned());
-        let outcome = alter_configs(self.mirror.client(side), &resource, std::slice::from_ref(change)).await;
-        self.rejected_changes.record(request, &outcome, self.mirror.env.elapsed());
-        outcome
-    }
-
     pub(super) fn differ(&self, found: &mut BTreeSet<Difference>, topic: &str, what: String, outcome: &str) {
         let difference = Difference { topic: topic.into(), what, outcome: outcome.into() };
         if !self.differences.lock().contains(&difference) {
@@ -886,10 +769,6 @@ impl Follow {
         }
         found.insert(difference);
     }
-}
-
-fn enables_deletion(change: &ConfigChange) -> bool {
-    matches!(change, ConfigChange::Set(key, policy) if key == "cleanup.policy" && policy.contains("delete"))
 }
 
 /// Which broker leads a partition; a topic that was re-created may have partitions that its mirror lacks.
@@ -909,19 +788,6 @@ const STARTS_AT_ONCE: usize = 32;
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 /// Prefix of Towpath's own configs.
 pub(super) const OWN_CONFIGS: &str = "towpath.";
-
-/// A producer on the target would map its keys to other partitions, and the producer cutover would extend the
-/// source for good.
-fn extra_partitions(name: &str, source: &TopicMetadata, target: &TopicMetadata) -> Option<TopicProblem> {
-    let (on_source, on_target) = (source.partitions.len(), target.partitions.len());
-    (on_target > on_source).then(|| {
-        let error = LinkerError::refused(
-            format!("topic {name} has {on_target} partitions on the target, but {on_source} on the source, so keys would change their partitions"),
-            "if that is intended, add the partitions on the source too; otherwise cancel the link, delete the topic on the target, and link again",
-        );
-        TopicProblem::new(name, error)
-    })
-}
 
 /// Gives each topic the alarm of its first problem. A topic that the source has not described was not compared,
 /// and keeps its alarm.

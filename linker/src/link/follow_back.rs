@@ -1,19 +1,20 @@
-//! After the producer cutover, keeps the source in sync with the target: finds the source's leaders, and
-//! applies added partitions, config changes and record deletions to the source.
+//! Compares the topics of both clusters after the producer cutover, while teams still administer both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use towpath_api::Difference;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use towpath_plans::changes::{Change, Response, respond};
 use towpath_plans::gates::shell_word;
 use towpath_plans::transition::ProducersMove;
-use towpath_wire::client::admin::{ConfigChange, create_partitions, describe_topic_configs};
-use towpath_wire::client::{ClusterMetadata, TopicMetadata, TopicPartition};
+use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
 use super::follow::{Follow, Selected, TopicProblem};
-use super::retention::deletes_more;
-use super::settings::{Configs, suspended, unclean_elections, wanted_back};
+use super::follow_configs::Described;
+use super::settings::wanted_back;
 
 impl Follow {
     /// Records that the producers have moved, or are about to move.
@@ -25,14 +26,18 @@ impl Follow {
     ///
     /// # Errors
     /// A cluster does not respond, or a topic is gone. Of several problems the first is returned.
-    pub(super) async fn sync_from_target(&self) -> Result<(), LinkerError> {
+    pub(super) async fn sync_from_target(&self, age_max: Duration) -> Result<(), LinkerError> {
         let moved = self.moved.lock().clone();
         let mut names: BTreeSet<String> = self.mirrored();
         names.extend(moved.iter().flat_map(|moved| moved.topics.iter().cloned()));
         // Producers are still at the source for a while, where their owners may add topics and partitions.
-        let is_both_ways = !self.mirror.features.forwards_producers;
-        if is_both_ways {
+        let follows = |change, side| respond(change, side, self.phase()) == Response::Follow;
+        if follows(Change::TopicCreated, Side::Source) {
             names.extend(self.selected().await?.into_iter().map(|id| id.topic));
+        } else {
+            let matching = Box::pin(self.matching_topics(age_max)).await?;
+            let late = Vec::from_iter(matching.difference(&names));
+            *self.late_topics.lock() = late_topics_alarm(&self.mirror.link, &late);
         }
         let source = self.mirror.source.metadata(&Vec::from_iter(&names)).await;
         let source = source.map_err(LinkerError::cluster(Side::Source, "look up topics"))?;
@@ -49,124 +54,23 @@ impl Follow {
         self.place(&selected).await?;
         let mut found = BTreeSet::new();
         self.compare_replicas(&selected, &target, &mut found);
+        problems.extend(self.follow_target_partitions(&selected, &target, &mut found).await);
         for (name, topic) in &selected {
-            self.extend_source(name, topic, &target, &mut found).await;
-            if is_both_ways
-                && let Err(error) = self.ensure_topic(name, topic, target.topics.get(*name), &mut found).await
+            let existing = target.topics.get(*name);
+            let change = if existing.is_some() { Change::PartitionsAdded } else { Change::TopicCreated };
+            if follows(change, Side::Source)
+                && let Err(error) = self.ensure_topic(name, topic, existing, &mut found).await
             {
                 problems.push(TopicProblem::new(name, error));
             }
         }
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
-            self.follow_settings(&selected, &moved.settings_left, &mut found).await?;
-            // A Kafka cluster does not report whether DeleteRecords or retention advanced a log start offset.
-            if self.mirror.features.has_mirror_topics {
+            Box::pin(self.follow_configs(&selected, &target, &mut found)).await?;
+            if follows(Change::RecordsDeleted, Side::Target) {
                 self.delete_at_source(&moved, &mut found, &mut problems).await?;
             }
         }
         self.set_findings(found, problems, &source)
-    }
-
-    /// Adds the partitions that were added on the target to the source, so that their records can be written
-    /// back.
-    async fn extend_source(
-        &self,
-        name: &str,
-        topic: &TopicMetadata,
-        target: &ClusterMetadata,
-        found: &mut BTreeSet<Difference>,
-    ) {
-        let (held, wanted) =
-            (topic.partitions.len(), target.topics.get(name).map_or(0, |topic| topic.partitions.len()));
-        if held >= wanted {
-            return;
-        }
-        let request = |client| async move { create_partitions(&client, name, wanted as i32).await };
-        let outcome = match self.source_mutations.send(&self.mirror.source, request).await {
-            Ok(()) => {
-                // The next comparison finds the leaders of the new partitions.
-                self.mirror.placement_stale();
-                "partitions added on the source".to_owned()
-            }
-            Err(error) => format!("rejected by the source: {error}"),
-        };
-        self.differ(found, name, format!("partitions: source {held}, target {wanted}"), &outcome);
-    }
-
-    /// Copies config changes since the producer cutover to the source, unless they delete records. Restores
-    /// the suspended timestamp bounds and the removed overrides on the target.
-    async fn follow_settings(
-        &self,
-        selected: &Selected<'_>,
-        left: &[String],
-        found: &mut BTreeSet<Difference>,
-    ) -> Result<(), LinkerError> {
-        let (source, mut target) = self.settings_of(selected.keys().map(|name| name.as_str())).await?;
-        for (name, source) in source {
-            let Some(target) = target.remove(&name) else { continue };
-            if let Some((what, warning)) = unclean_elections(self.mirror.features, &target) {
-                self.differ(found, &name, what, &warning);
-            }
-            let due = suspended(&source, &target).into_iter().map(|(key, value)| {
-                (Some(format!("{key}: source {value}, target no limit")), ConfigChange::Set(key, value))
-            });
-            self.change_configs(&name, due.collect(), found).await;
-            let is_copied_back = |key: &str| !left.contains(&setting(&name, key));
-            let removed =
-                self.retention.observe(&name, &source, &target, is_copied_back, self.mirror.env.elapsed());
-            let mut restored = Vec::new();
-            for (key, value) in &removed {
-                let what = format!("{key}: source {value}, removed on the target");
-                restored.push((Some(what), ConfigChange::Set(key.clone(), value.clone())));
-            }
-            self.change_configs(&name, restored, found).await;
-            for (key, value) in wanted_back(&source, &target) {
-                if !is_copied_back(&key) || removed.contains_key(&key) {
-                    continue;
-                }
-                let there = source.get(&key).and_then(|config| config.value.as_deref()).unwrap_or("unset");
-                let what = format!("{key}: source {there}, target {}", value.as_deref().unwrap_or("default"));
-                if deletes_more(&key, &source, &target) {
-                    self.differ(
-                        found,
-                        &name,
-                        what,
-                        "not copied: the source keeps its records for a rollback",
-                    );
-                    continue;
-                }
-                let change = match value {
-                    Some(value) => ConfigChange::Set(key, value),
-                    None => ConfigChange::Unset(key),
-                };
-                let outcome = match self.change_config(Side::Source, &name, &change).await {
-                    Ok(()) => "set on the source".to_owned(),
-                    Err(error) => format!("rejected by the source: {error}"),
-                };
-                self.differ(found, &name, what, &outcome);
-            }
-        }
-        Ok(())
-    }
-
-    /// The configs with which the target keeps fewer records than the source, from a new description of both
-    /// sides.
-    pub async fn retention_problems(&self) -> Vec<LinkerError> {
-        if self.mirror.origin() == Side::Target {
-            let topics = self.mirrored();
-            let (source, target) = match self.settings_of(topics.iter().map(String::as_str)).await {
-                Ok(described) => described,
-                Err(error) => return vec![error],
-            };
-            let left = self.moved.lock().as_ref().map(|it| it.settings_left.clone()).unwrap_or_default();
-            for (name, source) in &source {
-                let Some(target) = target.get(name) else { continue };
-                let is_copied_back = |key: &str| !left.contains(&setting(name, key));
-                self.retention.observe(name, source, target, is_copied_back, self.mirror.env.elapsed());
-            }
-        }
-        let alarms = self.retention.alarms(self.mirror.env.elapsed());
-        alarms.into_iter().map(|alarm| LinkerError::refused(alarm.cause, alarm.fix.text)).collect()
     }
 
     /// The settings in which the sides differ now, and which the source keeps when producers have moved.
@@ -175,26 +79,12 @@ impl Follow {
     /// A cluster does not respond.
     pub async fn settings_left(&self) -> Result<Vec<String>, LinkerError> {
         let topics = self.mirrored();
-        let (source, target) = self.settings_of(topics.iter().map(String::as_str)).await?;
-        let each =
-            source.iter().filter_map(|(name, source)| Some((name, wanted_back(source, target.get(name)?))));
-        let left = each.flat_map(|(name, changes)| changes.into_keys().map(move |key| setting(name, &key)));
-        Ok(left.collect())
-    }
-
-    async fn settings_of(
-        &self,
-        topics: impl Iterator<Item = &str>,
-    ) -> Result<(BTreeMap<String, Configs>, BTreeMap<String, Configs>), LinkerError> {
-        let topics: Vec<&str> = topics.collect();
-        let described = async |side| {
-            let configs = describe_topic_configs(self.mirror.client(side), &topics).await;
-            let configs = configs.map_err(LinkerError::cluster(side, "describe topic configs"))?;
-            Ok::<_, LinkerError>(
-                configs.into_iter().filter_map(|(name, configs)| Some((name, configs.ok()?))).collect(),
-            )
-        };
-        Ok((described(Side::Source).await?, described(Side::Target).await?))
+        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+        let mut left = Vec::new();
+        for (name, Described { source, target }) in self.describe_configs(&names).await? {
+            left.extend(wanted_back(&source, &target).keys().map(|key| setting(&name, key)));
+        }
+        Ok(left)
     }
 
     /// Reports to the target which records it may delete, and repeats the target's DeleteRecords requests on
@@ -243,6 +133,21 @@ impl Follow {
 
 pub(super) fn setting(topic: &str, key: &str) -> String {
     format!("{topic} {key}")
+}
+
+fn late_topics_alarm(family: &str, topics: &[&String]) -> Option<Alarm> {
+    let (first, others) = topics.split_first()?;
+    let mut cause =
+        format!("topic {first} was created on the source after the producer cutover, and is not mirrored");
+    if !others.is_empty() {
+        cause.push_str(&format!(" (and {} more)", others.len()));
+    }
+    let fix = Fix::with(FixAction::RollbackProducers.of(family), |command| {
+        format!(
+            "run {command}, so that the link adds the topic, and cut the producers over again; or delete the topic"
+        )
+    });
+    Some(Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).named("new topics"))
 }
 
 fn gone(family: &str, name: &str) -> TopicProblem {

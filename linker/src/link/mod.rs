@@ -1,16 +1,22 @@
 //! A link: the running mirror of one plan, and what diff, moves and status need of it.
 
 pub mod access;
+mod access_changes;
 pub mod admission;
 pub mod adopt;
+pub(crate) mod agreements;
 pub(crate) mod alarms;
+mod config_alarms;
+mod config_changes;
 pub mod create;
 mod durability;
 pub mod follow;
 mod follow_awaited;
 mod follow_back;
+mod follow_configs;
 mod follow_gone;
 pub mod follow_maps;
+mod follow_partitions;
 pub mod halt;
 mod halted_partitions;
 pub mod lost_store;

@@ -1,8 +1,7 @@
-//! `security: copy`: copies the quotas of the users that the family's ACLs name.
+//! `security: copy`: reads and sets the quotas of the users that the family's ACLs name.
 //!
-//! Like ACLs, quotas are only added. A limit that the target already has is kept, because the clusters may
-//! differ in size. Default quotas and those of a client ID alone are not copied: they would also throttle
-//! clients outside the family.
+//! A limit that the target already has is kept, because the clusters may differ in size. Default quotas and
+//! those of a client ID alone are not copied: they would also throttle clients outside the family.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +11,18 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::Operation;
 use towpath_wire::client::admin::{QuotaEntity, alter_client_quotas, describe_client_quotas};
 
+/// The limits of each entity, by key.
+pub(super) type Limits = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
+/// The limits to set, or to remove if they are `None`.
+pub(super) type QuotaChanges = BTreeMap<QuotaEntity, BTreeMap<String, Option<f64>>>;
+
 /// How the quotas of a family's users differ between the clusters.
 #[derive(Debug, Default)]
 pub struct Quotas {
-    missing: BTreeMap<QuotaEntity, BTreeMap<String, Option<f64>>>,
+    missing: QuotaChanges,
+    pub(super) source: Limits,
+    /// `None` if the target was not queried.
+    pub(super) target: Option<Limits>,
     /// The limits that have another value on the target, each in a sentence.
     pub different: Vec<String>,
 }
@@ -34,12 +41,12 @@ impl Quotas {
         if users.is_empty() {
             return Ok(quotas);
         }
-        let mut wanted = describe(source, Side::Source).await?;
-        wanted.retain(|entity, _| entity.user().is_some_and(|user| users.contains(user)));
+        let wanted = describe(source, Side::Source, users).await?;
         if wanted.is_empty() {
             return Ok(quotas);
         }
-        let present = describe(target, Side::Target).await?;
+        let present = describe(target, Side::Target, users).await?;
+        quotas.source.clone_from(&wanted);
         for (entity, limits) in wanted {
             for (key, limit) in limits {
                 match present.get(&entity).and_then(|limits| limits.get(&key)) {
@@ -51,6 +58,7 @@ impl Quotas {
                 }
             }
         }
+        quotas.target = Some(present);
         Ok(quotas)
     }
 
@@ -61,25 +69,7 @@ impl Quotas {
 
     /// The quotas that the target lacks, in words.
     pub fn listed(&self) -> Vec<String> {
-        let each = self.missing.iter().flat_map(|(entity, limits)| {
-            limits
-                .iter()
-                .filter_map(move |(key, limit)| Some(format!("quota {key}={} of {entity}", (*limit)?)))
-        });
-        each.collect()
-    }
-
-    /// Sets the quotas that the target lacks, and returns them in words.
-    ///
-    /// # Errors
-    /// The target rejects some; others may have been set.
-    pub async fn copy(&self, target: &Cluster) -> Result<Vec<String>, LinkerError> {
-        if !self.is_empty() {
-            let outcomes = alter_client_quotas(&target.client, &self.missing).await;
-            let set = outcomes.and_then(|outcomes| outcomes.into_values().collect::<Result<(), _>>());
-            set.map_err(|error| refused(target, Side::Target, Operation::AlterConfigs, "set quotas", error))?;
-        }
-        Ok(self.listed())
+        in_words(&self.missing)
     }
 
     /// The warning for an error of this module. Such an error never stops a link.
@@ -88,10 +78,32 @@ impl Quotas {
     }
 }
 
-async fn describe(
+pub(super) fn in_words(changes: &QuotaChanges) -> Vec<String> {
+    let mut words = Vec::new();
+    for (entity, limits) in changes {
+        words.extend(limits.iter().map(|(key, limit)| match limit {
+            Some(limit) => format!("quota {key}={limit} of {entity}"),
+            None => format!("the removal of quota {key} of {entity}"),
+        }));
+    }
+    words
+}
+
+/// If the target rejects some changes, others may have been made.
+pub(super) async fn change(target: &Cluster, changes: &QuotaChanges) -> Result<(), LinkerError> {
+    let outcomes = alter_client_quotas(&target.client, changes).await;
+    let set = outcomes.and_then(|outcomes| outcomes.into_values().collect::<Result<(), _>>());
+    set.map_err(|error| refused(target, Side::Target, Operation::AlterConfigs, "set quotas", error))
+}
+
+pub(super) async fn describe(
     cluster: &Cluster,
     side: Side,
-) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, LinkerError> {
+    users: &BTreeSet<String>,
+) -> Result<Limits, LinkerError> {
     let described = describe_client_quotas(&cluster.client).await;
-    described.map_err(|error| refused(cluster, side, Operation::DescribeConfigs, "read quotas", error))
+    let mut limits = described
+        .map_err(|error| refused(cluster, side, Operation::DescribeConfigs, "read quotas", error))?;
+    limits.retain(|entity, _| entity.user().is_some_and(|user| users.contains(user)));
+    Ok(limits)
 }

@@ -1,7 +1,6 @@
-//! Notices that another tool, such as Strimzi's User Operator, removes the ACLs and passwords that the link
-//! has copied. The link copies them again, but the applications on the target fail in between.
+//! The alarm about another tool, such as Strimzi's User Operator, that removes the ACLs, quotas and passwords
+//! that the link has copied. The link copies them again, but the applications on the target fail in between.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -9,37 +8,24 @@ use towpath_plans::discovery::printable;
 
 const ALARM_MS: u64 = AlarmKind::AccessRemoved.lasts_ms();
 
-#[derive(Default)]
-pub(super) struct RemovalWatch {
-    /// What the target lacked at the latest comparison. A broker may list a new ACL late, so that alone shows
-    /// no removal.
-    missing: BTreeSet<String>,
-    /// What the target lacked once, and had at a later comparison.
-    copied: BTreeSet<String>,
-    /// One item of the latest removal, and its time on the monotonic clock.
-    removed: Option<(String, Duration)>,
+/// The latest removal.
+pub(super) struct Removal {
+    /// One of the items that were removed.
+    pub item: String,
+    /// On the monotonic clock.
+    pub at: Duration,
 }
 
-impl RemovalWatch {
-    /// `missing` describes the ACLs and passwords that the target lacks now.
-    pub fn observe(&mut self, missing: BTreeSet<String>, now: Duration) {
-        if let Some(item) = missing.intersection(&self.copied).next() {
-            self.removed = Some((item.clone(), now));
-        }
-        self.copied.extend(self.missing.difference(&missing).cloned());
-        self.missing = missing;
-    }
-
+impl Removal {
     pub fn alarm(&self, now: Duration) -> Option<Alarm> {
-        let (item, at) = self.removed.as_ref()?;
-        if now >= *at + Duration::from_millis(ALARM_MS) {
+        if now >= self.at + Duration::from_millis(ALARM_MS) {
             return None;
         }
         let cause = format!(
-            "copied ACLs or passwords were removed from the target in the last {} minutes ({}), and applications fail there \
-             until the link has restored them",
+            "copied ACLs, quotas or passwords were removed from the target in the last {} minutes ({}), and applications can \
+             fail there until the link has restored them",
             ALARM_MS / 60_000,
-            printable(item)
+            printable(&self.item)
         );
         let fix = "add them to the tool that manages the target's users \
                    (docs/guides/kafka-target.md#topics-and-users-that-an-operator-manages); if the removal is intended, make it \

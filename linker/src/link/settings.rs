@@ -18,11 +18,11 @@ pub type Configs = BTreeMap<String, ConfigValue>;
 
 /// The configs that affect clients: which records are accepted, how long they are retained, and how they are
 /// compacted.
-const COPIED: &[&str] = &[
+pub(super) const COPIED: &[&str] = &[
     "cleanup.policy",
     "delete.retention.ms",
     "max.compaction.lag.ms",
-    "max.message.bytes",
+    MESSAGE_BYTES,
     AFTER,
     BEFORE,
     TIMESTAMPS,
@@ -33,17 +33,18 @@ const COPIED: &[&str] = &[
 /// The configs that decide which records a topic deletes. With its own defaults, a target could delete
 /// records that the source keeps.
 pub(super) const RETAINING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
-const TIMESTAMPS: &str = "message.timestamp.type";
+pub(super) const MESSAGE_BYTES: &str = "max.message.bytes";
+pub(super) const TIMESTAMPS: &str = "message.timestamp.type";
 /// Both bounds in one, until Kafka 3.9; it applies where they are not set (KIP-937).
-const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
-const BEFORE: &str = "message.timestamp.before.max.ms";
-const AFTER: &str = "message.timestamp.after.max.ms";
+pub(super) const DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+pub(super) const BEFORE: &str = "message.timestamp.before.max.ms";
+pub(super) const AFTER: &str = "message.timestamp.after.max.ms";
 /// Before Kafka 4.0 the default of all three bounds.
 const NO_BOUND: &str = "9223372036854775807";
 /// A bound that the link has suspended. A Kafka cluster checks mirrored records like new ones, and would
 /// reject a backlog. The value is as good as [`NO_BOUND`], and tells the link's own setting from an
 /// operator's without any state in the service.
-const SUSPENDED: &str = "9223372036854775806";
+pub(super) const SUSPENDED: &str = "9223372036854775806";
 
 /// The configs that depend on how a cluster is operated, and are not kept equal; but see
 /// [`super::durability`]. A difference is reported if the entry has a reason.
@@ -116,8 +117,8 @@ pub(super) fn are_set_by_link(target: &Configs) -> bool {
     always.all(|name| target.get(*name).is_some_and(|config| config.source == ConfigSource::Resource))
 }
 
-/// The changes that give the source's topic the target's configs after a producer cutover. `None` resets a
-/// config to its default. The timestamp type is not copied, so that records keep their timestamps.
+/// The changes that would give the source's topic the target's configs. `None` resets a config to its
+/// default. The timestamp type is not copied, so that records keep their timestamps.
 pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String, Option<String>> {
     let differs = |key: &String, value: &String| {
         source.get(key).is_some_and(|there| there.value.as_ref() != Some(value))
@@ -139,7 +140,7 @@ pub(super) fn wanted_back(source: &Configs, target: &Configs) -> BTreeMap<String
 
 /// The source's timestamp bounds that are suspended on the target. They apply there once producers have
 /// moved.
-pub(super) fn suspended(source: &Configs, target: &Configs) -> BTreeMap<String, String> {
+fn suspended(source: &Configs, target: &Configs) -> BTreeMap<String, String> {
     let mut wanted = wanted(source);
     let is_suspended =
         |key: &&str| target.get(*key).is_some_and(|held| held.value.as_deref() == Some(SUSPENDED));
@@ -186,6 +187,21 @@ pub(super) fn wanted_on(features: TargetFeatures, source: &Configs) -> BTreeMap<
     wanted
 }
 
+/// [`wanted`] while producers write to the target. A Kafka target keeps `CreateTime`, unless its operator has
+/// chosen the source's type.
+pub(super) fn wanted_after_cutover(
+    features: TargetFeatures,
+    source: &Configs,
+    target: &Configs,
+) -> BTreeMap<String, String> {
+    let mut wanted = wanted(source);
+    if !features.keeps_offsets && value(source, TIMESTAMPS) != value(target, TIMESTAMPS) {
+        wanted.insert(TIMESTAMPS.to_owned(), "CreateTime".to_owned());
+    }
+    wanted.extend(suspended(source, target));
+    wanted
+}
+
 /// The limits that a topic sets on the timestamps of new records.
 fn bounds(source: &Configs) -> impl Iterator<Item = (String, String)> {
     wanted(source)
@@ -202,6 +218,7 @@ pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Confi
     }
     if !features.keeps_offsets
         && source.get(TIMESTAMPS).is_some_and(|config| config.value.as_deref() == Some("LogAppendTime"))
+        && value(target, TIMESTAMPS) != Some("LogAppendTime")
     {
         let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
         left.push((what, "not copied: records keep the timestamps that the source assigned".to_owned()));
@@ -224,7 +241,7 @@ pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Confi
 }
 
 /// A warning if the target may elect a leader that lacks acknowledged records, whatever the source does.
-pub(super) fn unclean_elections(features: TargetFeatures, target: &Configs) -> Option<(String, String)> {
+fn unclean_elections(features: TargetFeatures, target: &Configs) -> Option<(String, String)> {
     let is_enabled = target.get(UNCLEAN_ELECTIONS)?.value.as_deref()? == "true";
     (features.relies_on_replicas && is_enabled).then(|| {
         let warning =
@@ -287,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_gets_what_was_changed_at_the_target() {
+    fn the_configs_that_differ_on_the_target_are_listed() {
         let at = |retention, ratio| {
             configs(&[
                 ("retention.ms", retention, ConfigSource::Resource),

@@ -28,6 +28,7 @@ use crate::family::capacity::Resources;
 use crate::family::{Running, Starting};
 use crate::link::access::{Access, Sides};
 use crate::link::admission::AdmissionWatch;
+use crate::link::agreements::Agreements;
 use crate::link::create::TopicCreator;
 use crate::link::follow::{Follow, TopicSelection};
 use crate::link::halt::MoveHalt;
@@ -240,6 +241,7 @@ impl Supervisor {
         let resources = self.capacity.reserve(&plan.family, &source, &target)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
+        let agreed = Box::pin(Agreements::read(&self.store, linked)).await?;
         let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
         let maps = maps.owned_by(&self.journal);
         if !features.keeps_offsets || record.producers.is_some() {
@@ -313,6 +315,7 @@ impl Supervisor {
         }
         let mirror_guard = MirrorGuard(Some(mirror.clone()));
         let follow = Follow::new(mirror.clone(), selection(&plan)?, moved)
+            .with_agreed(agreed.topics)
             .with_lister(self.surveys.topics.of(&source));
         let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));
         let synced = if record.link.state == LinkState::Created {
@@ -335,7 +338,7 @@ impl Supervisor {
         let access = (plan.security == Security::Copy).then(|| {
             let sides = Sides::new(&self.config, &source, &target);
             let (plan, mirror) = (plan.clone(), mirror.clone());
-            Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone()))
+            Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone(), agreed.access))
         });
         let schemas = Registries::of(&self.config, &plan, &self.env).map(|registries| {
             let (plan, mirror) = (plan.clone(), mirror.clone());

@@ -179,7 +179,7 @@ alarm_kinds! {
     DuplicateProducer "duplicate_producer" Critical, Migration, Resolved, harms_records: true;
     "Two instances of a transactional producer write at the same time, one through each cluster."
     AccessRemoved "access_removed" Critical, Migration, After(5 * MINUTE_MS);
-    "Copied ACLs or passwords were removed from the target."
+    "Copied ACLs, quotas or passwords were removed from the target."
     ConnectorFailed "connector_failed" Critical, Migration, Resolved;
     "A connector has failed, is stopped, or was deleted on the cluster where it should run."
     ConnectorOnBothSides "connector_on_both_sides" Critical, Migration, Resolved, harms_records: true;
@@ -217,7 +217,9 @@ alarm_kinds! {
     TopicSync "topic_sync" Warning, Migration, Resolved, starves_groups: true, follows_from: OUTAGES;
     "The link cannot apply a topic, a partition or a config to the other cluster."
     RetentionChanged "retention_changed" Warning, Migration, After(5 * MINUTE_MS);
-    "A config that limits the retention of a mirror topic was changed on only one cluster."
+    "A config was removed from a mirror topic, or was changed so that the target deletes or rejects more than the source."
+    ChangeNotFollowed "change_not_followed" Warning, Nothing, Resolved;
+    "A topic, config, ACL, quota or user was changed on one cluster, and the link does not change the other."
     ShortDeleteRetention "short_delete_retention" Warning, Migration, Resolved;
     "A compacted topic can delete its padding too early."
     UnmirroredTopic "unmirrored_topic" Warning, Migration, Resolved;

@@ -60,8 +60,8 @@ pub struct ProducersMove {
     pub topics: Vec<String>,
     /// The source's end offsets at the last switch.
     pub ends: Vec<Position>,
-    /// The topic configs, as `TOPIC KEY`, that differed between the clusters before the cutover. They are not
-    /// copied from the target to the source.
+    /// The topic configs, as `TOPIC KEY`, that differed between the clusters before the cutover. Such a
+    /// difference raises no alarm.
     #[serde(default)]
     pub settings_left: Vec<String>,
     /// The ACLs that `--deny-direct` has added on the source, or was about to add.

@@ -1,6 +1,8 @@
 //! A whole migration from Apache Kafka, with exactly the ACLs that `towpath plan permissions` prints and no
 //! super user.
 
+#[path = "../links/permissions/changes.rs"]
+mod changes;
 #[path = "../links/permissions/estate.rs"]
 pub mod estate;
 #[path = "../links/permissions/migration.rs"]
@@ -47,6 +49,19 @@ async fn the_printed_permissions_take_a_family_from_kafka_to_the_bundled_broker(
     migrate_with_all_printed(Estate::start(folder.path(), source, target, false, "").await, folder.path())
         .await;
     broker.stop().await;
+    legacy.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn changes_on_either_kafka_cluster_are_followed_or_reported() {
+    let (folder, ports) =
+        (tempfile::tempdir().unwrap(), [Port::reserve().unwrap(), Port::reserve().unwrap()]);
+    let ((mut legacy, source), (mut modern, target)) =
+        tokio::join!(kafka("3.9.1", &ports[0]), kafka("4.1.1", &ports[1]));
+    let mut estate = Estate::start(folder.path(), source, target, true, "").await;
+    estate.live_through_changes(folder.path()).await;
+    estate.service.close().await;
+    modern.stop().await.unwrap();
     legacy.stop().await.unwrap();
 }
 

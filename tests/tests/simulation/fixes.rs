@@ -115,6 +115,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         // Configs and addresses keep their defaults, and the estate is small.
         FillingFailed | OffsetsDiffer | RetentionChanged | ShortDeleteRetention | EarlyNameSwitch
         | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
+        ChangeNotFollowed => None,
         // The plan has no connectors, schemas or tables.
         ConnectorFailed | ConnectorOnBothSides | ConnectorMove | ConnectUnreachable | SchemasUnresolved
         | SchemaCopy | SchemaLate | TableDiffers | TableErasureOverdue | TableJobFailed | TableMask

@@ -2,19 +2,23 @@
 //! is missing.
 
 mod applications;
+mod changes;
 pub mod estate;
 mod migration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
 use towpath_api::exit;
 use towpath_broker::Broker;
 use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::acls::{Operation, ResourceType};
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::wait;
+use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use self::estate::{Acl, Estate, FAMILY, LIMIT, bundled, forwarding_to, listeners, producer_at_source};
 use self::migration::Command;
@@ -39,6 +43,21 @@ impl Brokers {
         (Brokers { brokers: [at_target, at_source], folder }, estate)
     }
 
+    /// The target hides its private APIs behind a proxy, which the caller aborts.
+    async fn with_kafka_target() -> (Brokers, Estate, JoinHandle<()>) {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (at_source, source) =
+            bundled(folder.path(), "source", json!({ "producer_ids_from_zero": true })).await;
+        let (at_target, mut target) =
+            bundled(folder.path(), "target", json!({ "listeners": listeners(Some(&address)) })).await;
+        let proxy = hide_private_apis(listener, target.address.parse().unwrap());
+        target.address = address;
+        let estate = Estate::start(folder.path(), source, target, true, "").await;
+        (Brokers { brokers: [at_target, at_source], folder }, estate, proxy)
+    }
+
     async fn stop(self, estate: Estate) {
         estate.service.close().await;
         for broker in self.brokers {
@@ -56,19 +75,43 @@ async fn the_printed_permissions_are_necessary_and_sufficient_for_the_bundled_br
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_printed_permissions_are_necessary_and_sufficient_for_a_kafka_target() {
-    let folder = tempfile::tempdir().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let (at_source, source) =
-        bundled(folder.path(), "source", json!({ "producer_ids_from_zero": true })).await;
-    let (at_target, mut target) =
-        bundled(folder.path(), "target", json!({ "listeners": listeners(Some(&address)) })).await;
-    let proxy = hide_private_apis(listener, target.address.parse().unwrap());
-    target.address = address;
-    let estate = Estate::start(folder.path(), source, target, true, "").await;
-    estate.migrate(folder.path()).await;
-    Brokers { brokers: [at_target, at_source], folder }.stop(estate).await;
+    let (brokers, estate, proxy) = Brokers::with_kafka_target().await;
+    estate.migrate(brokers.folder.path()).await;
+    brokers.stop(estate).await;
     proxy.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_on_either_cluster_are_followed_or_reported_with_the_bundled_broker() {
+    let (brokers, mut estate) = Brokers::start(json!({})).await;
+    estate.live_through_changes(brokers.folder.path()).await;
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_on_either_cluster_are_followed_or_reported_with_a_kafka_target() {
+    let (brokers, mut estate, proxy) = Brokers::with_kafka_target().await;
+    estate.live_through_changes(brokers.folder.path()).await;
+    brokers.stop(estate).await;
+    proxy.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_topic_that_is_created_after_the_producer_cutover_is_reported_until_it_is_mirrored() {
+    let (brokers, mut estate) = Brokers::start(json!({})).await;
+    estate.grant_everything().await;
+    estate.plan = estate.plan.replace("topics: [views]", "topics: [{ pattern: 'views.*' }]");
+    estate.succeeds(Command::Link).await;
+    estate.move_producers_when_ready(MoveKind::Cutover).await;
+    create_topic(&estate.source.admin, NewTopic::new("views-late", 1)).await.unwrap();
+    estate.await_alarm(AlarmKind::ChangeNotFollowed, "views-late", true).await;
+
+    estate.move_producers_when_ready(MoveKind::Rollback).await;
+    estate.await_alarm(AlarmKind::ChangeNotFollowed, "views-late", false).await;
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    let is_mirrored = async || Ok(mirror.topics().contains("views-late").then_some(()));
+    wait::until("the new topic to be mirrored", LIMIT, is_mirrored).await.unwrap();
+    brokers.stop(estate).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,119 @@
+//! The last state that the clusters agreed on, for each config, ACL, quota and credential of a family. Neither
+//! cluster can report that state later, so it is kept in the object store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::Linked;
+use towpath_plans::changes::Agreed;
+use towpath_plans::model::Security;
+
+const STORE_MAX: Duration = Duration::from_secs(5);
+
+/// By the name of the value. A value that neither cluster has is not listed.
+pub(super) type AgreedValues = BTreeMap<String, Agreed>;
+
+/// By topic. A topic is listed from its first comparison on.
+pub(crate) type AgreedTopics = BTreeMap<String, AgreedTopic>;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AgreedTopic {
+    /// The topic's IDs on the source and on the target. A topic that is created again begins from scratch.
+    pub(super) ids: [String; 2],
+    pub(super) configs: AgreedValues,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AgreedAccess {
+    /// By resource. A resource is listed from its first comparison on.
+    pub(super) acls: BTreeMap<String, AgreedValues>,
+    pub(super) quotas: AgreedValues,
+    pub(super) credentials: AgreedValues,
+}
+
+/// The stored state of one family. Each part has one writer.
+pub(crate) struct Agreements {
+    pub topics: Stored<AgreedTopics>,
+    pub access: Stored<AgreedAccess>,
+}
+
+impl Agreements {
+    pub async fn read(store: &Arc<dyn ObjectStore>, linked: &Linked) -> Result<Agreements, LinkerError> {
+        let (source, target) = (linked.source_cluster_id.as_str(), linked.target_cluster_id.as_str());
+        let path =
+            |part: &str| Path::from_iter(["linker", "agreed", source, target, &linked.plan.family, part]);
+        let topics = Stored::read(store.clone(), path("topics")).await?;
+        let access = match linked.plan.security {
+            Security::Copy => Stored::read(store.clone(), path("access")).await?,
+            Security::Own => Stored::default(),
+        };
+        Ok(Agreements { topics, access })
+    }
+}
+
+/// One object of the store, which is written only after a change. The default exists only in memory.
+#[derive(Default)]
+pub(crate) struct Stored<T> {
+    location: Option<(Arc<dyn ObjectStore>, Path)>,
+    value: Mutex<T>,
+    is_unsaved: AtomicBool,
+}
+
+impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
+    async fn read(store: Arc<dyn ObjectStore>, path: Path) -> Result<Stored<T>, LinkerError> {
+        let read = async { store.get(&path).await?.bytes().await };
+        let read = tokio::time::timeout(STORE_MAX, read).await.map_err(|error| failed(&path, error))?;
+        let value = match read {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| failed(&path, error))?,
+            Err(object_store::Error::NotFound { .. }) => T::default(),
+            Err(error) => return Err(failed(&path, error)),
+        };
+        Ok(Stored {
+            location: Some((store, path)),
+            value: Mutex::new(value),
+            is_unsaved: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn get(&self) -> T {
+        self.value.lock().clone()
+    }
+
+    pub(super) fn set(&self, value: &T) {
+        let mut current = self.value.lock();
+        if *current != *value {
+            current.clone_from(value);
+            self.is_unsaved.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Must not run at the same time as [`Stored::set`].
+    pub(super) async fn save(&self) -> Result<(), LinkerError> {
+        let Some((store, path)) = &self.location else { return Ok(()) };
+        if !self.is_unsaved.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        let bytes = serde_json::to_vec(&self.get()).map_err(|error| failed(path, error))?;
+        let put = tokio::time::timeout(STORE_MAX, store.put(path, bytes.into())).await;
+        put.map_err(|error| failed(path, error))?.map_err(|error| failed(path, error))?;
+        self.is_unsaved.store(false, Ordering::SeqCst);
+        Ok(())
+    }
+}
+
+fn failed(path: &Path, error: impl std::fmt::Display) -> LinkerError {
+    LinkerError::refused(
+        format!("cannot use {path} in the object store: {error}"),
+        "restore the object store (`store:`), or delete the object if it is damaged",
+    )
+}

@@ -1,0 +1,177 @@
+//! The alarms about topic configs that the link has restored, or does not copy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::changes::Action;
+
+use super::config_changes::{ComparedConfigs, Decision, Step};
+use super::retention::deletes_more;
+use super::settings::{Configs, value};
+
+/// An operator changes all topics alike. Further configs are reported when these have been fixed.
+const REPORTED_MAX: usize = 10;
+
+/// By topic and config.
+#[derive(Default)]
+pub(super) struct ConfigAlarms(Mutex<BTreeMap<String, BTreeMap<String, Finding>>>);
+
+struct Finding {
+    alarm: Alarm,
+    /// Whether the target deletes or rejects records that the source keeps.
+    endangers_records: bool,
+    /// `None` if the config still differs.
+    restored: Option<Restored>,
+}
+
+/// The link restores a config within seconds, so its alarm must last until a topic operator's next
+/// reconciliation.
+struct Restored {
+    /// The value that the target had. It is harmless once the source has it too.
+    replaced: Option<String>,
+    /// On the monotonic clock.
+    alarm_until: Duration,
+}
+
+impl ConfigAlarms {
+    /// Raises the alarms of a comparison's decisions, and ends those whose cause is gone.
+    pub fn update(&self, compared: &ComparedConfigs<'_>, decisions: &[Decision], now: Duration) {
+        let mut topics = self.0.lock();
+        let findings = topics.entry(compared.topic.to_owned()).or_default();
+        findings.retain(|key, finding| match &finding.restored {
+            Some(restored) => {
+                now < restored.alarm_until && restored.replaced.as_deref() != value(compared.source, key)
+            }
+            // The alarm about a rejected copy lasts while the link repeats that copy.
+            None => {
+                decisions.iter().any(|decision| {
+                    decision.key == *key && matches!(decision.step, Step::Reconcile(Action::Copy { .. }))
+                }) && finding.alarm.kind == AlarmKind::ChangeNotFollowed
+            }
+        });
+        for decision in decisions {
+            if let Some(finding) = finding(compared, decision, now) {
+                findings.insert(decision.key.clone(), finding);
+            }
+        }
+    }
+
+    /// Raises the alarm about a change that cannot be copied to the side `to`.
+    pub fn reject(&self, topic: &str, decision: &Decision, to: Side, reason: &str) {
+        let Decision { key, values, .. } = decision;
+        let from = to.other();
+        let cause =
+            format!("{key} of {topic} was changed on the {from}, and is not copied to the {to}: {reason}");
+        let fix =
+            format!("{} on the {to}, or undo the change on the {from}", instruction(key, values.on(from)));
+        let alarm = Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).of_topic(topic).named(key);
+        let finding = Finding { alarm, endangers_records: false, restored: None };
+        self.0.lock().entry(topic.to_owned()).or_default().insert(key.clone(), finding);
+    }
+
+    /// Ends the alarm about a config that has been copied after all.
+    pub fn end(&self, topic: &str, key: &str) {
+        if let Some(findings) = self.0.lock().get_mut(topic) {
+            findings.retain(|other, finding| other != key || finding.restored.is_some());
+        }
+    }
+
+    pub fn retain_topics(&self, is_linked: impl Fn(&String) -> bool) {
+        self.0.lock().retain(|topic, findings| !findings.is_empty() && is_linked(topic));
+    }
+
+    pub fn all(&self, now: Duration) -> Vec<Alarm> {
+        self.active(now, |_| true)
+    }
+
+    pub fn endangering_records(&self, now: Duration) -> Vec<Alarm> {
+        self.active(now, |finding| finding.endangers_records)
+    }
+
+    fn active(&self, now: Duration, is_wanted: impl Fn(&Finding) -> bool) -> Vec<Alarm> {
+        let topics = self.0.lock();
+        let mut findings: Vec<&Finding> = topics.values().flat_map(BTreeMap::values).collect();
+        findings.retain(|finding| {
+            is_wanted(finding) && finding.restored.as_ref().is_none_or(|restored| now < restored.alarm_until)
+        });
+        findings.sort_by_key(|finding| !finding.endangers_records);
+        findings.into_iter().take(REPORTED_MAX).map(|finding| finding.alarm.clone()).collect()
+    }
+}
+
+fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -> Option<Finding> {
+    let Step::Reconcile(action) = decision.step else { return None };
+    let ComparedConfigs { topic, source, target, .. } = *compared;
+    let Decision { key, values, .. } = decision;
+    let (on_source, on_target) = (shown(source, key), shown(target, key));
+    let (like_source, like_target) = (instruction(key, &values.source), instruction(key, &values.target));
+    let if_intended = format!("if the change is intended, set {key}={on_target} on both clusters");
+    let mut endangers_records = false;
+    let mut restored = None;
+    let (kind, cause, fix) = match action {
+        Action::Nothing | Action::Keep | Action::Copy { .. } => return None,
+        Action::Restore(kind) => {
+            endangers_records = compared.endangers_records(key);
+            let replaced = value(target, key).map(str::to_owned);
+            restored = Some(Restored { replaced, alarm_until: now + Duration::from_millis(kind.lasts_ms()) });
+            let recently = format!("{topic} on the target in the last {} minutes", kind.lasts_ms() / 60_000);
+            let mut cause = if compared.is_overridden(key) {
+                format!("{key}={on_target} was set for {recently}, and the link has undone that")
+            } else {
+                format!("{key}={on_source} was removed from {recently}, and the link has undone that")
+            };
+            if endangers_records {
+                cause.push_str(&format!("; {on_target} can delete or reject records that the source keeps"));
+            }
+            let fix = format!(
+                "{like_source} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give \
+                 MirrorMaker 2 sync.topic.configs.enabled=false; {if_intended}"
+            );
+            (kind, cause, fix)
+        }
+        Action::Alarm { kind, changed: Side::Target } | Action::Conflict(kind)
+            if deletes_more(key, source, target) =>
+        {
+            endangers_records = true;
+            let cause = format!(
+                "with {key}={on_target}, the target deletes records of {topic} that the source keeps"
+            );
+            (kind, cause, format!("{like_source} on the target; {if_intended}"))
+        }
+        Action::Alarm { kind, changed } => {
+            let cause = format!(
+                "{key} of {topic} was changed on the {changed} only: it is {on_source} on the source, and {on_target} on \
+                 the target"
+            );
+            let fix = format!(
+                "if the change is meant for both clusters, {} on the {}; otherwise undo it",
+                instruction(key, values.on(changed)),
+                changed.other()
+            );
+            (kind, cause, fix)
+        }
+        Action::Conflict(kind) => {
+            let cause = format!(
+                "{key} of {topic} is {on_source} on the source, and {on_target} on the target; the link cannot tell \
+                 which value is intended"
+            );
+            (kind, cause, format!("{like_source} on the target, or {like_target} on the source"))
+        }
+    };
+    let alarm = Alarm::new(kind, cause, fix).of_topic(topic).named(key);
+    Some(Finding { alarm, endangers_records, restored })
+}
+
+fn shown<'a>(configs: &'a Configs, key: &str) -> &'a str {
+    value(configs, key).unwrap_or("unset")
+}
+
+fn instruction(key: &str, value: &Option<String>) -> String {
+    match value {
+        Some(value) => format!("set {key}={value}"),
+        None => format!("remove {key}"),
+    }
+}
