@@ -3,7 +3,9 @@
 //! `link` journals a tenure, so a restarted service and a standby have the same one. The service claims it on
 //! the bundled broker before the family starts, and renews the claim with each topic check. Only a `link`
 //! begins a later tenure, and only after the owner has released the family or fallen silent. A Kafka cluster
-//! records no claims: there, `link` rejects topics that have records.
+//! records no claims on families. There, a link claims its [`topics`].
+
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -203,6 +205,7 @@ impl Claims {
     }
 
     async fn release_tenure(&self, linked: &Linked, target: &Cluster) {
+        Box::pin(self.release_topics(target)).await;
         let family = linked.plan.family.as_str();
         let claim = FamilyClaim { is_released: true, ..self.claim_of(linked, target) };
         if !matches!(timeout(RESPONSE_MAX, exchange(target, vec![claim], Some(family))).await, Ok(Ok(_))) {
@@ -234,6 +237,7 @@ impl Claims {
     /// Renews the claims on each target in one request, also those of the families that cannot start.
     pub(crate) fn keep_claims(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {
+            self.keep_topic_claims(cluster);
             let (claims, cluster) = (self.clone(), cluster.clone());
             self.tasks.spawn(async move {
                 let renewing = async {
@@ -254,14 +258,15 @@ impl Claims {
         }
     }
 
-    async fn renew_claims(self: &Arc<Self>, cluster: &str) -> Result<(), LinkerError> {
+    /// The active plans whose target is `cluster`, with a connection to it. `None` if there is no such plan.
+    async fn linked_to(&self, cluster: &str) -> Result<Option<(Cluster, Vec<Linked>)>, LinkerError> {
         let mut plans: Vec<Linked> = self.journal.with(|recorded| {
             let linked =
                 recorded.families.values().filter(|it| !it.is_over() && it.linked.plan.target == cluster);
             linked.map(|record| record.linked.clone()).collect()
         });
         if plans.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let connected =
             plans.iter().find_map(|it| Some(self.families.get(&it.plan.family).ok()?.link.target.clone()));
@@ -270,6 +275,11 @@ impl Claims {
             None => Cluster::connect(&self.config, cluster, Side::Target, &self.env).await?,
         };
         plans.retain(|linked| linked.target_cluster_id == target.id);
+        Ok(Some((target, plans)))
+    }
+
+    async fn renew_claims(self: &Arc<Self>, cluster: &str) -> Result<(), LinkerError> {
+        let Some((target, plans)) = self.linked_to(cluster).await? else { return Ok(()) };
         let claims: Vec<FamilyClaim> = plans.iter().map(|linked| self.claim_of(linked, &target)).collect();
         let mut by_family: BTreeMap<String, Vec<FamilyOwner>> = BTreeMap::new();
         for owner in exchange(&target, claims.clone(), None).await? {

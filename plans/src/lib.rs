@@ -51,6 +51,7 @@ pub mod start;
 pub mod starvation;
 pub mod steps;
 pub mod table;
+pub mod topic_claims;
 pub mod topics;
 pub mod transition;
 pub mod waves;

@@ -62,8 +62,8 @@ pub struct SourceConfig {
     /// has them.
     #[serde(default)]
     pub bootstrap: String,
-    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at
-    /// the start.
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. Rotated credentials
+    /// take effect without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
     /// The broker's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not

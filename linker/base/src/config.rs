@@ -5,6 +5,7 @@
 
 mod catalog;
 mod discovery;
+pub mod known_logins;
 mod passwords;
 pub mod readiness;
 mod rest;
@@ -26,6 +27,7 @@ use towpath_wire::client::{
 use crate::error::LinkerError;
 pub use catalog::CatalogConfig;
 pub use discovery::DiscoveryConfig;
+use known_logins::KnownLogins;
 pub use passwords::Passwords;
 use readiness::{FailureConfig, ProbeConfig};
 pub use rest::RestConfig;
@@ -103,8 +105,8 @@ pub struct ClusterConfig {
     /// follows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_bootstrap: Option<String>,
-    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. It is read once, at
-    /// the start.
+    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. Rotated credentials
+    /// take effect without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub properties: Option<PathBuf>,
     /// The service's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not
@@ -138,6 +140,9 @@ pub struct ClusterConfig {
     /// The settings in `properties` that have no effect.
     #[serde(skip)]
     pub warnings: Vec<towpath_env::Problem>,
+    /// What the service has observed of the passwords in `users`.
+    #[serde(skip)]
+    pub logins: KnownLogins,
     /// Set while a linked family uses this cluster. All of the cluster's clients share it.
     #[serde(skip)]
     pub pin: ClusterPin,

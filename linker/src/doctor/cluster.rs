@@ -70,7 +70,7 @@ pub(super) async fn check(service: &ServiceConfig, name: &str, env: &Env) -> (Ve
 }
 
 /// The login of this process may succeed although that of a running service is rejected, because the service
-/// has read its properties files and its environment only at its start.
+/// keeps the environment and the configuration of its start.
 pub(super) fn check_running_service(service: &ServiceConfig, env: &Env) -> Vec<Check> {
     let mut checks = Vec::new();
     for rejected in RejectedLogins::new(&service.data).read(env.now_ms()) {

@@ -16,6 +16,7 @@ use towpath_api::{AccessSeen, ExtraAcl};
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::{Listing, add_acls, list_acls, refused, remove_acls};
+use towpath_linker_base::config::known_logins::KnownLogins;
 use towpath_linker_base::config::{Passwords, ServiceConfig};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::Ledger;
@@ -35,6 +36,7 @@ use towpath_wire::scram::Hash;
 use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Situation, produced_topics};
 use super::admission::{Accounts, Admission};
 use super::agreements::{AgreedAccess, Stored};
+use super::logins::{self, Logins};
 use super::quotas::{self, Quotas};
 use super::removals::Removal;
 
@@ -48,6 +50,8 @@ pub struct Compared {
     pub missing: Vec<Acl>,
     /// The users in those ACLs that can be created.
     pub new_users: Vec<NewPassword>,
+    /// The configured passwords of existing users that have changed.
+    pub changed_passwords: Vec<NewPassword>,
     /// The quotas of these users that the target lacks.
     pub quotas: Quotas,
     /// The remaining differences.
@@ -79,13 +83,20 @@ pub struct Sides {
     pub target: Cluster,
     /// Passwords of the target's users.
     pub passwords: Passwords,
+    pub logins: KnownLogins,
 }
 
 impl Sides {
     /// Both clusters, to compare who may use a family's topics and groups.
     pub fn new(config: &ServiceConfig, source: &Cluster, target: &Cluster) -> Sides {
         let passwords = config.clusters.get(&target.name).map(|cluster| cluster.users.clone());
-        Sides { source: source.clone(), target: target.clone(), passwords: passwords.unwrap_or_default() }
+        let logins = config.clusters.get(&target.name).map(|cluster| cluster.logins.clone());
+        Sides {
+            source: source.clone(),
+            target: target.clone(),
+            passwords: passwords.unwrap_or_default(),
+            logins: logins.unwrap_or_default(),
+        }
     }
 
     /// Compares the ACLs of these topics, and of those groups that are still on the source. Changes nothing.
@@ -134,6 +145,7 @@ impl Sides {
             Ok(quotas) => (quotas, None),
             Err(error) => (Quotas::default(), Some(Quotas::not_copied(&error))),
         };
+        let logins = Logins::check(self, &named, source_users.as_ref(), target_users.as_ref()).boxed().await;
         let mut lacking: BTreeSet<String> = match &target_users {
             Some(known) => {
                 named.iter().filter(|user| !can_log_in(user, &source_users, known)).cloned().collect()
@@ -172,8 +184,9 @@ impl Sides {
         for new in &new_users {
             target.users.get_or_insert_default().entry(new.user.clone()).or_default().push(new.mechanism);
         }
-        let admission = Admission::of(&source, &target, &usage).boxed().await;
-        Ok(Compared { missing, new_users, quotas, seen, admission, listed, named_users: named })
+        let mut admission = Admission::of(&source, &target, &usage).boxed().await;
+        logins.add_to(&mut admission, self);
+        Ok(Compared { missing, new_users, changed_passwords: logins.changed, quotas, seen, admission, listed, named_users: named })
     }
 
     /// Checks whether the principals that may consume on a group's current side could authenticate, fetch and
@@ -240,6 +253,8 @@ impl Sides {
     /// The target rejects a request. Some ACLs or users may have been added.
     pub async fn copy(&self, compared: &Compared) -> Result<(), LinkerError> {
         add_acls(&self.target, Side::Target, &compared.missing).await?;
+        self.create_users(&compared.changed_passwords).await?;
+        logins::note_applied(&self.logins, &compared.changed_passwords);
         self.create_users(&compared.new_users).await
     }
 
@@ -442,6 +457,9 @@ impl Access {
         let copied = self.sides.copy(&compared).await;
         *self.admission.lock() = copied.is_ok().then(|| compared.admission.clone());
         copied?;
+        if let Some(sentence) = logins::changes_in_words(&compared.changed_passwords) {
+            self.unwritten.lock().push(Body::Noted { sentence });
+        }
         if !changes.removed_acls.is_empty() {
             remove_acls(&self.sides.target, Side::Target, &changes.removed_acls).await?;
             let removed = Vec::from_iter(changes.removed_acls.iter().map(ToString::to_string));

@@ -43,6 +43,7 @@ use super::mutations::Mutations;
 use super::rejections::Rejections;
 use super::rights::lacking;
 use super::settings;
+use super::topic_claims::TopicClaims;
 
 /// Config of a mirror topic: the link that may write it.
 pub const MIRROR_LINK: &str = "towpath.mirror.link";
@@ -94,6 +95,8 @@ pub struct Follow {
     pub(crate) comparing: tokio::sync::Mutex<()>,
     pub(super) gone_since: GoneSince,
     pub(super) creator: Arc<TopicCreator>,
+    /// `None` if the target's topics name their link.
+    pub(super) claims: Option<TopicClaims>,
     pub(super) source_mutations: Mutations,
     pub(super) rejected_changes: Rejections<TopicChange>,
     pub(super) agreed: Stored<AgreedTopics>,
@@ -129,6 +132,7 @@ impl Follow {
             comparing: tokio::sync::Mutex::default(),
             gone_since: GoneSince::default(),
             creator: Arc::default(),
+            claims: None,
             source_mutations: Mutations::default(),
             rejected_changes: Rejections::default(),
             agreed: Stored::default(),
@@ -145,6 +149,12 @@ impl Follow {
     /// Keeps the configs that the clusters agree on in the store, instead of only in memory.
     pub(crate) fn with_agreed(self, agreed: Stored<AgreedTopics>) -> Follow {
         Follow { agreed, ..self }
+    }
+
+    /// Claims each topic of a Kafka target before it is mirrored.
+    pub fn with_claims(self, claims: TopicClaims) -> Follow {
+        let claims = (!self.mirror.features.has_mirror_topics).then_some(claims);
+        Follow { claims, ..self }
     }
 
     /// Shares the listings of the source with its other families.
@@ -259,6 +269,7 @@ impl Follow {
         let mut problems: Vec<TopicProblem> = self.check_missing(&source).into_iter().collect();
         let mut found = BTreeSet::new();
         let mut target = self.target_topics(&selected).await?;
+        problems.extend(self.skip_topics_of_others(&mut selected, &target).await?);
         let mut adopted = BTreeSet::new();
         for (name, foreign) in self.foreign(&selected, &target).await? {
             let (Some(topic), Some(existing)) = (source.topics.get(&name), target.topics.remove(&name))
@@ -495,7 +506,7 @@ impl Follow {
                 "topic {name} already exists and is {owner}, not a mirror topic of link {}",
                 mirror.link
             ),
-            fix: "delete or rename the target topic, or remove it from the plan".into(),
+            fix: "remove it from the plan, or delete the target topic if nothing else uses it".into(),
         };
         if !mirror.features.has_mirror_topics {
             for (name, topic) in selected {
@@ -613,6 +624,7 @@ impl Follow {
     pub(super) async fn place(&self, selected: &Selected<'_>) -> Result<ClusterMetadata, LinkerError> {
         let mirror = &self.mirror;
         let target = self.target_topics(selected).await?;
+        Box::pin(self.claim_topics(selected, &target)).await?;
         let new: Vec<TopicPartition> = selected
             .iter()
             // A broker may still list the larger topic that the link has just replaced.
@@ -650,6 +662,7 @@ impl Follow {
                     (None, None) => continue,
                 };
                 self.check_map(&replicator, target_id);
+                self.check_claim(&replicator);
                 mirror.place(Placed {
                     replicator,
                     source_broker,

@@ -47,6 +47,7 @@ impl Follow {
         let missing = names.iter().filter(|name| !selected.contains_key(name));
         let mut problems: Vec<TopicProblem> = missing.map(|name| gone(&self.mirror.link, name)).collect();
         let target = self.target_topics(&selected).await?;
+        problems.extend(self.skip_topics_of_others(&mut selected, &target).await?);
         for (name, foreign) in self.foreign(&selected, &target).await? {
             selected.remove(&name);
             problems.push(TopicProblem::new(&name, foreign));

@@ -19,6 +19,7 @@ pub mod follow_maps;
 mod follow_partitions;
 pub mod halt;
 mod halted_partitions;
+mod logins;
 pub mod lost_store;
 pub mod mirror_maker;
 mod mutations;
@@ -33,6 +34,7 @@ pub mod rights;
 mod settings;
 pub(crate) mod start;
 pub mod strimzi;
+pub mod topic_claims;
 
 use std::sync::Arc;
 
@@ -52,6 +54,7 @@ use towpath_plans::{Plan, PlanHash};
 use crate::schemas::FamilySchemas;
 use follow::Follow;
 use other_topics::OtherTopics;
+pub(crate) use settings::are_set_by_link;
 
 /// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that
 /// job's type: `Diff`, `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.

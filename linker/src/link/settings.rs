@@ -112,7 +112,7 @@ fn wanted(source: &Configs) -> BTreeMap<String, String> {
 
 /// Whether the topic itself has each config that a link copies from every version of Kafka. Clients set few
 /// of them, or none.
-pub(super) fn are_set_by_link(target: &Configs) -> bool {
+pub(crate) fn are_set_by_link(target: &Configs) -> bool {
     let mut always = COPIED.iter().filter(|name| ![BEFORE, AFTER, "max.compaction.lag.ms"].contains(*name));
     always.all(|name| target.get(*name).is_some_and(|config| config.source == ConfigSource::Resource))
 }

@@ -8,6 +8,7 @@ mod readiness;
 mod redeploy;
 mod rest;
 pub(crate) mod start;
+mod topic_owners;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -293,6 +294,9 @@ impl PlanChecker {
         warnings.extend(travelling);
         warnings.extend(adoptions);
         warnings.extend(takeover);
+        if !features.has_mirror_topics {
+            warnings.extend(topic_owners::denied_claims(&target).boxed().await);
+        }
         if let Some(lost) = LostCutover::find(plan, &written_back, &source, &target).boxed().await? {
             warnings.push(lost.warning());
         }
@@ -531,11 +535,16 @@ impl PlanChecker {
                              other linking service runs it"
                         ),
                     )),
-                    (link, cluster) => problems
-                        .push(taken(&name, &format!("a mirror topic of link {link} from cluster {cluster}"))),
+                    (link, cluster) => problems.push(file.problem_at(
+                        &format!("topics[{name}]"),
+                        format!("topic {name} already exists on the target: it is a mirror topic of link {link} from cluster {cluster}"),
+                        format!("remove {name} from the plan, or mirror it to another target"),
+                    )),
                 }
             }
         } else {
+            let existing = names.iter().map(|name| name.to_string()).collect();
+            all(topic_owners::foreign_topics(file, &self.journal, listed, existing).boxed().await?)?;
             let maps = Maps::read(self.store.clone(), &file.plan.family, &self.env).await?;
             ordinary.extend(names.iter().map(|name| name.to_string()));
             ordinary.retain(|name| {

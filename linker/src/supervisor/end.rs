@@ -63,6 +63,7 @@ impl Supervisor {
         }
         let ledger = self.evidence.ledger_of(&record.linked).await?;
         self.close_link(&record.link, &ledger, ended, None).await?;
+        Box::pin(self.claims.release_topics(&target)).await;
         Ok(true)
     }
 

@@ -1,4 +1,4 @@
-claim: After the service's password on the source is rotated, the alarm names the moved group, doctor fails although the file is current, and the printed fix ends the alarm.
+claim: After the service's password on the source is rotated, the alarm names the moved group, and the new password in the properties file ends it without a restart.
 tier: full
 timeout_s: 300
 nodes:
@@ -32,18 +32,16 @@ steps:
   - towpath: { run: "cutover views --group ranker" }
   - consume: { on: target, topics: [views], as: new, group: ranker }
   - tool: { on: legacy, tool: configs, version: "3.9.1", arguments: "--alter --entity-type users --entity-name towpath --add-config SCRAM-SHA-256=[password=after-rotation]" }
-  # The running service has read this file at its start.
-  - shell: { run: "sed -i s/before-rotation/after-rotation/ client.properties" }
   - towpath:
       run: "status views --json"
       within_s: 30
       json:
         outages: [{ cluster: legacy, is_login_rejected: true, families: [{ stopped: [], dependent: [ranker] }] }]
-        alarm_details: { $contains: { kind: login_rejected, fix: { text: { $contains: restart the linking service } } } }
+        alarm_details: { $contains: { kind: login_rejected, fix: { text: { $contains: reads that file for each new connection } } } }
   - metric: { of: service, name: towpath_linker_alarms, label: 'kind="login_rejected"', at_least: 1 }
   - towpath: { run: "doctor --config ${service.dir}/service.yaml", exit: 1, says: ["fix (cluster legacy, service login)"] }
-  - stop: service
-  - start: service
+  - shell: { run: "sed -i s/before-rotation/after-rotation/ client.properties" }
   - produce: { on: legacy, topic: views, as: later, records: { seed: 2, count: 100, bytes_max: 200, now: true } }
   - expect_delivered: { consumers: [old, new], loads: [first, later] }
   - towpath: { run: "status views --json", within_s: 30, json: { outages: [], alarms: [] } }
+  - towpath: { run: "diff views" }

@@ -100,6 +100,7 @@ async fn consumers_of_the_source_can_log_in_read_and_commit_at_the_target_and_no
         source: cluster("legacy", &legacy).await,
         target: cluster("towpath", &target).await,
         passwords: Passwords::Each(passwords),
+        logins: Default::default(),
     };
     let created =
         set_scram_passwords(&sides.source.client, &[password("ann"), password("bob")]).await.unwrap();

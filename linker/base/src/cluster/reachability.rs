@@ -213,7 +213,7 @@ fn is_rejected_login(error: &ClientError) -> bool {
     matches!(error, ClientError::Authentication { .. })
 }
 
-/// Only a password file is read again while the service runs. `advice` is the client's own fix.
+/// Files are read again while the service runs, but its environment is not. `advice` is the client's own fix.
 fn login_fix(password: Option<&Secret>, advice: &str) -> String {
     match password {
         Some(Secret::File(path)) => format!(
@@ -225,7 +225,7 @@ fn login_fix(password: Option<&Secret>, advice: &str) -> String {
             "restart the linking service with the current password in {name}; if the password is correct, {advice}"
         ),
         Some(Secret::Literal(_)) => {
-            format!("{advice}; then restart the linking service, which reads that file only at its start")
+            format!("{advice}; the service reads that file for each new connection")
         }
         None => format!("{advice}; if you change the service's configuration or environment, restart it"),
     }
@@ -337,10 +337,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_password_file_is_corrected_without_a_restart() {
+    fn only_a_password_in_the_environment_needs_a_restart() {
         let restarts = |password: Secret| login_fix(Some(&password), "check the user").contains("restart");
-        assert!(!restarts(Secret::File("password".into())));
-        assert!(restarts(Secret::Env("PASSWORD".into())) && restarts(Secret::Literal("pencil".into())));
+        assert!(!restarts(Secret::File("password".into())) && !restarts(Secret::Literal("pencil".into())));
+        assert!(restarts(Secret::Env("PASSWORD".into())));
     }
 
     fn answered(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {

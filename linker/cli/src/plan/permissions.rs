@@ -23,6 +23,7 @@ use towpath_plans::gates::{
 };
 use towpath_plans::model::{Offsets, Security};
 use towpath_plans::offsets::{INEXACT_PADDING, exact_padding_right};
+use towpath_plans::topic_claims::claim_rights;
 use towpath_plans::{Plan, Side};
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
@@ -326,6 +327,7 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
     let mut grants = Vec::new();
     let optional =
         readers.into_iter().chain(readiness_rights()).chain(seat_rights(plan, arguments.kafka_target));
+    let optional = optional.chain(claim_rights(arguments.kafka_target));
     for right in rights(plan, arguments.kafka_target).into_iter().chain(optional) {
         // Alter on the cluster lets its holder grant itself everything, so it is printed only on request.
         if (right.condition != Condition::DenyDirect || arguments.deny_direct)

@@ -14,14 +14,19 @@ pub const HAS_OAUTH_EXTENSIONS: bool = cfg!(feature = "oauth-extensions");
 /// The secrets that librdkafka reads only once. `None` if a secret is absent or unreadable.
 #[derive(PartialEq, Eq)]
 pub(super) struct Secrets {
+    username: Option<String>,
     sasl: Option<String>,
     tls: Option<Vec<Option<Vec<u8>>>>,
 }
 
 impl Secrets {
     pub(super) fn read(config: &ClientConfig) -> Secrets {
-        let sasl = config.security.sasl.as_ref().and_then(lasting_secret);
-        Secrets { sasl, tls: config.security.tls.as_ref().map(Tls::contents) }
+        let security = config.security.current();
+        Secrets {
+            username: security.sasl.as_ref().map(|sasl| sasl.username.clone()),
+            sasl: security.sasl.as_ref().and_then(lasting_secret),
+            tls: security.tls.as_ref().map(Tls::contents),
+        }
     }
 }
 
@@ -34,7 +39,7 @@ fn lasting_secret(sasl: &Sasl) -> Option<String> {
             token.expires_at_ms.is_none().then_some(token.text)
         }
         Credentials::Oauth(client) if !sasl.extensions.is_empty() => client.client_secret.reveal().ok(),
-        _ => sasl.password()?.reveal().ok(),
+        _ => sasl.reveal_password().ok()?,
     }
 }
 
@@ -53,7 +58,7 @@ pub(super) fn access_token(sasl: &Sasl, address: &str) -> Result<AccessToken, St
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         runtime
-            .block_on(async { sasl.access_token(address, &Env::real()).await })
+            .block_on(async { sasl.current().access_token(address, &Env::real()).await })
             .map_err(|error| error.to_string())
     };
     std::thread::scope(|scope| scope.spawn(request).join())
@@ -61,7 +66,7 @@ pub(super) fn access_token(sasl: &Sasl, address: &str) -> Result<AccessToken, St
 }
 
 pub(super) fn configure(settings: &mut Settings, config: &ClientConfig) -> Result<(), ClientError> {
-    let security = &config.security;
+    let security = config.security.current();
     settings.set("security.protocol", security.protocol.to_string());
     if let Some(sasl) = &security.sasl {
         configure_sasl(settings, sasl)?;
@@ -74,8 +79,8 @@ pub(super) fn configure(settings: &mut Settings, config: &ClientConfig) -> Resul
 
 fn configure_sasl(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientError> {
     settings.set("sasl.mechanism", sasl.mechanism_name());
-    if let Some(password) = sasl.password() {
-        settings.set("sasl.username", &sasl.username).set("sasl.password", password.reveal()?);
+    if let Some(password) = sasl.reveal_password()? {
+        settings.set("sasl.username", &sasl.username).set("sasl.password", password);
     }
     if !sasl.extensions.is_empty() {
         return configure_extensions(settings, sasl);
@@ -176,7 +181,8 @@ pub(super) fn trust_partial_chains(
     settings: &mut Settings,
     config: &ClientConfig,
 ) -> Result<Option<PipeReader>, ClientError> {
-    let partial = config.security.tls.as_ref().map(Tls::partial_chains).transpose()?.unwrap_or_default();
+    let tls = config.security.tls.as_ref().map(Tls::current);
+    let partial = tls.as_ref().map(Tls::partial_chains).transpose()?.unwrap_or_default();
     if partial.pem.is_empty() {
         return Ok(None);
     }

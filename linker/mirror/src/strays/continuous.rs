@@ -16,6 +16,7 @@ use towpath_wire::client::admin::new_producer;
 use super::{COPIED_AT_ONCE, DirectWriteLog};
 use crate::Mirror;
 use crate::maps::{Author, OffsetMapping};
+use crate::replicator::HaltKind;
 
 /// The interval at which failed and postponed rounds are repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -221,7 +222,9 @@ impl Job {
 
 impl DirectWriteLog<'_> {
     fn needs(&self, job: Job) -> bool {
-        job.is_needed(&self.mapping.lock(), self.side)
+        // Such a halt may mean that the direct writes are the records of another link.
+        let is_halted = self.replicator.halt_kind() == Some(HaltKind::Other);
+        !is_halted && job.is_needed(&self.mapping.lock(), self.side)
     }
 
     async fn round(self, job: Job, permits: &Semaphore) {

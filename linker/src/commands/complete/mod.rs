@@ -134,6 +134,7 @@ impl Completion<'_> {
             .supervisor
             .close_link(&running.record(), &link.ledger, &ended, Some(request.actor.clone()))
             .await;
+        Box::pin(service.claims.release_topics(&link.target)).await;
         let document = completed_outcome(service, family)?;
         Ok(without_evidence("the migration has ended", recorded, CommandResult::done(document)))
     }

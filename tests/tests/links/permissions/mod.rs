@@ -5,6 +5,7 @@ mod applications;
 mod changes;
 pub mod estate;
 mod migration;
+mod passwords;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

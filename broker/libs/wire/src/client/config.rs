@@ -18,6 +18,7 @@ use super::error::ClientError;
 use super::learned::Learned;
 use super::managed::ManagedService;
 use super::pin::ClusterPin;
+use super::rotation::{LastValid, PropertiesFile};
 use super::throttle::{ThrottleLog, ThrottleWatch};
 use super::tls::Handshakes;
 use crate::scram::Hash;
@@ -397,6 +398,10 @@ pub struct Tls {
     pub ignored: Vec<String>,
     #[serde(skip)]
     pub handshakes: Learned<Handshakes>,
+    #[serde(skip)]
+    pub file: Learned<Option<PropertiesFile>>,
+    #[serde(skip)]
+    pub last_valid: Learned<LastValid<Tls, Arc<rustls::ClientConfig>>>,
 }
 
 /// PEM text in a properties file, in the place of the files of [`Tls`].

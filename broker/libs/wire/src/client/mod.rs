@@ -33,6 +33,7 @@ mod pool;
 mod produce;
 mod properties;
 mod retriable;
+mod rotation;
 mod route;
 mod routed;
 mod sasl;

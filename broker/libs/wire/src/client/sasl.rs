@@ -36,8 +36,11 @@ pub(super) async fn authenticate(
     sasl: &Sasl,
     env: &Env,
 ) -> Result<Option<Duration>, ClientError> {
-    let secret = match sasl.password() {
-        Some(password) => password.reveal()?,
+    // Boxed, because this future is part of many others.
+    let current = Box::new(sasl.current());
+    let sasl = &*current;
+    let secret = match sasl.reveal_password()? {
+        Some(password) => password,
         None if sasl.takes_token() => sasl.access_token(connection.address(), env).await?.text,
         None => String::new(),
     };
@@ -83,6 +86,7 @@ impl Exchange<'_> {
             Err(error) if error.is_outcome_unknown() => return Err(self.no_sasl(&error.to_string())),
             Err(error) => return Err(error),
         };
+        *self.sasl.offered.lock() = answer.mechanisms.iter().map(|name| name.as_str().to_owned()).collect();
         match ResponseError::try_from_code(answer.error_code) {
             None => Ok(()),
             Some(ResponseError::IllegalSaslState) => Err(self.no_sasl("it expects no authentication")),

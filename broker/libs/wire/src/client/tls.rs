@@ -59,12 +59,13 @@ pub(super) async fn encrypt(
     protocol: Protocol,
     tls: &Tls,
 ) -> Result<TlsStream<TcpStream>, ClientError> {
-    let config = tls_config(tls)?;
+    let read = tls_config(&tls.current()).map(Arc::new);
+    let config = tls.last_valid.or_last(tls.without_last_valid(), read)?;
     let name = tls.server_name.as_deref().unwrap_or(host);
     let server_name = ServerName::try_from(name.to_owned()).map_err(|_| {
         ClientError::config(format!("`{name}` is not a host name or IP address"), "set `tls.server_name`")
     })?;
-    let connector = TlsConnector::from(Arc::new(config));
+    let connector = TlsConnector::from(config);
     let stream = connector
         .connect(server_name, stream)
         .await

@@ -94,7 +94,10 @@ pub struct StreamsMember {
     pub active_tasks: Vec<Task>,
 }
 
-/// All groups of all brokers, sorted by id.
+/// The groups whose offsets are the claims of links on topics. They have no consumers.
+pub const CLAIM_GROUPS: [&str; 2] = ["__towpath-claims", "__towpath-claims-applicants"];
+
+/// All groups of all brokers except [`CLAIM_GROUPS`], sorted by id.
 ///
 /// # Errors
 /// A broker failed to answer. The list would be incomplete, and groups would seem not to exist.
@@ -112,6 +115,7 @@ pub async fn list_groups(client: &Client) -> Result<Vec<GroupListing>, ClientErr
             groups.insert(listing.group.clone(), listing);
         }
     }
+    groups.retain(|group, _| !CLAIM_GROUPS.contains(&group.as_str()));
     Ok(groups.into_values().collect())
 }
 

@@ -33,8 +33,8 @@ pub use group_offsets::{
     offset_fetch_groups, prepare_stable_fetch, unstable_partitions,
 };
 pub use groups::{
-    GroupDescription, GroupListing, GroupMember, GroupType, StreamsMember, delete_groups, describe_groups,
-    find_coordinator, group_operations, leave_group, list_groups,
+    CLAIM_GROUPS, GroupDescription, GroupListing, GroupMember, GroupType, StreamsMember, delete_groups,
+    describe_groups, find_coordinator, group_operations, leave_group, list_groups,
 };
 pub(super) use logged_commits::LoggedCommits;
 pub use logged_producers::{open_producers, recent_producers};

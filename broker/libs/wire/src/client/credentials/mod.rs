@@ -8,6 +8,7 @@ pub(super) mod redact;
 mod token;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
@@ -22,6 +23,7 @@ use super::config::{Mechanism, Secret};
 use super::error::ClientError;
 use super::learned::Learned;
 use super::pace::ConnectionPace;
+use super::rotation::{LastValid, PropertiesFile};
 
 /// With this extension, Confluent Cloud authorizes the identity pool instead of the token's subject.
 const IDENTITY_POOL: &str = "identityPoolId";
@@ -44,6 +46,10 @@ pub struct Sasl {
     /// The SASL settings of the properties file that Towpath does not support.
     pub(super) ignored: Vec<String>,
     pub(super) pace: ConnectionPace,
+    pub(super) file: Learned<Option<PropertiesFile>>,
+    pub(super) last_password: Learned<LastValid<PathBuf, String>>,
+    /// The mechanisms that a listener has named in the latest handshake.
+    pub(super) offered: Learned<Vec<String>>,
     token: TokenCache,
 }
 
@@ -69,6 +75,9 @@ impl From<Credentials> for Sasl {
             placeholder: Learned::default(),
             ignored: Vec::new(),
             pace: ConnectionPace::default(),
+            file: Learned::default(),
+            last_password: Learned::default(),
+            offered: Learned::default(),
             token: TokenCache::default(),
         }
     }
@@ -107,6 +116,11 @@ impl Sasl {
             | Credentials::ScramSha512(secret) => Some(secret),
             _ => None,
         }
+    }
+
+    /// Whether the listener of the latest login with these credentials also offers `mechanism`.
+    pub fn is_offered(&self, mechanism: &str) -> bool {
+        self.offered.lock().iter().any(|name| name == mechanism)
     }
 
     /// Whether the client authenticates with [`Sasl::access_token`].
@@ -159,7 +173,7 @@ impl Sasl {
         match &self.credentials {
             _ if self.acl_name.is_some() => self.acl_name.clone(),
             _ if self.placeholder.lock().is_some() => None,
-            _ if !self.username.is_empty() => Some(self.username.clone()),
+            _ if !self.username.is_empty() => self.file.username().or_else(|| Some(self.username.clone())),
             _ if self.extensions.contains_key(IDENTITY_POOL) => None,
             Credentials::Token(secret) => AccessToken::read(secret).ok()?.subject,
             Credentials::Oauth(_) => self.token.subject(),

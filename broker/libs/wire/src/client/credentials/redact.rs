@@ -9,7 +9,7 @@ pub struct Redactor {
 
 impl Redactor {
     pub fn new(sasl: Option<&Sasl>) -> Redactor {
-        let client_secret = match sasl.map(|sasl| &sasl.credentials) {
+        let client_secret = match sasl.map(|sasl| sasl.current().credentials) {
             Some(Credentials::Oauth(client)) => client.client_secret.reveal().ok(),
             _ => None,
         };

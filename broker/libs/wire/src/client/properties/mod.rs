@@ -61,7 +61,7 @@ impl ClientProperties {
     }
 
     /// The bootstrap servers and security of a cluster whose entry in a configuration file may name a
-    /// properties file.
+    /// properties file. Each new connection reads the file's credentials again.
     ///
     /// # Errors
     /// As [`ClientProperties::read`]; also if the entry has both `properties` and `security`, or no servers
@@ -73,7 +73,11 @@ impl ClientProperties {
     ) -> Result<(String, ClientProperties), ClientError> {
         let file = match path {
             None => ClientProperties { security: security.clone(), ..ClientProperties::default() },
-            Some(path) if *security == Security::default() => ClientProperties::read(path)?,
+            Some(path) if *security == Security::default() => {
+                let mut file = ClientProperties::read(path)?;
+                file.security.follow_file(path);
+                file
+            }
             Some(_) => {
                 return Err(ClientError::config(
                     "both `properties` and `security` are set",

@@ -16,7 +16,7 @@ use towpath_env::Env;
 
 use super::mock::{Call, Mock, Reply, answer};
 use crate::client::{
-    Client, ClientConfig, ClientError, Mechanism, Protocol, Sasl, Secret, Security, Tls, To,
+    Client, ClientConfig, ClientError, ClientProperties, Mechanism, Protocol, Sasl, Secret, Security, Tls, To,
 };
 
 /// A certificate authority with a folder for its PEM files.
@@ -209,6 +209,59 @@ async fn plain_sends_the_password_and_a_wrong_one_is_refused_without_showing_it(
         text.contains("alice") && text.contains("Invalid username") && !text.contains("hunter2"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn a_properties_file_is_read_again_and_a_half_written_one_keeps_the_last_login() {
+    let mock = Mock::start(authenticating(b"\0bob\0right")).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let write = |login: &str| {
+        let text = format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{login}");
+        std::fs::write(file.path(), text).unwrap();
+    };
+    write("sasl.username=alice\nsasl.password=outdated\n");
+    let (_, properties) = ClientProperties::resolve(Some(file.path()), "a:1", &Security::default()).unwrap();
+    let security = properties.security;
+    connect(&mock, security.clone()).await.unwrap_err();
+
+    write("sasl.username=bob\nsasl.password=right\n");
+    connect(&mock, security.clone()).await.unwrap();
+    assert_eq!(security.sasl.as_ref().unwrap().principal().as_deref(), Some("User:bob"));
+    for half_written in ["", "security.protocol=SASL_PLAINTEXT\n"] {
+        std::fs::write(file.path(), half_written).unwrap();
+        connect(&mock, security.clone()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_emptied_password_file_keeps_the_last_password() {
+    let mock = Mock::start(authenticating(b"\0alice\0right")).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let sasl = Sasl::new(Mechanism::Plain, "alice", Secret::File(file.path().to_owned()));
+    let security = Security { protocol: Protocol::SaslPlaintext, sasl: Some(sasl), tls: None };
+    for contents in ["right", ""] {
+        std::fs::write(file.path(), contents).unwrap();
+        connect(&mock, security.clone()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_is_replaced_before_its_key_keeps_the_last_pair() {
+    let authority = Authority::new();
+    let mock = Mock::listen(Some(authority.acceptor("localhost", true)), |_: &Call| None).await;
+    let (cert, key) = (authority.path("linker.pem"), authority.path("linker.key"));
+    let security = ssl(Tls { cert: Some(cert.clone()), key: Some(key.clone()), ..authority.trusting() });
+    let (first, first_key) = authority.sign("linker");
+    std::fs::write(&cert, first.pem()).unwrap();
+    std::fs::write(&key, first_key.serialize_pem()).unwrap();
+    connect(&mock, security.clone()).await.unwrap();
+
+    // The listener rejects the new certificate, which shows when the client begins to use it.
+    let (second, second_key) = Authority::new().sign("linker");
+    std::fs::write(&cert, second.pem()).unwrap();
+    connect(&mock, security.clone()).await.unwrap();
+    std::fs::write(&key, second_key.serialize_pem()).unwrap();
+    connect(&mock, security).await.unwrap_err();
 }
 
 #[tokio::test]

@@ -57,6 +57,8 @@ impl Tls {
         let files =
             [&self.ca, &self.cert, &self.key, &self.keystore].map(|path| std::fs::read(path.as_ref()?).ok());
         let secrets = [&self.ca_password, &self.key_password, &self.keystore_password];
+        let inline = [&self.inline.ca, &self.inline.cert, &self.inline.key];
+        let secrets = secrets.into_iter().chain(inline);
         files
             .into_iter()
             .chain(secrets.map(|secret| Some(secret.as_ref()?.reveal().ok()?.into_bytes())))

@@ -1,0 +1,382 @@
+//! Claims a link's topics on a Kafka target before it writes to them. [`towpath_plans::topic_claims`] has the
+//! protocol. The bundled broker needs no claims, because a mirror topic's configs name its link.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::replicator::Replicator;
+use towpath_plans::gates::shell_word;
+use towpath_plans::topic_claims::{
+    APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, concluded, next_step,
+};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit, offset_fetch, offset_fetch_all};
+use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition};
+
+use super::follow::{Follow, Selected, TopicProblem};
+
+/// Past the end of any log, so that monitoring reports no lag.
+const OFFSET: i64 = i64::MAX;
+/// A coordinator writes one request's commits as one batch, which `max.message.bytes` limits.
+const CLAIMS_PER_COMMIT: usize = 500;
+/// An application, its conclusion, and the claim that the other applicant may leave to this one.
+const ROUNDS_MAX: usize = 4;
+/// How long the coordinator may take to learn of a new topic.
+const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+const COMMIT_AGAIN: Duration = Duration::from_millis(100);
+/// A cluster logs each denial, so a rejected request is repeated only after this time.
+pub(crate) const REJECTION_LASTS: Duration = Duration::from_secs(600);
+
+/// Claims by topic.
+pub(crate) type ClaimsByTopic = BTreeMap<String, Claim>;
+
+/// Reads the claims on `topics`, or on all topics.
+pub(crate) async fn read_claims(
+    target: &Client,
+    group: &str,
+    topics: Option<Vec<String>>,
+) -> Result<ClaimsByTopic, ClientError> {
+    let offsets = match topics {
+        Some(topics) if topics.is_empty() => BTreeMap::new(),
+        Some(topics) => {
+            let ids = Vec::from_iter(topics.into_iter().map(|topic| TopicPartition::new(topic, 0)));
+            offset_fetch(target, group, &ids, false).await?
+        }
+        None => offset_fetch_all(target, group, false).await?,
+    };
+    let mut claims = ClaimsByTopic::new();
+    for (id, committed) in offsets {
+        if let Ok(claim) = serde_json::from_str(&committed.metadata.unwrap_or_default()) {
+            claims.insert(id.topic, claim);
+        }
+    }
+    Ok(claims)
+}
+
+/// Commits all claims that the target accepts, and returns the first error.
+pub(crate) async fn commit_claims(
+    target: &Client,
+    group: &str,
+    claims: &ClaimsByTopic,
+) -> Result<(), ClientError> {
+    let mut requests: Vec<BTreeMap<TopicPartition, CommittedOffset>> = Vec::new();
+    for (index, (topic, claim)) in claims.iter().enumerate() {
+        if index.is_multiple_of(CLAIMS_PER_COMMIT) {
+            requests.push(BTreeMap::new());
+        }
+        let metadata = serde_json::to_string(claim).ok();
+        if let Some(request) = requests.last_mut() {
+            let offset = CommittedOffset { offset: OFFSET, leader_epoch: -1, metadata };
+            request.insert(TopicPartition::new(topic.as_str(), 0), offset);
+        }
+    }
+    let mut failure = None;
+    for request in requests {
+        let outcomes = Box::pin(offset_commit(target, group, &CommitAs::NonMember, &request)).await?;
+        failure = failure.or(outcomes.into_values().find_map(Result::err));
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+async fn commit_on_new_topics(
+    target: &Client,
+    group: &str,
+    claims: &ClaimsByTopic,
+) -> Result<(), ClientError> {
+    let env = target.env();
+    let until = env.elapsed() + KNOWN_WITHIN;
+    loop {
+        let outcome = commit_claims(target, group, claims).await;
+        let code = outcome.as_ref().err().and_then(ClientError::code);
+        if code != Some(ResponseError::UnknownTopicOrPartition) || env.elapsed() >= until {
+            return outcome;
+        }
+        env.sleep(COMMIT_AGAIN).await;
+    }
+}
+
+/// Whether the target does not let this service use claims, usually for lack of a permission.
+pub(crate) fn rejects_claims(error: &ClientError) -> bool {
+    error.is_unsupported() || error.code().is_some_and(|code| !code.is_retriable())
+}
+
+/// The message and the fix for a topic that another link owns.
+pub(crate) fn owned_by(topic: &str, owner: &Owner) -> (String, String) {
+    (
+        format!("topic {topic} on the target belongs to {owner}"),
+        format!(
+            "remove {topic} from the plan, or mirror it to another target; if that link has ended without \
+             releasing the topic, run `kafka-consumer-groups.sh --delete-offsets --group {CLAIMS_GROUP} --topic \
+             {topic}` on the target"
+        ),
+    )
+}
+
+fn owned_error(topic: &str, owner: &Owner) -> LinkerError {
+    let (problem, fix) = owned_by(topic, owner);
+    LinkerError::Answer { side: Side::Target, problem, fix }
+}
+
+/// A topic of the target that the link wants to write to.
+struct Wanted {
+    id: String,
+    is_mirrored: bool,
+}
+
+/// How an attempt to claim a topic has ended.
+#[derive(Clone)]
+enum Outcome {
+    Owned,
+    /// This other link mirrors to the topic too.
+    Shared(Owner),
+    /// The target has rejected the claim. The time of the next attempt is on the monotonic clock.
+    Unclaimed {
+        retry_at: Duration,
+    },
+}
+
+struct Attempt {
+    topic_id: String,
+    outcome: Outcome,
+}
+
+/// The claims of one link.
+pub struct TopicClaims {
+    own: Owner,
+    attempts: Mutex<BTreeMap<String, Attempt>>,
+}
+
+impl TopicClaims {
+    pub(crate) fn new(own: Owner) -> TopicClaims {
+        TopicClaims { own, attempts: Mutex::default() }
+    }
+
+    fn step(&self, topic: &str, wanted: &Wanted, found: &ClaimsByTopic) -> Step {
+        next_step(&self.own, &wanted.id, wanted.is_mirrored, found.get(topic))
+    }
+
+    fn claim(&self, wanted: &Wanted, state: ClaimState, target: &Client) -> Claim {
+        let committed_ms = target.env().now_ms();
+        Claim { topic_id: wanted.id.clone(), owner: self.own.clone(), state, rival: None, committed_ms }
+    }
+
+    fn record(&self, topic: &str, wanted: &Wanted, outcome: Outcome) {
+        self.attempts.lock().insert(topic.to_owned(), Attempt { topic_id: wanted.id.clone(), outcome });
+    }
+
+    /// Takes the next step for each topic. A topic leaves `open` when its outcome is known, and enters `lost`
+    /// if it belongs to another link.
+    async fn round(
+        &self,
+        target: &Client,
+        open: &mut BTreeMap<String, Wanted>,
+        lost: &mut BTreeMap<String, Owner>,
+    ) -> Result<(), ClientError> {
+        let found = read_claims(target, CLAIMS_GROUP, Some(open.keys().cloned().collect())).await?;
+        let mut applications = ClaimsByTopic::new();
+        let mut pending = ClaimsByTopic::new();
+        let mut commits = ClaimsByTopic::new();
+        for (topic, wanted) in std::mem::take(open) {
+            match self.step(&topic, &wanted, &found) {
+                Step::Keep => {
+                    self.record(&topic, &wanted, Outcome::Owned);
+                    continue;
+                }
+                Step::Yield(owner) => {
+                    lost.insert(topic, owner);
+                    continue;
+                }
+                Step::Collide { other, marked } => {
+                    self.record(&topic, &wanted, Outcome::Shared(other));
+                    commits.extend(marked.map(|claim| (topic, *claim)));
+                    continue;
+                }
+                Step::Apply => {
+                    applications.insert(topic.clone(), self.claim(&wanted, ClaimState::Pending, target))
+                }
+                Step::Confirm => {
+                    pending.insert(topic.clone(), self.claim(&wanted, ClaimState::Pending, target))
+                }
+                Step::Overwrite => {
+                    commits.insert(topic.clone(), self.claim(&wanted, ClaimState::Confirmed, target))
+                }
+            };
+            open.insert(topic, wanted);
+        }
+
+        let applicants =
+            read_claims(target, APPLICANTS_GROUP, Some(pending.keys().cloned().collect())).await?;
+        for (topic, claim) in pending {
+            let claim = concluded(claim, applicants.get(&topic));
+            commits.insert(topic, claim);
+        }
+
+        commit_on_new_topics(target, APPLICANTS_GROUP, &applications).await?;
+        let found = read_claims(target, CLAIMS_GROUP, Some(applications.keys().cloned().collect())).await?;
+        for (topic, claim) in applications {
+            if open.get(&topic).is_some_and(|wanted| self.step(&topic, wanted, &found) == Step::Apply) {
+                commits.insert(topic, claim);
+            }
+        }
+
+        commit_on_new_topics(target, CLAIMS_GROUP, &commits).await?;
+        for (topic, claim) in commits {
+            if claim.state == ClaimState::Confirmed
+                && let Some(wanted) = open.remove(&topic)
+            {
+                self.record(&topic, &wanted, Outcome::Owned);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Follow {
+    /// The selected topics that exist on the target, and that the link has yet to claim.
+    fn unclaimed(
+        &self,
+        claims: &TopicClaims,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> BTreeMap<String, Wanted> {
+        let now = self.mirror.env.elapsed();
+        let mut unclaimed = BTreeMap::new();
+        for (name, topic) in &target.topics {
+            if !selected.contains_key(name) || topic.partitions.is_empty() {
+                continue;
+            }
+            let id = topic.topic_id.to_string();
+            let is_settled = claims.attempts.lock().get(name).is_some_and(|attempt| match attempt.outcome {
+                Outcome::Owned | Outcome::Shared(_) => attempt.topic_id == id,
+                Outcome::Unclaimed { retry_at } => attempt.topic_id == id && now < retry_at,
+            });
+            if !is_settled {
+                let is_mirrored = self.mirror.maps.source_of(name, topic.topic_id).is_some();
+                unclaimed.insert(name.clone(), Wanted { id, is_mirrored });
+            }
+        }
+        unclaimed
+    }
+
+    /// Removes the topics of other links from `selected`, before the link replaces or changes a topic.
+    pub(super) async fn skip_topics_of_others(
+        &self,
+        selected: &mut Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Result<Vec<TopicProblem>, LinkerError> {
+        let Some(claims) = &self.claims else { return Ok(Vec::new()) };
+        let mut unclaimed = self.unclaimed(claims, selected, target);
+        unclaimed.retain(|_, wanted| !wanted.is_mirrored);
+        let topics = Some(unclaimed.keys().cloned().collect());
+        let found = match Box::pin(read_claims(&self.mirror.target, CLAIMS_GROUP, topics)).await {
+            Ok(found) => found,
+            Err(error) if rejects_claims(&error) => return Ok(Vec::new()),
+            Err(error) => return Err(LinkerError::cluster(Side::Target, "read the claims on topics")(error)),
+        };
+        let mut problems = Vec::new();
+        for (topic, wanted) in &unclaimed {
+            if let Step::Yield(owner) = claims.step(topic, wanted, &found) {
+                selected.remove(topic);
+                problems.push(TopicProblem::new(topic, owned_error(topic, &owner)));
+            }
+        }
+        Ok(problems)
+    }
+
+    /// Claims the selected topics that exist on the target.
+    ///
+    /// # Errors
+    /// The target does not respond, or another link was faster. The next comparison skips that link's topics.
+    pub(super) async fn claim_topics(
+        &self,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Result<(), LinkerError> {
+        let Some(claims) = &self.claims else { return Ok(()) };
+        let link = &self.mirror.link;
+        let mut open = self.unclaimed(claims, selected, target);
+        let mut lost = BTreeMap::new();
+        for _ in 0..ROUNDS_MAX {
+            if open.is_empty() {
+                break;
+            }
+            let Err(error) = Box::pin(claims.round(&self.mirror.target, &mut open, &mut lost)).await else {
+                continue;
+            };
+            if rejects_claims(&error) {
+                tracing::info!(%link, %error, "the target rejects the claims on topics; mirroring without them");
+                let retry_at = self.mirror.env.elapsed() + REJECTION_LASTS;
+                for (topic, wanted) in &open {
+                    claims.record(topic, wanted, Outcome::Unclaimed { retry_at });
+                }
+            } else if open.values().all(|wanted| wanted.is_mirrored) {
+                tracing::info!(%link, %error, "cannot claim the topics that are already mirrored; retrying");
+            } else {
+                return Err(LinkerError::cluster(Side::Target, "claim topics")(error));
+            }
+            open.clear();
+        }
+        if let Some((topic, owner)) = lost.first_key_value() {
+            return Err(owned_error(topic, owner));
+        }
+        match open.keys().next() {
+            Some(topic) => Err(LinkerError::Answer {
+                side: Side::Target,
+                problem: format!("another link is claiming topic {topic} at the same time"),
+                fix: "remove the topic from one of the two plans".into(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Halts a partition to which another link mirrors too. Each link would take the other's records for
+    /// direct writes, and copy them to its own source.
+    pub(super) fn check_claim(&self, replicator: &Replicator) {
+        let Some(claims) = &self.claims else { return };
+        let topic = &replicator.id.topic;
+        let outcome = claims.attempts.lock().get(topic).map(|attempt| attempt.outcome.clone());
+        let Some(Outcome::Shared(other)) = outcome else { return };
+        let reason = format!(
+            "{other} also mirrors to topic {topic} on the target, so each source could receive the other's records"
+        );
+        let fix = format!(
+            "check {topic} on all three clusters for records of the wrong source; end one of the two links, with \
+             `towpath cancel {family}` or, after its producer cutover, `towpath complete {family} --accept diff` \
+             (or the same commands for the other family); then restart the service of the remaining link",
+            family = shell_word(&self.mirror.link)
+        );
+        self.mirror.halt_until_restart(replicator, reason, fix);
+    }
+
+    /// Makes the next comparison claim the topics again whose claims have expired or changed, according to
+    /// `found`.
+    pub(crate) fn recheck_claims(&self, found: &ClaimsByTopic) {
+        let Some(claims) = &self.claims else { return };
+        claims.attempts.lock().retain(|topic, attempt| {
+            let claim = found
+                .get(topic)
+                .filter(|claim| claim.topic_id == attempt.topic_id && claim.state == ClaimState::Confirmed);
+            match attempt.outcome {
+                Outcome::Owned => {
+                    claim.is_some_and(|claim| claim.owner.is_same_link(&claims.own) && claim.rival.is_none())
+                }
+                Outcome::Shared(_) => claim.is_some_and(|claim| claim.rival.is_some()),
+                Outcome::Unclaimed { .. } => claim.is_none(),
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::client::admin::CLAIM_GROUPS;
+
+    use super::*;
+
+    #[test]
+    fn the_groups_of_claims_are_those_that_listings_omit() {
+        assert_eq!(CLAIM_GROUPS, [CLAIMS_GROUP, APPLICANTS_GROUP]);
+    }
+}

@@ -1,0 +1,106 @@
+//! Rejects a plan whose topics on a Kafka target belong to the link of another service.
+//!
+//! A link may lack its claims: its service is of an earlier version, is denied the claims, or has been down
+//! for longer than the target keeps offsets. Its topics still have the configs that every link sets.
+
+use towpath_acl::Operation;
+use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::model::{PlanFile, Problem};
+use towpath_plans::topic_claims::{APPLICANTS_GROUP, CLAIMS_GROUP, ClaimState};
+use towpath_wire::client::ClientError;
+use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, describe_topic_configs, group_operations};
+
+use super::ListedClusters;
+use crate::link::adopt::{Content, content};
+use crate::link::are_set_by_link;
+use crate::link::topic_claims::{ClaimsByTopic, owned_by, read_claims, rejects_claims};
+
+/// `existing` are the plan's topics that the target has.
+///
+/// # Errors
+/// The target does not respond.
+pub(super) async fn foreign_topics(
+    file: &PlanFile,
+    journal: &Journal,
+    listed: ListedClusters<'_>,
+    existing: Vec<String>,
+) -> Result<Vec<Problem>, LinkerError> {
+    let ListedClusters { source, target, on_target, .. } = listed;
+    let claims = match read_claims(&target.client, CLAIMS_GROUP, Some(existing.clone())).await {
+        Ok(claims) => claims,
+        Err(error) if rejects_claims(&error) => ClaimsByTopic::new(),
+        Err(error) => return Err(LinkerError::cluster(Side::Target, "read the claims on topics")(error)),
+    };
+    let problem = |topic: &str, message: String, fix: String| {
+        file.problem_at(&format!("topics[{topic}]"), message, fix)
+    };
+    let mut problems = Vec::new();
+    let mut unclaimed = Vec::new();
+    for name in existing {
+        let Some(topic) = on_target.topics.get(&name) else { continue };
+        let Some(claim) = claims.get(&name).filter(|claim| claim.topic_id == topic.topic_id.to_string())
+        else {
+            let is_linked_here = journal.with(|recorded| {
+                recorded.mirroring(&name).any(|it| it.linked.target_cluster_id == target.id)
+            });
+            if !is_linked_here && topic.error.is_none() {
+                unclaimed.push(name);
+            }
+            continue;
+        };
+        let owner = &claim.owner;
+        let is_same_source = owner.source_cluster_id == source.id;
+        if claim.state != ClaimState::Released {
+            // The journal decides between this service's own families.
+            let is_known = owner.family == file.plan.family
+                || journal.with(|recorded| recorded.families.contains_key(&owner.family));
+            if !is_same_source || !is_known {
+                let (message, fix) = owned_by(&name, owner);
+                problems.push(problem(&name, message, fix));
+            }
+        } else if !is_same_source && content(&target.client, &name, topic).await? != Content::Unused {
+            let message = format!("topic {name} on the target has been used by {owner}");
+            let fix = format!("remove {name} from the plan, or mirror it to another target");
+            problems.push(problem(&name, message, fix));
+        }
+    }
+    if unclaimed.is_empty() {
+        return Ok(problems);
+    }
+    let described = describe_topic_configs(&target.client, &unclaimed).await;
+    for (name, configs) in described.map_err(LinkerError::cluster(Side::Target, "describe topic configs"))? {
+        // A missing permission is reported elsewhere, and stops the link.
+        if configs.is_ok_and(|configs| are_set_by_link(&configs)) {
+            let message = format!(
+                "topic {name} on the target seems to belong to the link of another service, because it has every \
+                 config that a link sets"
+            );
+            let fix = format!(
+                "remove {name} from the plan, or mirror it to another target; if no link uses the topic, run \
+                 `kafka-configs.sh --alter --topic {name} --delete-config min.compaction.lag.ms` on the target"
+            );
+            problems.push(problem(&name, message, fix));
+        }
+    }
+    Ok(problems)
+}
+
+/// The warning if the target denies the service the claims on topics.
+pub(super) async fn denied_claims(target: &Cluster) -> Option<String> {
+    let groups = [CLAIMS_GROUP, APPLICANTS_GROUP];
+    let allowed = group_operations(&target.client, &groups).await.ok()?;
+    let is_denied = |allowed: &Result<i32, ClientError>| match allowed {
+        Ok(bits) => *bits != OPERATIONS_NOT_REPORTED && bits & Operation::Read.bit() == 0,
+        Err(error) => error.code() == Some(kafka_protocol::ResponseError::GroupAuthorizationFailed),
+    };
+    allowed.values().any(is_denied).then(|| {
+        format!(
+            "the service may not claim its topics on {}, so another service could link the same topics at the same \
+             time; fix: if other services use this target, grant the optional ACLs on the groups {CLAIMS_GROUP} and \
+             {APPLICANTS_GROUP} that `towpath plan permissions` prints",
+            target.name
+        )
+    })
+}

@@ -1,0 +1,268 @@
+//! Which link owns a topic of a Kafka target, among links that share no journal.
+//!
+//! Kafka has no topic config for an owner, so a claim is the metadata of a committed offset of the topic's
+//! first partition. A commit is unconditional, so a link takes a free topic in four steps, as in the fast path
+//! of Lamport's mutual exclusion algorithm:
+//!
+//! 1. It commits its claim in [`APPLICANTS_GROUP`].
+//! 2. It reads [`CLAIMS_GROUP`] again, and gives up if the topic is no longer free.
+//! 3. It commits a pending claim there.
+//! 4. If it is still the last applicant, it confirms the claim. Otherwise it leaves the topic to the last one.
+//!
+//! Of two links, at most one confirms, however long either pauses. Each link also reads its claims
+//! periodically, which finds the collisions of links that began without claims.
+
+use serde::{Deserialize, Serialize};
+use towpath_acl::Operation;
+
+use crate::Side;
+use crate::gates::{Resource, Right, Stage};
+
+pub const CLAIMS_GROUP: &str = "__towpath-claims";
+pub const APPLICANTS_GROUP: &str = "__towpath-claims-applicants";
+/// A claim is committed again at this age, so that it outlasts an outage of its service by almost the whole
+/// of `offsets.retention.minutes`.
+const REFRESH_AFTER_MS: i64 = 3_600_000;
+
+/// What a link needs to claim its topics. A link works without it, so no gate checks it.
+pub fn claim_rights(is_kafka: bool) -> Vec<Right> {
+    if !is_kafka {
+        return Vec::new();
+    }
+    let purpose = "claim the topics, so that the link of another service cannot use them";
+    let right = |group: &str| Right {
+        side: Side::Target,
+        ..Right::new(Stage::Optional, Resource::Group(group.into()), &[Operation::Read], purpose)
+    };
+    vec![right(CLAIMS_GROUP), right(APPLICANTS_GROUP)]
+}
+
+/// A link, as its claims name it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    pub source_cluster_id: String,
+    pub family: String,
+    /// For messages.
+    pub service: String,
+    /// Only the journal with this tenure of the family releases the claim.
+    pub tenure: String,
+}
+
+impl Owner {
+    /// A service that has lost its store continues with the claims of the same family and source.
+    pub fn is_same_link(&self, other: &Owner) -> bool {
+        self.source_cluster_id == other.source_cluster_id && self.family == other.family
+    }
+}
+
+impl std::fmt::Display for Owner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "family {} from cluster {}, on {}", self.family, self.source_cluster_id, self.service)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClaimState {
+    Pending,
+    Confirmed,
+    /// The link has ended. The claim still shows whose records the topic has.
+    Released,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// The topic's ID on the target.
+    pub topic_id: String,
+    pub owner: Owner,
+    pub state: ClaimState,
+    /// Another link that was already mirroring to the topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rival: Option<Owner>,
+    pub committed_ms: i64,
+}
+
+/// What a link does next about one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The topic is the link's alone.
+    Keep,
+    /// Steps 1 to 3.
+    Apply,
+    /// Step 4.
+    Confirm,
+    /// Commits its confirmed claim without applying.
+    Overwrite,
+    /// The topic belongs to this other link, and must not be used.
+    Yield(Owner),
+    /// Both links use the topic. The link commits `marked`, so that the other one stops too.
+    Collide { other: Owner, marked: Option<Box<Claim>> },
+}
+
+/// `is_mirrored`: the link already has an offset map for the topic with this ID.
+pub fn next_step(own: &Owner, topic_id: &str, is_mirrored: bool, found: Option<&Claim>) -> Step {
+    let free = if is_mirrored { Step::Overwrite } else { Step::Apply };
+    let Some(claim) = found.filter(|claim| claim.topic_id == topic_id) else { return free };
+    let is_own = claim.owner.is_same_link(own);
+    match claim.state {
+        ClaimState::Released => free,
+        ClaimState::Pending if is_mirrored => Step::Overwrite,
+        ClaimState::Pending if is_own => Step::Confirm,
+        ClaimState::Confirmed if is_own => match &claim.rival {
+            Some(rival) => Step::Collide { other: rival.clone(), marked: None },
+            None if claim.owner.tenure == own.tenure => Step::Keep,
+            None => Step::Overwrite,
+        },
+        ClaimState::Confirmed if is_mirrored => {
+            let mark = || Box::new(Claim { rival: Some(own.clone()), ..claim.clone() });
+            Step::Collide { other: claim.owner.clone(), marked: claim.rival.is_none().then(mark) }
+        }
+        ClaimState::Pending | ClaimState::Confirmed => Step::Yield(claim.owner.clone()),
+    }
+}
+
+/// The claim that replaces the link's own `pending` one in step 4.
+pub fn concluded(pending: Claim, last_applicant: Option<&Claim>) -> Claim {
+    match last_applicant {
+        Some(last) if last.topic_id == pending.topic_id && !last.owner.is_same_link(&pending.owner) => {
+            last.clone()
+        }
+        _ => Claim { state: ClaimState::Confirmed, ..pending },
+    }
+}
+
+/// What a service's journal says about a link and one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicUse {
+    Active,
+    /// The link has ended, or its plan no longer has the topic.
+    Ended,
+    /// The link belongs to another service.
+    Unknown,
+}
+
+/// The claim that a service commits in place of `claim`, to refresh or release it.
+pub fn maintained(claim: &Claim, use_by: impl Fn(&Owner) -> TopicUse, now_ms: i64) -> Option<Claim> {
+    if claim.state == ClaimState::Released {
+        return None;
+    }
+    let mut next = Claim { committed_ms: now_ms, ..claim.clone() };
+    if claim.rival.as_ref().is_some_and(|rival| use_by(rival) == TopicUse::Ended) {
+        next.rival = None;
+        return Some(next);
+    }
+    match use_by(&claim.owner) {
+        TopicUse::Unknown => None,
+        TopicUse::Active => (now_ms - claim.committed_ms >= REFRESH_AFTER_MS).then_some(next),
+        TopicUse::Ended => {
+            match next.rival.take() {
+                Some(rival) => next.owner = rival,
+                None => next.state = ClaimState::Released,
+            }
+            Some(next)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owner(source: &str) -> Owner {
+        Owner {
+            source_cluster_id: source.into(),
+            family: "pay".into(),
+            service: "s".into(),
+            tenure: "1".into(),
+        }
+    }
+
+    fn claim(source: &str, state: ClaimState) -> Claim {
+        Claim { topic_id: "id".into(), owner: owner(source), state, rival: None, committed_ms: 0 }
+    }
+
+    #[derive(Default)]
+    struct Groups {
+        claim: Option<Claim>,
+        applicant: Option<Claim>,
+    }
+
+    /// The next request of a link that retries until the topic is its own.
+    enum Request {
+        Read,
+        CommitApplicant,
+        ReadAgain,
+        CommitPending,
+        ReadApplicant,
+        Commit(Claim),
+        Done,
+    }
+
+    fn send(request: Request, source: &str, groups: &mut Groups) -> Request {
+        let pending = claim(source, ClaimState::Pending);
+        let step = next_step(&owner(source), "id", false, groups.claim.as_ref());
+        match request {
+            Request::Read if step == Step::Apply => Request::CommitApplicant,
+            Request::Read if step == Step::Confirm => Request::ReadApplicant,
+            Request::ReadAgain if step == Step::Apply => Request::CommitPending,
+            Request::Read | Request::ReadAgain => Request::Read,
+            Request::CommitApplicant => {
+                groups.applicant = Some(pending);
+                Request::ReadAgain
+            }
+            Request::CommitPending => {
+                groups.claim = Some(pending);
+                Request::Read
+            }
+            Request::ReadApplicant => Request::Commit(concluded(pending, groups.applicant.as_ref())),
+            Request::Commit(claim) => {
+                let next = if claim.state == ClaimState::Confirmed { Request::Done } else { Request::Read };
+                groups.claim = Some(claim);
+                next
+            }
+            Request::Done => Request::Done,
+        }
+    }
+
+    #[test]
+    fn exactly_one_of_two_links_confirms_in_every_order_of_their_requests() {
+        const CHOSEN_TURNS: u32 = 14;
+        for order in 0..1_u32 << CHOSEN_TURNS {
+            let mut groups = Groups::default();
+            let mut east = Request::Read;
+            let mut west = Request::Read;
+            for turn in 0..CHOSEN_TURNS + 24 {
+                let bit = if turn < CHOSEN_TURNS { order >> turn } else { turn };
+                if bit & 1 == 0 {
+                    east = send(east, "east", &mut groups);
+                } else {
+                    west = send(west, "west", &mut groups);
+                }
+            }
+            assert_ne!(matches!(east, Request::Done), matches!(west, Request::Done), "{order:b}");
+        }
+    }
+
+    #[test]
+    fn a_claim_binds_one_topic_id_and_passes_to_a_service_with_a_new_store() {
+        let found = claim("east", ClaimState::Confirmed);
+        assert_eq!(next_step(&owner("west"), "id", false, Some(&found)), Step::Yield(owner("east")));
+        assert_eq!(next_step(&owner("west"), "other", false, Some(&found)), Step::Apply);
+        let replacement = Owner { tenure: "2".into(), ..owner("east") };
+        assert_eq!(next_step(&replacement, "id", false, Some(&found)), Step::Overwrite);
+    }
+
+    #[test]
+    fn a_claim_is_refreshed_hourly_and_released_only_by_its_own_service() {
+        let found = claim("east", ClaimState::Confirmed);
+        assert_eq!(maintained(&found, |_| TopicUse::Active, REFRESH_AFTER_MS - 1), None);
+        assert!(maintained(&found, |_| TopicUse::Active, REFRESH_AFTER_MS).is_some());
+        assert_eq!(maintained(&found, |_| TopicUse::Unknown, REFRESH_AFTER_MS), None);
+        assert_eq!(maintained(&found, |_| TopicUse::Ended, 0), Some(claim("east", ClaimState::Released)));
+
+        let shared = Claim { rival: Some(owner("west")), ..found };
+        let ends_east =
+            |link: &Owner| if *link == owner("east") { TopicUse::Ended } else { TopicUse::Unknown };
+        assert_eq!(maintained(&shared, ends_east, 0), Some(claim("west", ClaimState::Confirmed)));
+    }
+}
