@@ -194,7 +194,7 @@ mod tests {
         ReadAgain,
         CommitPending,
         ReadApplicant,
-        Commit(Claim),
+        Commit(Box<Claim>),
         Done,
     }
 
@@ -214,10 +214,12 @@ mod tests {
                 groups.claim = Some(pending);
                 Request::Read
             }
-            Request::ReadApplicant => Request::Commit(concluded(pending, groups.applicant.as_ref())),
+            Request::ReadApplicant => {
+                Request::Commit(Box::new(concluded(pending, groups.applicant.as_ref())))
+            }
             Request::Commit(claim) => {
                 let next = if claim.state == ClaimState::Confirmed { Request::Done } else { Request::Read };
-                groups.claim = Some(claim);
+                groups.claim = Some(*claim);
                 next
             }
             Request::Done => Request::Done,

@@ -38,6 +38,8 @@ mod permissions;
 mod purges;
 #[path = "links/quotas.rs"]
 mod quotas;
+#[path = "links/recreated_topics.rs"]
+mod recreated_topics;
 #[path = "links/replicators.rs"]
 mod replicators;
 #[path = "links/start/mod.rs"]

@@ -153,6 +153,7 @@ impl ReportBuilder {
             }
             Body::AccessCopied { .. }
             | Body::OffsetsFilled { .. }
+            | Body::TopicEnded { .. }
             | Body::KeysReordered(_)
             | Body::LinkChanged { .. }
             | Body::ProducersChanged { .. }

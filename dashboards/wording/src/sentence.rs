@@ -34,6 +34,7 @@ fn link(body: &Body) -> Option<String> {
             };
             format!("{topic} is mirrored, {}{differing}", plural(i64::from(*partitions), "partition"))
         }
+        Body::TopicEnded { sentence, .. } => sentence.clone(),
         Body::KeysReordered(order) => order.summary(),
         Body::HistoryOmitted(omitted) => {
             let ranges = omitted.ranges.iter().map(|range| {

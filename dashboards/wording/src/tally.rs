@@ -18,6 +18,7 @@ pub struct Tally {
     /// By topic, the keys that may end with an older value on either cluster.
     pub unordered_keys: BTreeMap<String, u64>,
     has_lost_target: bool,
+    has_ended_topic: bool,
     has_written_to_target: bool,
 }
 
@@ -49,15 +50,17 @@ impl Tally {
                 self.unordered_keys
                     .insert(order.topic.clone(), order.reordered_keys.saturating_add(order.uncertain_keys));
             }
+            Body::TopicEnded { .. } => self.has_ended_topic = true,
             Body::TargetLost { .. } => self.has_lost_target = true,
             Body::ProducersChanged { side: Side::Target, .. } => self.has_written_to_target = true,
             _ => {}
         }
     }
 
-    /// A lost target may have had records that it had not written back.
+    /// A lost target may have had records that it had not written back, and a deleted topic records that
+    /// the link had not copied.
     pub fn has_uncounted_losses(&self) -> bool {
-        self.has_lost_target && self.has_written_to_target
+        self.has_ended_topic || (self.has_lost_target && self.has_written_to_target)
     }
 }
 

@@ -10,6 +10,8 @@ pub enum Safeguard {
     Drain,
     /// Committed offsets are translated with the offset map.
     Translation,
+    /// A committed offset is written only to the topic ID for which it was made.
+    TopicIds,
     /// The fence is confirmed directly before the switch.
     FenceConfirmed,
     /// The switch of a cutover commits the final offsets on the target.

@@ -27,7 +27,7 @@ impl Mirror {
         self.halt(replicator, HaltKind::Resumable, reason, fix);
     }
 
-    /// For a kind that [`HaltKind::ends_link`].
+    /// For a kind that [`HaltKind::is_permanent`].
     pub fn halt_permanently(&self, replicator: &Replicator, kind: HaltKind, reason: String) {
         self.halt(replicator, kind, reason, self.fix_in_status());
     }

@@ -74,9 +74,9 @@ pub enum FetchOutcome {
 /// The causes of a halt that later decisions depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HaltKind {
-    /// The source no longer lists the topic. The halt ends if the topic reappears with the same ID.
+    /// A cluster no longer lists the topic. The halt ends if the topic reappears with the same ID.
     TopicDeleted,
-    /// The source has another topic with the same name.
+    /// A cluster has another topic with the same name.
     TopicRecreated,
     /// The origin no longer has records that the copy has, and assigns their offsets to other records.
     Truncated,
@@ -92,8 +92,8 @@ pub enum HaltKind {
 }
 
 impl HaltKind {
-    /// Whether the fix is to end the link, with `cancel` or with `complete`.
-    pub fn ends_link(self) -> bool {
+    /// Whether the partition cannot continue with its logs. The link knows the fix, which depends on its phase.
+    pub fn is_permanent(self) -> bool {
         match self {
             HaltKind::TopicDeleted
             | HaltKind::TopicRecreated

@@ -1,8 +1,16 @@
 //! Whether the source still has the topic that is mirrored.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicMetadata;
 use uuid::Uuid;
+
+use crate::Mirror;
+use crate::last_record::LastRecord;
+use crate::replicator::HaltKind;
+use crate::truncation::compare_last_record;
 
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 
@@ -42,6 +50,43 @@ impl SourceTopic {
             Some(topic) if topic.topic_id == mirrored => SourceTopic::Same,
             Some(_) => SourceTopic::Recreated,
         }
+    }
+}
+
+/// Without topic IDs, only its log shows that the source has another topic.
+impl Mirror {
+    /// The topics that have halted because the source's log contradicts the records that are mirrored.
+    pub fn topics_with_other_source_log(&self) -> BTreeSet<String> {
+        let kind = match self.origin() {
+            Side::Source => HaltKind::Truncated,
+            Side::Target => HaltKind::CopyDamaged,
+        };
+        let halted = self.halted_partitions().into_iter().filter(|halted| halted.kind == kind);
+        halted.map(|halted| halted.id.topic).collect()
+    }
+
+    /// Whether the last mirrored record of one of the topic's partitions differs on the source.
+    ///
+    /// # Errors
+    /// A cluster does not return the record.
+    pub async fn has_other_last_record(&self, topic: &str) -> Result<bool, LinkerError> {
+        for placed in self.partitions() {
+            let replicator = &placed.replicator;
+            if replicator.id.topic != topic {
+                continue;
+            }
+            match compare_last_record(self, replicator).await {
+                Ok(LastRecord::Differs { .. }) => return Ok(true),
+                Ok(LastRecord::Equal | LastRecord::NotCompared) => {}
+                // Retention may have deleted the record.
+                Err(error) if error.code() == Some(ResponseError::OffsetOutOfRange) => {}
+                Err(error) => {
+                    let what = format!("compare the last mirrored record of {}", replicator.id);
+                    return Err(LinkerError::cluster(Side::Source, what)(error));
+                }
+            }
+        }
+        Ok(false)
     }
 }
 

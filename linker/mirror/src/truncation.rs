@@ -75,7 +75,10 @@ async fn await_records_in_flight(mirror: &Mirror, replicator: &Replicator, at: F
     let _ = tokio::time::timeout(IN_FLIGHT_MAX, acknowledged).await;
 }
 
-async fn compare_last_record(mirror: &Mirror, replicator: &Replicator) -> Result<LastRecord, ClientError> {
+pub(crate) async fn compare_last_record(
+    mirror: &Mirror,
+    replicator: &Replicator,
+) -> Result<LastRecord, ClientError> {
     let copy = replicator.positions().of(Side::Target);
     let source_offset_of = |on_target| {
         let mapped =

@@ -9,6 +9,7 @@ mod link;
 mod migrate;
 mod pause;
 mod readiness;
+mod recreated;
 mod rollback_drill;
 mod tables;
 mod target_lost;
@@ -27,6 +28,7 @@ use towpath_wire::client::TopicPartition;
 
 use self::cancel::Cancel;
 use self::complete::{Completion, completed_outcome, source_lost};
+use self::recreated::RestartTopics;
 use crate::family::{Running, mover_of};
 use crate::service::Service;
 use crate::supervisor::activate::Activation;
@@ -152,8 +154,18 @@ impl Service {
         let request = accept_loss
             .iter()
             .fold(request.clone(), |request, id| request.allowing(Risk::Loss.of(id.to_string())));
+        let service = self.clone();
         self.runner
-            .spawn("resume", &running.clone(), None, request, move |operation| async move {
+            .spawn("resume", &running.clone(), None, request.clone(), move |operation| async move {
+                if request.allows(Risk::Recreated) {
+                    let restart = RestartTopics {
+                        service: &service,
+                        running: &running,
+                        request: &request,
+                        operation: &operation,
+                    };
+                    return CommandResult::of(Box::pin(restart.run()).await);
+                }
                 if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
                     // Only now, so that resuming a paused mirror acknowledges nothing unnoticed.
                     if running.has_unacknowledged_alarms() {

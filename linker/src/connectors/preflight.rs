@@ -161,6 +161,9 @@ impl Connectors {
             }
             checks.check_stored_offsets(&copy, inputs, &offsets)?;
         }
+        if let Some(inputs) = &consumes {
+            link.follow.check_topic_ids(inputs).await?;
+        }
         let mut gates = None;
         if let (Some(topics), Some(schemas)) = (&consumes, &link.schemas) {
             let gate = schemas.gate(verb, &Vec::from_iter(topics.iter().cloned()), request).await;

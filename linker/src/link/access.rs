@@ -186,7 +186,16 @@ impl Sides {
         }
         let mut admission = Admission::of(&source, &target, &usage).boxed().await;
         logins.add_to(&mut admission, self);
-        Ok(Compared { missing, new_users, changed_passwords: logins.changed, quotas, seen, admission, listed, named_users: named })
+        Ok(Compared {
+            missing,
+            new_users,
+            changed_passwords: logins.changed,
+            quotas,
+            seen,
+            admission,
+            listed,
+            named_users: named,
+        })
     }
 
     /// Checks whether the principals that may consume on a group's current side could authenticate, fetch and

@@ -44,7 +44,7 @@ pub async fn content(target: &Client, name: &str, topic: &TopicMetadata) -> Resu
     })
 }
 
-fn partitions(name: &str, topic: &TopicMetadata) -> Vec<TopicPartition> {
+pub(crate) fn partitions(name: &str, topic: &TopicMetadata) -> Vec<TopicPartition> {
     topic.partitions.iter().map(|partition| TopicPartition::new(name, partition.index)).collect()
 }
 

@@ -39,6 +39,7 @@ use super::durability::SourceDurability;
 use super::follow_configs::TopicChange;
 use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
+use super::linked_topics::LinkedTopics;
 use super::mutations::Mutations;
 use super::rejections::Rejections;
 use super::rights::lacking;
@@ -94,6 +95,7 @@ pub struct Follow {
     /// Locked during a comparison, so that the mirror does not change its direction meanwhile.
     pub(crate) comparing: tokio::sync::Mutex<()>,
     pub(super) gone_since: GoneSince,
+    pub(crate) linked: LinkedTopics,
     pub(super) creator: Arc<TopicCreator>,
     /// `None` if the target's topics name their link.
     pub(super) claims: Option<TopicClaims>,
@@ -131,6 +133,7 @@ impl Follow {
             identities: Mutex::default(),
             comparing: tokio::sync::Mutex::default(),
             gone_since: GoneSince::default(),
+            linked: LinkedTopics::default(),
             creator: Arc::default(),
             claims: None,
             source_mutations: Mutations::default(),
@@ -269,6 +272,7 @@ impl Follow {
         let mut problems: Vec<TopicProblem> = self.check_missing(&source).into_iter().collect();
         let mut found = BTreeSet::new();
         let mut target = self.target_topics(&selected).await?;
+        self.exclude_changed(&target, &mut selected).await?;
         problems.extend(self.skip_topics_of_others(&mut selected, &target).await?);
         let mut adopted = BTreeSet::new();
         for (name, foreign) in self.foreign(&selected, &target).await? {
@@ -438,10 +442,9 @@ impl Follow {
     }
 
     fn check_missing(&self, source: &ClusterMetadata) -> Option<TopicProblem> {
-        let known = self.mirrored();
         let is_missing = |name: &&String| {
             SourceTopic::of(Uuid::nil(), source.topics.get(*name)) == SourceTopic::Deleted
-                && !known.contains(*name)
+                && !self.linked.contains(name)
         };
         let missing = self.selection.names.iter().find(is_missing)?;
         let error = LinkerError::refused(

@@ -44,9 +44,11 @@ impl Follow {
         self.check_source(&source)?;
         let mut selected: Selected<'_> =
             source.topics.iter().filter(|(_, topic)| topic.error.is_none()).collect();
-        let missing = names.iter().filter(|name| !selected.contains_key(name));
+        self.check_gone(&source).await;
+        let missing = names.iter().filter(|name| !selected.contains_key(name) && !self.is_gone(name));
         let mut problems: Vec<TopicProblem> = missing.map(|name| gone(&self.mirror.link, name)).collect();
         let target = self.target_topics(&selected).await?;
+        self.exclude_changed(&target, &mut selected).await?;
         problems.extend(self.skip_topics_of_others(&mut selected, &target).await?);
         for (name, foreign) in self.foreign(&selected, &target).await? {
             selected.remove(&name);

@@ -1,104 +1,150 @@
-//! Distinguishes a topic that was deleted on the source from one that a starting broker does not know yet.
-//! The response is the same for both.
+//! Detects the linked topics that a cluster has deleted or re-created, and halts their partitions.
 //!
-//! A new controller on ZooKeeper first sends its brokers no topics, and then all topics, once the brokers
-//! have opened their partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
+//! A starting broker gives the same response for a topic that it does not know yet as for a deleted one. A new
+//! controller on ZooKeeper first sends its brokers no topics, and then all topics, once the brokers have opened
+//! their partitions (`KafkaController.onControllerFailover` in 2.8). That can take many seconds.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use towpath_linker_mirror::SourceTopic;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::HaltKind;
+use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_wire::client::ClusterMetadata;
 
-use super::follow::Follow;
+use super::follow::{Follow, Selected};
+use super::linked_topics::Occasion;
 
-/// How long a topic must be missing to count as deleted, on a source that lists others.
+/// How long a topic must be missing to count as deleted, on a cluster that lists others.
 const GONE_FOR: Duration = Duration::from_secs(2);
-/// The same on a source that lists none: it may have been the last, or the only one that the service may see.
+/// The same on a cluster that lists none: it may have been the last, or the only one that the service may see.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// A source that takes this long to list its topics may have restarted meanwhile.
 const AWAY_AFTER: Duration = Duration::from_secs(5);
+/// A cluster may also have restarted if a comparison is this late.
+const COMPARISON_DELAY_MAX: Duration = Duration::from_secs(20);
 
-/// When each mirrored topic was first missing, on the monotonic clock.
+/// When each linked topic was first and last found missing on a side, on the monotonic clock.
 #[derive(Default)]
-pub(super) struct GoneSince(Mutex<BTreeMap<String, Duration>>);
+pub(super) struct GoneSince(Mutex<BTreeMap<(Side, String), Range<Duration>>>);
 
 impl GoneSince {
     /// Forgets missing topics if the source, which `took` this long to list them, may have restarted. A topic
     /// that is missing after each of two starts of a broker was not missing in between.
     pub(super) fn note_response(&self, took: Duration, has_answered: bool) {
         if !has_answered || took > AWAY_AFTER {
-            self.0.lock().clear();
+            self.0.lock().retain(|(side, _), _| *side != Side::Source);
         }
     }
 
     /// Notes that `topic` is missing `now`; returns for how long it has been.
-    fn note_missing(&self, topic: &str, now: Duration) -> Duration {
-        now - *self.0.lock().entry(topic.to_owned()).or_insert(now)
+    fn note_missing(&self, side: Side, topic: &str, now: Duration, gap_max: Duration) -> Duration {
+        let mut all = self.0.lock();
+        let missing = all.entry((side, topic.to_owned())).or_insert(now..now);
+        if now > missing.end + gap_max {
+            missing.start = now;
+        }
+        missing.end = now;
+        now - missing.start
     }
 
-    fn forget(&self, topic: &str) {
-        self.0.lock().remove(topic);
+    fn forget(&self, side: Side, topic: &str) {
+        self.0.lock().remove(&(side, topic.to_owned()));
     }
 
-    /// Whether `topic` has been missing for [`GONE_FOR`].
-    fn is_gone(&self, topic: &str, now: Duration) -> bool {
-        self.0.lock().get(topic).is_some_and(|since| now - *since >= GONE_FOR)
+    /// Whether either cluster has not listed the topic at the last comparison.
+    pub(super) fn is_missing(&self, topic: &str) -> bool {
+        self.0.lock().keys().any(|(_, name)| name == topic)
     }
 }
 
 impl Follow {
-    /// Halts mirrored topics that were deleted on the source, or deleted and re-created.
+    /// Halts the linked topics that were deleted on the source, or deleted and re-created.
     pub(super) async fn check_gone(&self, source: &ClusterMetadata) {
+        if let Err(error) = Box::pin(self.update_states(Side::Source, source)).await {
+            tracing::info!(link = %self.mirror.link, error = error.one_line(), "cannot check the source's topic IDs");
+        }
+    }
+
+    /// Whether a linked topic is missing or has changed on either side.
+    pub(super) fn is_gone(&self, topic: &str) -> bool {
+        self.gone_since.is_missing(topic) || self.linked.changes().contains(topic)
+    }
+
+    /// Like [`Follow::check_gone`], for the target. Removes every topic that has changed on either side from `selected`, so that
+    /// the comparison neither creates it again nor alters another topic of its name.
+    pub(super) async fn exclude_changed(
+        &self,
+        target: &ClusterMetadata,
+        selected: &mut Selected<'_>,
+    ) -> Result<(), LinkerError> {
+        Box::pin(self.update_states(Side::Target, target)).await?;
+        let changes = self.linked.changes();
+        selected.retain(|name, _| !changes.contains(name) && !self.gone_since.is_missing(name));
+        Ok(())
+    }
+
+    async fn update_states(&self, side: Side, listed: &ClusterMetadata) -> Result<(), LinkerError> {
+        let known = self.linked.active(|_| true);
+        let states = self.observe_states(side, &known, listed, Occasion::Comparison).await?;
         let now = self.mirror.env.elapsed();
-        // The list of all topics is expensive.
-        let all = match self.is_about_to_halt(now) {
-            true => self.mirror.source.metadata_all_uncached().await.ok(),
-            false => None,
+        let gap_max = Duration::from_millis(self.mirror.limits.topic_check_ms) + COMPARISON_DELAY_MAX;
+        let mut all_topics = None;
+        for (name, topic) in &known {
+            let state = states.get(name).copied();
+            if state != Some(TopicState::Deleted) {
+                self.gone_since.forget(side, name);
+            } else if topic.change.on(side) != TopicState::Deleted {
+                let missing_for = self.gone_since.note_missing(side, name, now, gap_max);
+                // The list of all topics is expensive.
+                if missing_for >= GONE_FOR && all_topics.is_none() {
+                    all_topics = self.mirror.client(side).metadata_all_uncached().await.ok();
+                }
+                if !is_deleted(name, missing_for, all_topics.as_ref()) {
+                    continue;
+                }
+            }
+            let Some(state) = state else { continue };
+            let change = self.linked.set_state(name, side, state);
+            if !change.is_unchanged() {
+                self.halt_topic(name, change);
+            } else if !topic.change.is_unchanged() {
+                tracing::info!(topic = name, %side, "the cluster lists the topic again, with the same id");
+                self.clear_topic(name);
+            }
+        }
+        Ok(())
+    }
+
+    fn halt_topic(&self, topic: &str, change: TopicChange) {
+        let is_recreated = |state| matches!(state, TopicState::Recreated { .. });
+        let kind = if is_recreated(change.source) || is_recreated(change.target) {
+            HaltKind::TopicRecreated
+        } else {
+            HaltKind::TopicDeleted
         };
         for placed in self.mirror.partitions() {
-            let replicator = &placed.replicator;
-            let topic = &replicator.id.topic;
-            let mirrored = replicator.source_topic_id();
-            let halt = |kind: HaltKind, gone: &str| {
-                let reason = format!(
-                    "topic {topic} was {gone} on the source while it was linked; the mirror topic keeps its records \
-                     (topic id {mirrored}, up to offset {})",
-                    replicator.positions().target_log_end
-                );
-                self.mirror.halt_permanently(replicator, kind, reason);
-            };
-            let found = SourceTopic::of(mirrored, source.topics.get(topic));
-            if found != SourceTopic::Deleted {
-                self.gone_since.forget(topic);
-            }
-            match found {
-                SourceTopic::Deleted => {
-                    if is_deleted(topic, self.gone_since.note_missing(topic, now), all.as_ref()) {
-                        halt(HaltKind::TopicDeleted, "deleted");
-                    }
-                }
-                SourceTopic::Recreated => halt(HaltKind::TopicRecreated, "deleted and re-created"),
-                SourceTopic::Same if replicator.halt_kind() == Some(HaltKind::TopicDeleted) => {
-                    tracing::info!(partition = %replicator.id, "the source lists the topic again, with the same id");
-                    replicator.clear();
-                }
-                SourceTopic::Same | SourceTopic::WithoutId | SourceTopic::Unknown => {}
+            if placed.replicator.id.topic == topic {
+                self.mirror.halt_permanently(&placed.replicator, kind, change.reason(topic));
             }
         }
     }
 
-    /// Whether the topic of a partition that still runs has been missing for a while.
-    fn is_about_to_halt(&self, now: Duration) -> bool {
-        self.mirror.partitions().iter().any(|placed| {
-            self.gone_since.is_gone(&placed.replicator.id.topic, now) && placed.replicator.halted().is_none()
-        })
+    fn clear_topic(&self, topic: &str) {
+        for placed in self.mirror.partitions() {
+            let replicator = &placed.replicator;
+            if replicator.id.topic == topic
+                && matches!(replicator.halt_kind(), Some(HaltKind::TopicDeleted | HaltKind::TopicRecreated))
+            {
+                replicator.clear();
+            }
+        }
     }
 }
 
-/// `all`: the source's list of all topics, if it gave one.
+/// `all`: the cluster's list of all topics, if it gave one.
 fn is_deleted(topic: &str, missing_for: Duration, all: Option<&ClusterMetadata>) -> bool {
     let is_left_out = all.is_some_and(|all| !all.topics.is_empty() && !all.topics.contains_key(topic));
     missing_for >= if is_left_out { GONE_FOR } else { STARTS_WITHIN }

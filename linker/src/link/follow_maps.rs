@@ -47,8 +47,7 @@ impl Follow {
     pub(super) fn attach_map(&self, replicator: &Replicator, target_id: Uuid) {
         let (mirror, id) = (&self.mirror, &replicator.id);
         let ids = incarnation(replicator.source_topic_id(), target_id);
-        // A topic that was deleted on the target is mirrored again from scratch, unless producers have
-        // written to it.
+        // The map may be that of a cancelled link, whose topic has been deleted on the target since.
         let has_moved = self.moved.lock().is_some();
         let known =
             mirror.maps.get(id).filter(|known| has_moved || known.lock().incarnation().target == ids.target);
@@ -56,7 +55,8 @@ impl Follow {
             return;
         }
         let had_map = |moved: &ProducersMove| {
-            moved.ends.iter().any(|end| (&end.topic, end.partition) == (&id.topic, id.partition))
+            moved.topics.contains(&id.topic)
+                && moved.ends.iter().any(|end| (&end.topic, end.partition) == (&id.topic, id.partition))
         };
         if known.is_none() && self.moved.lock().as_ref().is_some_and(had_map) {
             // With a new offset map, every record would be written twice.
@@ -78,10 +78,15 @@ impl Follow {
         }
     }
 
-    /// Halts a partition whose map is about an earlier topic of the target.
+    /// Remembers the IDs of a new topic, and halts a partition whose map is about an earlier topic of the target.
     pub(super) fn check_map(&self, replicator: &Replicator, target_id: Uuid) {
         let mapped =
             replicator.mapping().map(|mapping| Uuid::from_bytes(mapping.lock().incarnation().target.0));
+        self.linked.note_mirrored(
+            &replicator.id.topic,
+            replicator.source_topic_id(),
+            mapped.unwrap_or(target_id),
+        );
         if mapped.is_some_and(|mapped| !mapped.is_nil() && mapped != target_id) {
             let reason =
                 format!("topic {} was deleted on the target while it was linked", replicator.id.topic);
@@ -108,7 +113,13 @@ impl Follow {
     pub(super) async fn trim_maps(&self) -> Result<(), LinkerError> {
         let (mirror, side) = (&self.mirror, self.mirror.origin().other());
         let mut placed = mirror.partitions();
-        placed.retain(|placed| placed.replicator.mapping().is_some());
+        let changes = self.linked.changes();
+        placed.retain(|placed| {
+            let topic = &placed.replicator.id.topic;
+            placed.replicator.mapping().is_some()
+                && !changes.contains(topic)
+                && !self.gone_since.is_missing(topic)
+        });
         if placed.is_empty() {
             return Ok(());
         }

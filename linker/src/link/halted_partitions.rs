@@ -1,7 +1,7 @@
 //! The alarms of halted partitions, with the fix that works in the family's current phase.
 //!
 //! `cancel` is rejected until every client is on the source. A halt blocks both moves of the producers, so only
-//! `complete` ends a link whose producers have moved.
+//! `complete` ends a link whose producers have moved. A deleted or re-created topic does not end its link.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +13,7 @@ use towpath_linker_mirror::replicator::{HaltKind, Replicator};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::gates::Risk;
+use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_plans::transition::Route;
 
 use super::Link;
@@ -36,20 +37,47 @@ impl Link {
     pub(crate) fn halt_of(&self, replicator: &Replicator) -> Option<Halt> {
         let kind = replicator.halt_kind()?;
         let halt = replicator.halted()?;
-        if !kind.ends_link() {
+        let topic = &replicator.id.topic;
+        if !kind.is_permanent() && !self.follow.linked.changes().contains(topic) {
             return Some(halt);
         }
-        let fix = fix_that_ends_link(self.family(), &replicator.id.topic, kind, &self.phase());
+        let fix = self.fix_of_permanent_halt(topic, kind);
         Some(Halt { fix: fix.text, command: fix.command, ..halt })
+    }
+
+    pub(crate) fn fix_of_permanent_halt(&self, topic: &str, kind: HaltKind) -> Fix {
+        let mut change = self.follow.linked.changes().of(topic);
+        // The mirror, or the check for starvation, may notice a new topic before the next comparison does.
+        if change.is_unchanged() && matches!(kind, HaltKind::TopicDeleted | HaltKind::TopicRecreated) {
+            change =
+                TopicChange { source: TopicState::Recreated { partitions: 0 }, target: TopicState::Same };
+        }
+        if change.is_unchanged() {
+            fix_that_ends_link(self.family(), topic, kind, &self.phase())
+        } else {
+            self.follow.fix_of_change(topic, change)
+        }
     }
 
     /// One alarm for the partitions of a topic that have halted for the same kind of reason.
     pub(super) fn halted_partition_alarms(&self) -> Vec<Alarm> {
         let mut by_reason: BTreeMap<(String, HaltKind), Vec<HaltedPartition>> = BTreeMap::new();
+        let changes = self.follow.linked.changes();
         for halted in self.mirror.halted_partitions() {
-            by_reason.entry((halted.id.topic.clone(), halted.kind)).or_default().push(halted);
+            if !changes.contains(&halted.id.topic) {
+                by_reason.entry((halted.id.topic.clone(), halted.kind)).or_default().push(halted);
+            }
         }
         let mut alarms = Vec::new();
+        // After a new start of the family, such a topic has no partitions in the mirror.
+        for (topic, change) in changes.iter() {
+            let mut cause = change.reason(topic);
+            if let Some(failure) = self.follow.restart_failure(topic) {
+                cause.push_str(&format!(", and the link could not continue with it: {failure}"));
+            }
+            let alarm = Alarm::new(AlarmKind::MirrorHalted, cause, self.follow.fix_of_change(topic, *change));
+            alarms.push(alarm.of_topic(topic).named(name_of(HaltKind::TopicDeleted)));
+        }
         for ((topic, kind), halted) in by_reason {
             let Some((first, others)) = halted.split_first() else { continue };
             let ids = Vec::from_iter(halted.iter().map(|one| one.id.clone()));
@@ -57,7 +85,7 @@ impl Link {
                 HaltKind::TopicDeleted
                 | HaltKind::TopicRecreated
                 | HaltKind::Truncated
-                | HaltKind::CopyDamaged => fix_that_ends_link(self.family(), &topic, kind, &self.phase()),
+                | HaltKind::CopyDamaged => self.fix_of_permanent_halt(&topic, kind),
                 HaltKind::Expired => self.mirror.fix_of_expiry(&ids),
                 HaltKind::Mismatch => self.mirror.fix_of_mismatch(&ids),
                 HaltKind::Resumable | HaltKind::Other => {
@@ -150,10 +178,9 @@ fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) 
         // The source assigns the committed offsets to other records now. A running consumer that returned with
         // those offsets would skip these records, so the fix offers no command.
         Phase::ClientsMoved { clients, .. } => {
-            let create = if kind == HaltKind::TopicDeleted { "create the topic on the source again, " } else { "" };
             format!(
                 "stop the consumers of {topic} on both clusters, because their committed offsets would skip records on the \
-                 source; only then {create}roll back {}, reset those offsets on the source with kafka-consumer-groups.sh, and \
+                 source; only then roll back {}, reset those offsets on the source with kafka-consumer-groups.sh, and \
                  start the consumers there; {THEN_CANCEL}",
                 listed(clients)
             )
@@ -187,14 +214,12 @@ mod tests {
         let moved = Phase::ClientsMoved { clients: vec!["ranker".into()], has_own_group: true };
         let command = |kind| fix_that_ends_link("views", "views", kind, &moved).command;
         assert_eq!(command(HaltKind::CopyDamaged), Some(FixAction::Rollback.of("views")));
-        for kind in [HaltKind::TopicDeleted, HaltKind::TopicRecreated, HaltKind::Truncated] {
-            assert_eq!(command(kind), None, "{kind:?}");
-        }
+        assert_eq!(command(HaltKind::Truncated), None);
     }
 
     #[test]
     fn the_fix_still_resets_the_offsets_after_the_groups_have_returned() {
-        let fix = fix_that_ends_link("views", "views", HaltKind::TopicRecreated, &Phase::AllOnSource);
+        let fix = fix_that_ends_link("views", "views", HaltKind::Truncated, &Phase::AllOnSource);
         assert!(fix.text.contains("kafka-consumer-groups.sh, and reset"), "{fix}");
     }
 

@@ -58,12 +58,14 @@ pub fn recovery_sheets(
     let moved = record.groups.iter().filter(|(_, group)| group.state == GroupState::OnTarget);
     let sheet = |(name, group): (&String, &GroupMove)| {
         let granted_ms = group.fence.as_ref().and_then(|hold| hold.session_timeout_ms);
+        let mut finals = group.cutover_finals();
+        finals.retain(|at| record.topics.get(&at.topic).is_none_or(|topic| !topic.is_source_gone()));
         let sheet = Sheet {
             group: name,
             verb: MoveKind::Cutover,
             here,
             there,
-            positions: positions_left(MoveKind::Cutover, &group.cutover_finals(), &[]),
+            positions: positions_left(MoveKind::Cutover, &finals, &[]),
             is_held: is_held(group),
             has_output: linked.plan.group(name).is_some_and(|planned| planned.has_output()),
             session: granted_ms.map_or(SESSION_MAX, Duration::from_millis),
@@ -242,6 +244,7 @@ self.sync.as_secs().max(1), self.session.as_secs().div_ceil(60), there.tool(
     }
 
     fn set_positions(&self, group: &str, text: &mut String) {
+        text.push_str("   Omit any topic that was deleted and created again since the move: its old offsets would skip records.\n");
         text.push_str(&format!("cat > {POSITIONS} <<'END'\n"));
         for Position { topic, partition, offset, .. } in &self.positions {
             text.push_str(&format!("{topic},{partition},{offset}\n"));

@@ -286,6 +286,9 @@ impl Producers {
     /// Rejects a move while the link is paused, because the move would resume the mirror.
     fn check_link(&self) -> Result<(), LinkerError> {
         self.link.halt.check_not_halted()?;
+        if let Some(changed) = self.link.follow.known_changed_topic() {
+            return Err(LinkerError::refused(changed.reason, changed.fix));
+        }
         let family = self.link.family();
         let state =
             self.link.journal.with(|recorded| Some(recorded.families.get(family)?.link.state.clone()));

@@ -8,7 +8,7 @@ use towpath_api::Bottleneck;
 use towpath_linker_mirror::replicator::HaltKind;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, Starvation};
-use towpath_plans::gates::{Risk, shell_option, shell_word};
+use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::model::format_rounded;
 use towpath_plans::transition::Route;
 use towpath_wire::client::{Capability, Protocol};
@@ -139,30 +139,14 @@ fn abort_instruction(command: &str, transaction: &OpenTransaction, describes_pro
     )
 }
 
-/// The link itself notices only that the log has become shorter, and only if it checks in time.
 fn recreated_source(watch: &StarvationWatch, topic: &str) -> Alarm {
     let link = &watch.link;
-    let (source, target) = (&link.source.name, &link.target.name);
+    let source = &link.source.name;
     let cause = format!(
         "topic {topic} was deleted and re-created on {source} after the producer cutover, so the link cannot copy \
          its records"
     );
-    let mut partitions = link.mirror.partitions();
-    partitions.retain(|placed| {
-        placed.replicator.id.topic == topic && placed.replicator.halt_kind().is_some_and(HaltKind::ends_link)
-    });
-    let mut fix = match partitions.first().and_then(|placed| link.halt_of(&placed.replicator)) {
-        Some(halt) => Fix { text: halt.fix, command: halt.command },
-        None => Fix::with(FixAction::Complete.of(link.family()).accepting(Risk::Diff), |command| {
-            format!(
-                "a rollback is no longer possible: move every group, and end the migration with {command}"
-            )
-        }),
-    };
-    fix.text = format!(
-        "redeploy the topic's remaining producers to {target}, and produce the records of the new topic there again; {}",
-        fix.text
-    );
+    let fix = link.fix_of_permanent_halt(topic, HaltKind::TopicRecreated);
     Alarm::new(AlarmKind::TopicRecreated, cause, fix).of_topic(topic)
 }
 

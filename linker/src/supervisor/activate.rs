@@ -161,6 +161,36 @@ impl Supervisor {
         }
     }
 
+    /// Stops a family, and starts it from the journal. The caller holds the family's lock, and blocks its commands.
+    ///
+    /// # Errors
+    /// The start has failed, and is retried until it succeeds; or the family was cancelled meanwhile.
+    pub(crate) async fn restart(
+        self: &Arc<Self>,
+        running: &Running,
+        why: &str,
+    ) -> Result<Arc<Running>, LinkerError> {
+        let family = running.link.family();
+        let stop = self.set_starting(family, why);
+        running.end().await;
+        let record = self.families.record_of(family)?;
+        match stop.run_until_cancelled(Box::pin(self.start(&record, Arc::default()))).await {
+            Some(Ok(restarted)) => {
+                self.families.set_running(restarted.clone());
+                Ok(restarted)
+            }
+            Some(Err(error)) => {
+                let stop = self.set_starting(family, &error.to_string());
+                self.keep_starting(family, stop);
+                Err(error)
+            }
+            None => Err(LinkerError::refused(
+                format!("the start of family {family} was interrupted"),
+                format!("check `towpath status {family}`"),
+            )),
+        }
+    }
+
     /// Journals the plan, then stops the tasks of the previous one. Returns `false` if the family already
     /// runs under this plan. The caller holds the family's lock.
     ///

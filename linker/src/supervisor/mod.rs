@@ -12,6 +12,7 @@ mod overload;
 pub(crate) mod pins;
 mod sheets;
 mod start;
+mod topics;
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;

@@ -199,6 +199,7 @@ impl Supervisor {
         });
         running.tasks.spawn(super::alarms::run(running.clone(), stop.clone()));
         running.tasks.spawn(watch::run(running.clone(), stop));
+        self.watch_topics(running.clone());
         Ok(running)
     }
 
@@ -319,6 +320,7 @@ impl Supervisor {
             .with_claims(self.claims.topic_claims(linked))
             .with_lister(self.surveys.topics.of(&source));
         let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));
+        Box::pin(follow.load_topics(record, &self.journal, &ledger)).await?;
         let synced = if record.link.state == LinkState::Created {
             Box::pin(self.create_topics(&follow, &at_target)).await
         } else {
@@ -327,7 +329,8 @@ impl Supervisor {
         if let Err(error) = synced {
             // A problem with one topic must not stop the groups of a family that ran before: `status` reports
             // it, and the follower keeps trying.
-            if record.link.state == LinkState::Created || mirror.partitions().is_empty() {
+            let has_no_topic = mirror.partitions().is_empty() && follow.known_changed_topic().is_none();
+            if record.link.state == LinkState::Created || has_no_topic {
                 return Err(error);
             }
             tracing::info!(

@@ -97,7 +97,7 @@ pub enum Response {
 
 /// The response to `change` on `side`.
 pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
-    use AlarmKind::{AccessRemoved, ChangeNotFollowed, RetentionChanged};
+    use AlarmKind::{AccessRemoved, ChangeNotFollowed, OffsetsChanged, RetentionChanged};
     use Change as C;
     use Phase::{BothWays, GroupsMoved, Linked, WritingBack};
     use Response::{Alarm, Check, Follow, Local, Prevent, Restore};
@@ -167,10 +167,10 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         (C::UserDeleted, Source) => not_followed,
         (C::UserCreated, Target) | (C::PasswordChanged, Source | Target) => Check,
 
-        (C::OffsetsAltered, Source) => by_groups(Follow, Alarm(AlarmKind::ConsumedWhileInactive)),
-        (C::OffsetsAltered, Target) => by_groups(Alarm(AlarmKind::ConsumedWhileInactive), Follow),
-        (C::OffsetsDeleted, Source) => by_groups(Follow, Prevent),
-        (C::OffsetsDeleted, Target) => by_groups(Prevent, Follow),
+        (C::OffsetsAltered, Source) => by_groups(Follow, Restore(AlarmKind::ConsumedWhileInactive)),
+        (C::OffsetsAltered, Target) => by_groups(Restore(OffsetsChanged), Follow),
+        (C::OffsetsDeleted, Source) => by_groups(Alarm(OffsetsChanged), Restore(OffsetsChanged)),
+        (C::OffsetsDeleted, Target) => by_groups(Restore(OffsetsChanged), Alarm(OffsetsChanged)),
         (C::OffsetsExpired, Source | Target) => Prevent,
         (C::HolderRemoved, Source | Target) => Alarm(AlarmKind::HoldExpired),
         (C::TransactionalIdExpired, Source | Target) => Alarm(AlarmKind::TransactionalIdExpiry),

@@ -62,6 +62,12 @@ impl Accounts {
                     known.partitions.clear();
                 }
             }
+            Body::TopicEnded { topic, .. } => {
+                // The account stays in the sums. No topic can have this name.
+                if let Some(ended) = self.topics.remove(topic) {
+                    self.topics.insert(format!("{topic} (ended, {})", self.topics.len() + 1), ended);
+                }
+            }
             Body::DiffVerdict { partitions, .. } => partitions.iter().for_each(|one| self.replace(one)),
             Body::ComparisonEnded { uncompared, .. } => {
                 uncompared.iter().for_each(|range| self.extend(range))

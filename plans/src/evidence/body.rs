@@ -225,6 +225,9 @@ pub enum Body {
         /// Configs that differ between the sides, each as `name: source value, target value, why`.
         config_differences: Vec<String>,
     },
+    /// A cluster has deleted a linked topic, and the link has retired it or continues with a new one. What the
+    /// deleted topic had beyond the mirrored records is unknown.
+    TopicEnded { topic: String, sentence: String },
     /// The family's topics and groups at the target got the rights that they have at the source
     /// (`security: copy`), or these differ in another way than before.
     AccessCopied {

@@ -248,10 +248,11 @@ pub enum GateName {
     /// - Applies to: cutover, rollback.
     /// - Limit: every committed offset can be translated, and no direct writes are waiting to be copied.
     ///   Before a cutover, the target has every record that the group could consume on the source: none is
-    ///   deleted, and none precedes the plan's `start`.
+    ///   deleted, and none precedes the plan's `start`. No topic of the group has been deleted or re-created.
     /// - Fix: Wait for the mirror to catch up. Set `groups[].uncommitted` and link the plan again, or let the
     ///   group commit in those partitions. Copy direct writes with `towpath strays copy FAMILY`. Let the
-    ///   group consume the records that only the source has.
+    ///   group consume the records that only the source has. Continue with a re-created topic with
+    ///   `towpath resume FAMILY --accept recreated=TOPIC`.
     Positions,
     /// Checks that the source's `group.initial.rebalance.delay.ms` fits into the group's pause. The delay
     /// applies when the fence joins an empty group, so it does not affect a group whose members are held.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{ApplicationObserved, DirtyReadObserved, UnsupportedGroup, Verdict};
+use crate::topics::identity::ChangedTopic;
 use crate::transition::Untranslated;
 
 /// An observation and when it was made.
@@ -165,6 +166,9 @@ pub struct OutsideObserved {
 /// The group's committed offsets on the side that it leaves, compared with what the logs hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionsObserved {
+    /// A topic of the group that either cluster has deleted or re-created. Nothing else is observed then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_topic: Option<ChangedTopic>,
     /// Partitions with direct writes that only one side has, each with its family.
     #[serde(default)]
     pub strays: BTreeMap<String, String>,

@@ -16,6 +16,9 @@ impl Evaluator<'_> {
     pub(super) fn positions(&self, seen: &Observations) -> Gate {
         let limit = "every committed offset can be translated".to_string();
         self.gate(GateName::Positions, limit, seen.positions.as_ref(), |positions| {
+            if let Some(changed) = &positions.changed_topic {
+                return Finding::fail("another topic ID", changed.reason.as_str(), changed.fix.as_str());
+            }
             let mut observed = format_count(positions.committed, "committed offset");
             for outside in &positions.outside {
                 observed.push_str(&format!("; {outside}"));

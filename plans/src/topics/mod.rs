@@ -3,6 +3,8 @@
 
 mod clients;
 mod conventions;
+pub mod identity;
+pub mod restart;
 #[cfg(test)]
 mod tests;
 

@@ -77,6 +77,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let link = Link {
         halt: Default::default(),
         filling: Default::default(),
+        searches: Default::default(),
         schemas: None,
         other_topics: Arc::new(OtherTopics::new(survey, Arc::default())),
         plan_hash,

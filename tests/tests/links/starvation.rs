@@ -33,15 +33,15 @@ use crate::{FAMILY, LIMIT, request};
 const TOPICS: [&str; 2] = ["carts", "views"];
 
 #[derive(PartialEq)]
-enum Target {
+pub(crate) enum Target {
     Bundled,
     Kafka,
 }
 
-struct Estate {
-    source: Cluster,
-    target: Cluster,
-    service: Arc<Service>,
+pub(crate) struct Estate {
+    pub(crate) source: Cluster,
+    pub(crate) target: Cluster,
+    pub(crate) service: Arc<Service>,
     folder: tempfile::TempDir,
 }
 
@@ -56,14 +56,14 @@ impl Estate {
     }
 
     /// See [`link`]. The group `ranker` has moved.
-    async fn with_moved_group(kind: Target) -> Estate {
+    pub(crate) async fn with_moved_group(kind: Target) -> Estate {
         let estate = Estate::start(kind).await;
         link(&estate.service, &estate.source.client).await;
         cut_over_ranker(&estate.service).await;
         estate
     }
 
-    async fn with_moved_producers() -> Estate {
+    pub(crate) async fn with_moved_producers() -> Estate {
         let estate = Estate::with_moved_group(Target::Kafka).await;
         let request = request();
         let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request);
@@ -94,7 +94,7 @@ impl Estate {
         Estate { source, target, service, folder }
     }
 
-    async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.service.close().await;
         self.target.stop().await;
         self.source.stop().await;
@@ -144,12 +144,12 @@ async fn commit_start(client: &Client, group: &str, topic: &str) {
     assert!(results.values().all(Result::is_ok), "{results:?}");
 }
 
-fn partition(topic: &str) -> TopicPartition {
+pub(crate) fn partition(topic: &str) -> TopicPartition {
     TopicPartition::new(topic, 0)
 }
 
 #[track_caller]
-fn done(view: OperationView) {
+pub(crate) fn done(view: OperationView) {
     assert_eq!(view.exit_code, Some(exit::DONE), "{view:#?}");
 }
 
@@ -157,14 +157,14 @@ fn status_of(service: &Arc<Service>) -> FamilyStatus {
     status::family(&service.family(FAMILY).unwrap())
 }
 
-async fn raised(service: &Arc<Service>, is_wanted: impl Fn(&Alarm) -> bool) -> Alarm {
+pub(crate) async fn raised(service: &Arc<Service>, is_wanted: impl Fn(&Alarm) -> bool) -> Alarm {
     let found = wait::until("the alarm", LIMIT, async || {
         Ok(status_of(service).alarm_details.into_iter().find(&is_wanted))
     });
     found.await.unwrap_or_else(|error| panic!("{error}: {:#?}", status_of(service).alarms))
 }
 
-async fn ended(service: &Arc<Service>, is_meant: impl Fn(&Alarm) -> bool) {
+pub(crate) async fn ended(service: &Arc<Service>, is_meant: impl Fn(&Alarm) -> bool) {
     let gone = wait::until("the end of the alarm", LIMIT, async || {
         Ok((!status_of(service).alarm_details.iter().any(&is_meant)).then_some(()))
     });

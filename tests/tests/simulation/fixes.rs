@@ -68,6 +68,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         GroupWithoutMembers => Some(Model::StartMembers),
         OpenTransaction => Some(Model::EndTransaction),
         MirrorHalted if action == Some(FixAction::Cancel) => Some(Model::StopHeldMembers),
+        MirrorHalted | TopicRecreated if action == Some(FixAction::Resume) => Some(Model::Nothing),
         DirectWrites if action == Some(FixAction::CopyDirectWrites) => Some(Model::RedeployProducer),
         StoreUnavailable
         | GroupStopped
@@ -158,8 +159,7 @@ fn model_in_this_run(alarm: &Alarm) -> Option<Model> {
         AlarmKind::TopicRecreated | AlarmKind::MirrorHalted
             if topics::was_recreated() && action != Some(FixAction::Cancel) =>
         {
-            let restarts = action.is_some() && AGENDA.restart == Restart::RestartedConsumers;
-            Some(if restarts { Model::RestartConsumers } else { Model::Nothing })
+            Some(if action.is_some() { Model::RestartConsumers } else { Model::Nothing })
         }
         // The service has one bootstrap address, so its owner cannot move its output alone.
         AlarmKind::DirectWrites if topic == Some(SCORES) => Some(Model::Nothing),
@@ -258,6 +258,10 @@ impl Attempt {
         if now() >= self.settled_at {
             if !alarms.is_empty() {
                 self.apply_first_fix(deployments, &alarms, &status).await;
+            } else if goal == Goal::Cancelled {
+                deployments.stop_groups(Side::Target).await;
+                let result = run_fix(FixAction::Cancel.of(self.family)).await;
+                self.last_failure = result.err().map(|failure| failure.problem);
             } else if !matches!(goal, Goal::Delivered { .. }) {
                 self.take_next_step(deployments, next, &status).await;
             }
@@ -344,8 +348,11 @@ impl Attempt {
             }
             Model::StopHeldMembers => deployments.stop_groups(Side::Target).await,
             Model::RestartConsumers => {
-                stopped = deployments.consumers_of(INPUT);
-                deployments.stop_each(&stopped).await;
+                // The fix asks for the stop only before the producer cutover.
+                if producers_side(status) == Side::Source || AGENDA.restart == Restart::RestartedConsumers {
+                    stopped = deployments.consumers_of(INPUT);
+                    deployments.stop_each(&stopped).await;
+                }
             }
             Model::RedeployProducer => deployments.deploy_producer(producers_side(status)).await,
             Model::EndTransaction => deployments.abort_abandoned_transaction().await,

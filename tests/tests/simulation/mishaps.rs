@@ -33,7 +33,7 @@ pub enum Mishap {
     MembersLeftBehind,
     /// Before a held group's cutover, its members run only on the target.
     MembersRedeployedEarly,
-    /// The source topic is created again before any move. No group starves, but the link must be cancelled.
+    /// The source topic is created again before any move. No group starves. After the fix, the link is cancelled.
     RecreatedTopic,
 }
 

@@ -43,6 +43,10 @@ pub fn offered_risks(visit: &Visit, command: &Command, dry_run: &OperationView) 
         let acceptances = match (risk, &status) {
             // The dry run of `resume` passes although such a partition would stay halted.
             (Risk::Loss, Some(status)) => acceptable_losses(status),
+            (Risk::Recreated, Some(status)) => {
+                let commands = status.alarm_details.iter().filter_map(|alarm| alarm.fix.command.as_ref());
+                commands.flat_map(|fix| &fix.accept).filter(|it| it.risk == risk).cloned().collect()
+            }
             (Risk::Unplanned, Some(status)) if risks.contains(&risk) => active_unplanned_groups(status),
             _ if risks.contains(&risk) && risk.spec().value.is_none() => vec![risk.into()],
             _ => Vec::new(),

@@ -15,6 +15,7 @@ mod replay;
 mod store_health;
 pub mod succession;
 pub mod tables;
+mod topics;
 pub mod undelivered;
 
 pub use armed::Armed;

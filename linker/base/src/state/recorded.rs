@@ -7,6 +7,7 @@ use towpath_api::Request;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::start::Omitted;
+use towpath_plans::topics::identity::LinkedTopic;
 use towpath_plans::transition::{
     ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
 };
@@ -36,6 +37,9 @@ pub enum Entry {
     Linked(Box<Linked>),
     /// A link's state.
     Link(LinkRecord),
+    /// The topics of a link that have changed; `None` for one that has left the plan. Version 0.4 rejects a journal
+    /// that has one.
+    Topics { family: String, topics: BTreeMap<String, Option<LinkedTopic>> },
     /// A group's state.
     Group(Box<GroupMove>),
     /// What the fence member is about to commit at the source while the route is `target`.
@@ -134,6 +138,9 @@ pub struct FamilyRecord {
     pub linked: Linked,
     /// The link's state.
     pub link: LinkRecord,
+    /// The topics by name. Older journals lack them until the family has started.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub topics: BTreeMap<String, LinkedTopic>,
     /// The groups by name.
     pub groups: BTreeMap<String, GroupMove>,
     /// By group, the last two sets of offsets for the source, newest first. After a crash between the entry
@@ -183,6 +190,7 @@ impl FamilyRecord {
                 *group = GroupMove { attempt: group.attempt, ..fresh };
             }
             self.source_positions.clear();
+            self.topics.clear();
             self.producers = None;
             self.connectors.clear();
         }
@@ -293,10 +301,17 @@ impl Recorded {
                     Some(family) => family.relink(linked),
                     None => {
                         let link = LinkRecord::new(name.as_str());
-                        let (groups, source_positions, producers, connectors) = Default::default();
+                        let (topics, groups, source_positions, producers, connectors) = Default::default();
                         let linked = (**linked).clone();
-                        let record =
-                            FamilyRecord { linked, link, groups, source_positions, producers, connectors };
+                        let record = FamilyRecord {
+                            linked,
+                            link,
+                            topics,
+                            groups,
+                            source_positions,
+                            producers,
+                            connectors,
+                        };
                         self.families.insert(name, record);
                     }
                 }
@@ -309,6 +324,7 @@ impl Recorded {
                 }
                 self.armed.insert(armed.id.clone(), armed);
             }
+            Entry::Topics { family, topics } => self.change_topics(family, topics),
             Entry::Disarmed { id } => drop(self.armed.remove(id)),
             Entry::Link(link) => {
                 for armed in self.armed_of(&link.family).filter(|_| link.state.is_over()) {

@@ -28,8 +28,8 @@ pub struct Arguments {
 /// Arguments of `towpath resume`.
 #[derive(Args)]
 pub struct ResumeArguments {
-    /// loss=TOPIC-PARTITION: resume a partition although records were deleted before they were mirrored; may
-    /// be repeated
+    /// loss=TOPIC-PARTITION: resume a partition although records were deleted before they were mirrored.
+    /// recreated=TOPIC: continue with a topic that was created again, from its start. May be repeated
     #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::Resume]))]
     accept: Vec<Acceptance>,
     #[arg(long, hide = true, value_name = "TOPIC-PARTITION")]

@@ -294,7 +294,9 @@ impl Diff {
         }
         // The offsets before the plan's start have not expired. The evidence lists them separately.
         let source = positions.source_log_start.max(placed.replicator.start);
-        let log_start = Both { source, target: positions.target_log_start };
+        // The target's offsets before the map belong to a topic that the source has deleted.
+        let target = positions.target_log_start.max(mapping.as_ref().map_or(0, |it| it.start().target));
+        let log_start = Both { source, target };
         let tally = Tally::new(log_start, mapping.as_deref());
         Ok(Some(Note::new(id, topic_ids, tally, self.link.plan.diff.samples_max)))
     }

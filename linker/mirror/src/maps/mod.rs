@@ -8,7 +8,7 @@ mod mapping;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -51,6 +51,8 @@ pub struct Maps {
     /// Tells our entries from those of a service that has taken over.
     instance: String,
     pairings: RwLock<BTreeMap<TopicPartition, SharedOffsetMapping>>,
+    /// The topics whose removal is not saved yet.
+    removed: Mutex<BTreeSet<String>>,
     /// Index of the next entry; held while one is written.
     next: tokio::sync::Mutex<u64>,
     wanted: Notify,
@@ -65,6 +67,9 @@ pub struct Maps {
 #[derive(Serialize, Deserialize)]
 struct Saved {
     by: String,
+    /// The earlier maps of these topics no longer apply.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    removed: BTreeSet<String>,
     partitions: Vec<SavedPartition>,
 }
 
@@ -90,6 +95,7 @@ impl Maps {
             env: env.clone(),
             instance: env.uuid().to_string(),
             pairings,
+            removed: Mutex::default(),
             next,
             wanted,
             saves,
@@ -114,7 +120,7 @@ impl Maps {
     pub async fn claim(&self, journal: &Journal) -> Result<(), LinkerError> {
         let mut next = self.next.lock().await;
         journal.check_superseded().await?;
-        while self.log.append_at(*next, self.encode(Vec::new())?).await? == Appended::Taken {
+        while self.log.append_at(*next, self.encode(BTreeSet::new(), Vec::new())?).await? == Appended::Taken {
             self.catch_up(&mut next).await?;
             // The other writer may be this service's successor.
             journal.check_superseded().await?;
@@ -151,6 +157,14 @@ impl Maps {
         let mapping = Arc::new(Mutex::new(mapping));
         self.pairings.write().insert(id.clone(), mapping.clone());
         mapping
+    }
+
+    /// Removes the maps of a topic that has ended. No partition of the topic may be in the mirror.
+    pub fn remove_topic(&self, topic: &str) {
+        if self.of_topic(topic).is_some() {
+            self.pairings.write().retain(|id, _| id.topic != topic);
+            self.removed.lock().insert(topic.to_owned());
+        }
     }
 
     /// Asks for a save soon: records wait for it.
@@ -215,6 +229,7 @@ impl Maps {
     /// The store fails, or another service has taken over.
     pub async fn save(&self) -> Result<(), LinkerError> {
         let mut next = self.next.lock().await;
+        let removed = self.removed.lock().clone();
         let (mut partitions, mut saving) = (Vec::new(), Vec::new());
         for (id, shared) in self.pairings.read().iter() {
             let mapping = shared.lock();
@@ -223,10 +238,10 @@ impl Maps {
                 saving.push((shared.clone(), (mapping.revision, mapping.end())));
             }
         }
-        if partitions.is_empty() {
+        if partitions.is_empty() && removed.is_empty() {
             return Ok(());
         }
-        let (entry, before) = (self.encode(partitions)?, *next);
+        let (entry, before) = (self.encode(removed.clone(), partitions)?, *next);
         while self.log.append_at(*next, entry.clone()).await? == Appended::Taken {
             for (index, taken) in self.log.read_from(*next).await? {
                 if self.decode(index, &taken)?.by != self.instance {
@@ -236,6 +251,7 @@ impl Maps {
             }
         }
         *next += 1;
+        self.removed.lock().retain(|topic| !removed.contains(topic));
         for (mapping, saved) in saving {
             mapping.lock().saved = saved;
         }
@@ -255,7 +271,7 @@ impl Maps {
             .iter()
             .map(|(id, mapping)| SavedPartition::of(id, &mapping.lock(), 0))
             .collect();
-        self.log.checkpoint(upto, self.encode(whole)?).await?;
+        self.log.checkpoint(upto, self.encode(BTreeSet::new(), whole)?).await?;
         Ok(self.log.trim(upto).await?)
     }
 
@@ -273,7 +289,11 @@ impl Maps {
     }
 
     fn load(&self, index: u64, entry: &[u8]) -> Result<(), LinkerError> {
-        for SavedPartition { topic, partition, map, notes } in self.decode(index, entry)?.partitions {
+        let Saved { removed, partitions, .. } = self.decode(index, entry)?;
+        if !removed.is_empty() {
+            self.pairings.write().retain(|id, _| !removed.contains(&id.topic));
+        }
+        for SavedPartition { topic, partition, map, notes } in partitions {
             let map = STANDARD.decode(map).map_err(|error| self.damaged(index, &error))?;
             let mut map = PartitionMap::from_bytes(&map).map_err(|error| self.damaged(index, &error))?;
             let id = TopicPartition::new(topic, partition);
@@ -285,8 +305,12 @@ impl Maps {
         Ok(())
     }
 
-    fn encode(&self, partitions: Vec<SavedPartition>) -> Result<Bytes, LinkerError> {
-        let saved = serde_json::to_vec(&Saved { by: self.instance.clone(), partitions });
+    fn encode(
+        &self,
+        removed: BTreeSet<String>,
+        partitions: Vec<SavedPartition>,
+    ) -> Result<Bytes, LinkerError> {
+        let saved = serde_json::to_vec(&Saved { by: self.instance.clone(), removed, partitions });
         saved.map(Bytes::from).map_err(|error| LinkerError::Bug(format!("offset maps: {error}")))
     }
 

@@ -25,11 +25,13 @@ impl Checks<'_> {
     /// A mirror that is paused or halted does not reach the end.
     pub(super) fn mirror_runs(&self) -> Result<(), LinkerError> {
         let (record, family) = (self.running.record(), self.running.link.family());
-        let (cause, fix) = match (&record.state, record.halts.first()) {
-            (LinkState::Paused { .. }, _) => {
+        let changed_topic = self.running.link.follow.known_changed_topic();
+        let (cause, fix) = match (&record.state, changed_topic, record.halts.first()) {
+            (LinkState::Paused { .. }, _, _) => {
                 (format!("family {family} is paused"), format!("towpath resume {family}"))
             }
-            (_, Some(halt)) => {
+            (_, Some(changed), _) => (changed.reason, changed.fix),
+            (_, _, Some(halt)) => {
                 (format!("{}-{} has halted: {}", halt.topic, halt.partition, halt.reason), halt.fix.clone())
             }
             _ => return Ok(()),

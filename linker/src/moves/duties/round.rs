@@ -1,7 +1,7 @@
 //! The periodic work for a group that is not moving: syncs its committed offsets to the other cluster, and
 //! checks its route.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::error::{Kind, LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
@@ -14,6 +14,7 @@ use towpath_wire::private::{GroupOffset, LinkGroupState};
 
 use super::copy_watch::{CopyWatch, Poll, offsets_of};
 use super::status::StatusPoller;
+use crate::link::linked_topics::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
 
 /// Runs the rounds of one group.
@@ -217,6 +218,8 @@ impl<'a> Rounds<'a> {
             let is_there = record.state == GroupState::OnTarget && record.is_of_target(id.partition);
             !is_there && group.topics.placed(id).is_some()
         });
+        let changes = group.topics.known_changes();
+        read.retain(|id, _| !changes.contains(&id.topic));
         group.findings.retain_untranslated(Side::Source, |id| read.contains_key(id));
         let poll = Poll {
             active_side: Side::Source,
@@ -241,6 +244,9 @@ impl<'a> Rounds<'a> {
                 offsets.push(GroupOffset { topic, partition, offset, leader_epoch: -1, metadata });
             }
         }
+        let topics: BTreeSet<String> = offsets.iter().map(|at| at.topic.clone()).collect();
+        let changes = group.topics.observe_changes(&topics, BOTH_SIDES).await?;
+        offsets.retain(|at| !changes.contains(&at.topic));
         if offsets.is_empty() {
             return Ok(());
         }

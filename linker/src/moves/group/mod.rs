@@ -8,6 +8,7 @@ pub mod journal;
 pub mod owning_links;
 pub mod progress;
 pub mod retry;
+pub mod topic_changes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

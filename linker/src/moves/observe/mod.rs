@@ -28,6 +28,7 @@ use towpath_plans::gates::{
     SeatsObserved, UncommittedObserved, Unobservable, UnsupportedGroup,
 };
 use towpath_plans::model::{GroupPlan, Uncommitted};
+use towpath_plans::topics::identity::ChangedTopic;
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{GroupMove, LinkState, MoveKind, PartitionBounds, Position, Untranslated};
 use towpath_wire::client::TopicPartition;
@@ -101,7 +102,10 @@ struct Seen {
 }
 
 /// The offset ranges of the partitions that move.
+#[derive(Default)]
 struct Logs {
+    /// If a topic was deleted or re-created, its offsets mean nothing, and no range is listed.
+    changed_topic: Option<ChangedTopic>,
     /// On the side that the group leaves.
     bounds: Vec<PartitionBounds>,
     /// The target's log start offsets, before a cutover.
@@ -164,7 +168,12 @@ impl Observer<'_> {
                 &unobservable,
                 self.source.rollback_window(&unread, Duration::ZERO)
             ),
-            self.seen("committed offsets", GateName::Positions, &unobservable, self.logs(verb, &partitions)),
+            self.seen(
+                "committed offsets",
+                GateName::Positions,
+                &unobservable,
+                self.logs(verb, &topics, &partitions)
+            ),
             Box::pin(self.seen(
                 "the application",
                 GateName::ExactlyOnce,
@@ -357,7 +366,16 @@ impl Observer<'_> {
 
     /// Lists the offset ranges on the side that the group leaves. Queries both clusters as the later steps
     /// do, so that a failing request is found before the group is stopped.
-    async fn logs(&self, verb: MoveKind, partitions: &[TopicPartition]) -> Result<Logs, LinkerError> {
+    async fn logs(
+        &self,
+        verb: MoveKind,
+        topics: &[String],
+        partitions: &[TopicPartition],
+    ) -> Result<Logs, LinkerError> {
+        let changed_topic = self.topics.changed_topic(topics).await?;
+        if changed_topic.is_some() {
+            return Ok(Logs { changed_topic, ..Logs::default() });
+        }
         let (source, target) = (&self.link.source.client, &self.link.target.client);
         match verb {
             MoveKind::Cutover => {
@@ -366,14 +384,14 @@ impl Observer<'_> {
                     offsets(target, Side::Target, partitions, OffsetSpec::Earliest),
                     ends(target, Side::Target, partitions)
                 )?;
-                Ok(Logs { bounds, target_starts })
+                Ok(Logs { changed_topic, bounds, target_starts })
             }
             MoveKind::Rollback => {
                 let (bounds, _) = tokio::try_join!(
                     bounds(target, Side::Target, partitions),
                     ends(source, Side::Source, partitions)
                 )?;
-                Ok(Logs { bounds, target_starts: BTreeMap::new() })
+                Ok(Logs { bounds, ..Logs::default() })
             }
         }
     }
@@ -384,7 +402,8 @@ impl Observer<'_> {
             MoveKind::Cutover => Side::Source,
             MoveKind::Rollback => Side::Target,
         };
-        let mut seen = PositionsObserved::default();
+        let mut seen =
+            PositionsObserved { changed_topic: logs.changed_topic.clone(), ..PositionsObserved::default() };
         let may_have_early_writes =
             verb == MoveKind::Cutover && !self.link.mirror.features.forwards_producers;
         // With `none`, the consumers' auto.offset.reset decides, which no request shows.

@@ -15,8 +15,12 @@ use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_linker_groups::note::note;
 use towpath_linker_groups::positions::{Committed, committed, ends, to_committed};
-use towpath_plans::transition::{Event, FinalPosition, GroupMove, Repeated, transition};
+use towpath_plans::topics::identity::{TopicChange, TopicChanges, TopicState};
+use towpath_plans::transition::{Event, FinalPosition, GroupMove, Position, Repeated, transition};
 use towpath_wire::client::{Client, TopicPartition};
+
+use crate::link::linked_topics::topic_state;
+use crate::moves::group::topic_changes::topics_of;
 
 /// How long to wait for released consumers to get their partitions: a heartbeat interval and a rebalance.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -172,8 +176,37 @@ impl SourceAlone<'_> {
             let there = committed(self.client, &record.group).await?;
             missing.retain(|id, at| at.offset >= 0 && !there.contains_key(id));
         }
-        missing.extend(to_committed(&record.finals.iter().map(FinalPosition::at_source).collect::<Vec<_>>()));
+        let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
+        missing.extend(to_committed(&finals));
+        let consumed = [record.before.as_slice(), finals.as_slice()].concat();
+        let changes = self.changes_on_source(&record.family, &consumed).await?;
+        missing.retain(|id, _| !changes.contains(&id.topic));
+        missing.extend(to_committed(&changes.for_source(Vec::new(), &consumed)));
         Ok(missing)
+    }
+
+    /// Compares the source's topics with the IDs in the journal. A topic that the source does not describe counts
+    /// as deleted, because the group must not wait for it.
+    async fn changes_on_source(
+        &self,
+        family: &str,
+        consumed: &[Position],
+    ) -> Result<TopicChanges, LinkerError> {
+        let mut changes = TopicChanges::default();
+        let topics = Vec::from_iter(topics_of(consumed));
+        if topics.is_empty() || Safeguard::TopicIds.is_off() {
+            return Ok(changes);
+        }
+        let listed = self.client.metadata(&topics).await;
+        let listed = listed.map_err(LinkerError::cluster(Side::Source, "look up the group's topics"))?;
+        for name in topics {
+            let linked = self.journal.with(|recorded| recorded.linked_topic(family, &name).cloned());
+            let Some(linked) = linked else { continue };
+            let state = topic_state(linked.source_id, linked.is_source_gone(), listed.topics.get(&name));
+            let source = state.unwrap_or(TopicState::Deleted);
+            changes.insert(name, TopicChange { source, target: TopicState::Same });
+        }
+        Ok(changes)
     }
 
     /// Waits briefly for an assignment on the source. Returns the number of members with partitions.

@@ -14,6 +14,7 @@ use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_count;
+use towpath_plans::topics::identity::TopicChanges;
 use towpath_plans::transition::{
     FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, MoveKind, Origin, Position, Route,
 };
@@ -23,6 +24,8 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
+use crate::link::linked_topics::BOTH_SIDES;
+use crate::moves::group::topic_changes::topics_of;
 
 const STRAGGLER_FIX: &str = "stop the group's old deployment on the source, and tell its owners that records may have been processed twice";
 
@@ -56,17 +59,21 @@ impl SourceSide {
         }
         let moved = self.detect_foreign_commits(record).await?;
         let Some(state) = self.written_back(state).await? else { return Ok(Membership::Present) };
-        let positions = self.positions_for_source(&state, record)?;
+        let translated = self.positions_for_source(&state, record)?;
+        let positions = self.of_linked_topics(&self.topics.known_changes(), translated.clone(), record);
         // The journal keeps only the last two commits. So a commit with an unknown outcome is repeated before
         // a third is journaled.
         let sent = self.memory.lock().sent.clone();
         let still_mirrored = |at: &Position| {
             positions.iter().any(|now| now.topic == at.topic && now.partition == at.partition)
         };
-        if let Some(sent) = sent.map(|sent| sent.into_iter().filter(still_mirrored).collect())
-            && let gone @ Membership::Gone(_) = self.commit_as_fence(hold, sent).await?
-        {
-            return Ok(gone);
+        if let Some(mut sent) = sent {
+            sent.retain(still_mirrored);
+            let changes = self.topics.observe_changes(&topics_of(&sent), &[Side::Source]).await?;
+            sent.retain(|at| !changes.contains(&at.topic));
+            if let gone @ Membership::Gone(_) = self.commit_as_fence(hold, sent).await? {
+                return Ok(gone);
+            }
         }
         // The offsets of a watched group may expire too, because it is empty.
         if !moved
@@ -76,8 +83,32 @@ impl SourceSide {
         {
             return Ok(Membership::Present);
         }
+        // The target forgets the offsets of a topic that it deletes, so the last commit also names topics.
+        let mut topics = topics_of(&positions);
+        topics.extend(topics_of(&self.journaled()[0]));
+        // If a topic is re-created between this request and the commit, a later round overwrites its offsets.
+        let mut changes = self.topics.known_changes();
+        changes.merge(self.topics.observe_changes(&topics, BOTH_SIDES).await?);
+        let positions = self.of_linked_topics(&changes, translated, record);
         self.journal_positions(&positions).await?;
         self.commit_as_fence(hold, positions).await
+    }
+
+    /// Replaces the offsets of the topics that have changed; see [`TopicChanges::for_source`].
+    fn of_linked_topics(
+        &self,
+        changes: &TopicChanges,
+        translated: Vec<Position>,
+        record: &GroupMove,
+    ) -> Vec<Position> {
+        if changes.iter().next().is_none() {
+            return translated;
+        }
+        let [mut earlier, _] = self.journaled();
+        earlier.extend(record.cutover_finals().iter().map(FinalPosition::at_source));
+        let mut positions = changes.for_source(translated, &earlier);
+        positions.retain(|at| record.is_of_target(at.partition));
+        positions
     }
 
     /// Commits offsets that are already journaled. They stay in `sent` for a retry until the source
@@ -108,6 +139,9 @@ impl SourceSide {
         finals: &[FinalPosition],
     ) -> Result<Membership, LinkerError> {
         let positions: Vec<Position> = finals.iter().map(FinalPosition::at_source).collect();
+        // The target is not queried, because a recorded rollback must finish without it.
+        let changes = self.topics.observe_changes(&topics_of(&positions), &[Side::Source]).await?;
+        let positions = changes.for_source(positions, &[]);
         self.journal_positions(&positions).await?;
         self.at_source.commit(hold, &to_committed(&positions)).await
     }

@@ -47,6 +47,7 @@ use super::group::findings::Findings;
 use super::group::journal::GroupJournal;
 use super::group::owning_links::Topics;
 use super::group::retry::stopping;
+use super::group::topic_changes::topics_of;
 use super::run::stop::{StopReport, await_stop};
 use super::run::{Run, StepError};
 use crate::link::Link;
@@ -555,6 +556,9 @@ impl SourceSide {
         let before: Vec<Position> = before.iter().filter(|at| at.offset >= 0).cloned().collect();
         let mut gone: Committed = to_committed(&before);
         gone.retain(|id, _| !there.contains_key(id));
+        // Kafka deletes the offsets of a topic together with the topic.
+        let changes = self.topics.observe_changes(&topics_of(&to_positions(&gone)), &[Side::Source]).await?;
+        gone.retain(|id, _| !changes.contains(&id.topic));
         if gone.is_empty() {
             return Ok(None);
         }

@@ -1,6 +1,8 @@
 //! The steps that change a group's route on the target, and give the group its final offsets on the side that
 //! it enters.
 
+use std::collections::BTreeSet;
+
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
@@ -11,6 +13,7 @@ use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::{GroupOffset, LinkGroupMember};
 
 use super::NO_POSITION;
+use crate::link::linked_topics::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 
@@ -78,14 +81,22 @@ impl LinkedGroup {
         frozen: &mut Vec<GroupMember>,
     ) -> Result<Guarded, LinkerError> {
         let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
-        if let Membership::Gone(why) = self.source.stands(hold).await?
+        let topics: BTreeSet<String> = record.finals.iter().map(|at| at.topic.clone()).collect();
+        let (membership, changes) =
+            tokio::join!(self.source.stands(hold), self.topics.observe_changes(&topics, BOTH_SIDES));
+        if let Membership::Gone(why) = membership?
             && Safeguard::FenceConfirmed.is_on()
         {
             run.step(format!("the fence on the source expired: {why}"));
             return Ok(Guarded::FenceGone);
         }
-        let moving: Vec<FinalPosition> =
+        let changes = changes?;
+        let mut moving: Vec<FinalPosition> =
             record.finals.iter().filter(|at| record.moves(at.partition)).cloned().collect();
+        moving.retain(|at| !changes.contains(&at.topic));
+        for (topic, change) in changes.iter() {
+            run.add_alarms([format!("{}, so its final offsets were not committed", change.reason(topic))]);
+        }
         let offsets = target_offsets(&moving);
         let mut set = if Safeguard::FinalsOnTarget.is_on() { offsets.clone() } else { Vec::new() };
         set.extend(self.left_over(record).await?);

@@ -1,0 +1,246 @@
+//! `resume --accept recreated=TOPIC`: continues with the source's topic after either cluster has deleted the linked
+//! one. The command journals the decision, and the family's next start carries it out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use towpath_api::{Request, exit};
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::operation::{CommandResult, Operation, dry};
+use towpath_linker_base::state::Entry;
+use towpath_linker_groups::members::describe_group;
+use towpath_linker_groups::positions::{bounds, committed};
+use towpath_plans::gates::{Acceptance, Risk};
+use towpath_plans::model::format_count;
+use towpath_plans::topics::identity::{LinkedTopic, TopicChange, TopicPhase, TopicState};
+use towpath_plans::topics::restart::{Restart, RestartObserved, TargetLog, TargetReader, plan_restart};
+use towpath_plans::transition::{GroupMove, Route};
+use towpath_wire::client::TopicPartition;
+
+use super::link_state_result;
+use crate::family::Running;
+use crate::link::adopt::partitions;
+use crate::link::linked_topics::BOTH_SIDES;
+use crate::service::Service;
+
+/// One run of the command.
+pub(super) struct RestartTopics<'a> {
+    pub service: &'a Service,
+    pub running: &'a Arc<Running>,
+    pub request: &'a Request,
+    pub operation: &'a Arc<Operation>,
+}
+
+/// A group that may consume the topic.
+struct PlannedGroup {
+    record: GroupMove,
+    /// Whether the journal shows that it consumes the topic. The target forgets the offsets of a deleted topic.
+    has_consumed: bool,
+}
+
+impl RestartTopics<'_> {
+    pub async fn run(&self) -> Result<CommandResult, LinkerError> {
+        let Self { service, running, request, operation } = *self;
+        let (link, family) = (&running.link, running.link.family());
+        let _guard = service.locks.acquire(family).await;
+        service.families.check_current(running)?;
+        // These guards block new commands, which would otherwise be cut off when the family stops.
+        let (_groups, _producers) = (running.hold()?, running.producers.hold()?);
+        let names: BTreeSet<String> = request.allowed_values(Risk::Recreated).into_iter().collect();
+        let changes = Box::pin(link.follow.observe_changes(&names, BOTH_SIDES)).await?;
+        let mut linked = link.follow.linked.records();
+        let mut topics = BTreeMap::new();
+        for name in &names {
+            let Some(topic) = linked.remove(name) else {
+                return Err(LinkerError::refused(
+                    format!("family {family} does not mirror topic {name}"),
+                    "specify a topic that `towpath status` lists",
+                ));
+            };
+            if !changes.contains(name) {
+                operation.step(None, format!("nothing to do: topic {name} is the one that is linked"));
+                continue;
+            }
+            let seen = Box::pin(self.observe(name, changes.of(name), &topic)).await?;
+            let restart = match plan_restart(&seen) {
+                Ok(restart) => restart,
+                Err(blocked) => {
+                    return Ok(CommandResult::blocked(&LinkerError::refused(blocked.problem, blocked.fix)));
+                }
+            };
+            if let Some(blocked) = self.check_losses(name, &restart) {
+                return Ok(blocked);
+            }
+            operation.step(None, restart.summary.as_str());
+            topics
+                .insert(name.clone(), Some(LinkedTopic { phase: TopicPhase::Restarting(restart), ..topic }));
+        }
+        if topics.is_empty() {
+            return Ok(link_state_result(running));
+        }
+        if request.dry_run {
+            return Ok(dry(operation, "would continue with the source's topic from its start"));
+        }
+        service.journal.append(Entry::Topics { family: family.to_owned(), topics }).await?;
+        match Box::pin(self.restart_family(&names)).await {
+            Ok(result) => Ok(result),
+            Err(error) => Ok(CommandResult { exit_code: exit::UNKNOWN, ..CommandResult::failed(&error) }),
+        }
+    }
+
+    async fn restart_family(&self, names: &BTreeSet<String>) -> Result<CommandResult, LinkerError> {
+        let Self { service, running, request, operation } = *self;
+        let restarted = service.supervisor.restart(running, "a re-created topic is being linked").await?;
+        let link = &restarted.link;
+        for name in names {
+            if let Some(failure) = link.follow.restart_failure(name) {
+                return Err(LinkerError::refused(
+                    format!("topic {name} is not mirrored yet: {failure}"),
+                    "resolve that error, then repeat the command",
+                ));
+            }
+            operation.step(None, format!("topic {name} is mirrored again"));
+        }
+        // The records of the new topic are direct writes, which only a Kafka target gets without a command.
+        if link.mirror.origin() == Side::Target
+            && !link.mirrors_both_ways()
+            && let Err(error) = Box::pin(restarted.producers.copy_strays(request)).await
+        {
+            operation.step(None, format!("the source's records are not copied yet: {}", error.one_line()));
+        }
+        Ok(link_state_result(&restarted))
+    }
+
+    /// The result of the command, unless the request accepts every loss.
+    fn check_losses(&self, topic: &str, restart: &Restart) -> Option<CommandResult> {
+        let mut lines = String::new();
+        let mut overrides: Vec<Acceptance> = Vec::new();
+        for loss in &restart.losses {
+            let (partition, offsets) = (format!("{topic}-{}", loss.partition), &loss.offsets);
+            let count = format_count(offsets.end.abs_diff(offsets.start), "offset");
+            let line = format!("{partition}: {count} from offset {} {}", offsets.start, loss.reason);
+            if self.request.allows_for(Risk::Loss, &partition) {
+                self.operation.step(None, format!("accepted as lost: {line}"));
+            } else {
+                lines.push_str(&format!("\n  {line}"));
+                overrides.push(Risk::Loss.of(partition));
+            }
+        }
+        if overrides.is_empty() {
+            return None;
+        }
+        let options: Vec<String> = overrides.iter().map(Acceptance::option).collect();
+        let error = LinkerError::refused(
+            format!("only the target has these records of the earlier topic {topic}:{lines}"),
+            format!("consume them on the target, then repeat the command; or add {}", options.join(" ")),
+        );
+        Some(CommandResult { overrides, ..CommandResult::blocked(&error) })
+    }
+
+    async fn observe(
+        &self,
+        name: &str,
+        change: TopicChange,
+        topic: &LinkedTopic,
+    ) -> Result<RestartObserved, LinkerError> {
+        let link = &self.running.link;
+        let on_target = link.follow.find_topic(Side::Target, name).await?;
+        if on_target.is_some() == (change.target == TopicState::Deleted) {
+            return Err(LinkerError::refused(
+                format!("topic {name} has just changed on the target"),
+                "repeat the command",
+            ));
+        }
+        let mut target_logs = Vec::new();
+        if let Some(on_target) = &on_target {
+            for log in bounds(&link.target.client, Side::Target, &partitions(name, on_target)).await? {
+                let offsets = log.log_start..log.high_watermark;
+                target_logs.push(self.target_log(&TopicPartition::new(name, log.partition), offsets));
+            }
+        }
+        Ok(RestartObserved {
+            topic: name.to_owned(),
+            change,
+            origin: link.mirror.origin(),
+            has_mirror_topics: link.mirror.features.has_mirror_topics,
+            target_id: on_target.map(|found| found.topic_id),
+            target_logs,
+            groups: self.readers_on_target(name, topic).await?,
+        })
+    }
+
+    fn target_log(&self, id: &TopicPartition, offsets: std::ops::Range<i64>) -> TargetLog {
+        let mirror = &self.running.link.mirror;
+        let Some(mapping) = mirror.maps.get(id) else {
+            return TargetLog { offsets, mapped_to: 0, direct_writes: None };
+        };
+        let mapping = mapping.lock();
+        let mapped_to = mapping.end().target;
+        let mut direct_writes = mapping.strays(Side::Target);
+        // A halted partition does not read its copy, so the map lacks the latest direct writes.
+        if mirror.origin() == Side::Source && mirror.produces() && mapped_to.max(offsets.start) < offsets.end
+        {
+            direct_writes = Some(direct_writes.map_or(mapped_to, |known| known.start)..offsets.end);
+        }
+        TargetLog { offsets, mapped_to, direct_writes }
+    }
+
+    async fn readers_on_target(
+        &self,
+        name: &str,
+        topic: &LinkedTopic,
+    ) -> Result<Vec<TargetReader>, LinkerError> {
+        let target = &self.running.link.target.client;
+        let mut readers = Vec::new();
+        for PlannedGroup { record, has_consumed } in self.planned_groups(name, topic) {
+            if !record.state.is_at_rest() {
+                return Err(LinkerError::refused(
+                    format!("group {} of family {} is {}", record.group, record.family, record.state),
+                    "wait until its move ends, or abort it (`towpath abort`)",
+                ));
+            }
+            if record.route() != Route::Target {
+                continue;
+            }
+            let members = describe_group(target, Side::Target, &record.group, &[]).await?;
+            let mut offsets = BTreeMap::new();
+            for (id, at) in committed(target, &record.group).await.map_err(LinkerError::at_target)? {
+                if id.topic == name && at.offset >= 0 {
+                    offsets.insert(id.partition, at.offset);
+                }
+            }
+            if has_consumed || !offsets.is_empty() || members.topics().contains(name) {
+                readers.push(TargetReader {
+                    name: record.group.clone(),
+                    members: members.live.len(),
+                    is_partial: record.share.is_some(),
+                    committed: offsets,
+                });
+            }
+        }
+        Ok(readers)
+    }
+
+    /// The groups of every family that mirrors or uses the topic, except those that have never moved.
+    fn planned_groups(&self, name: &str, topic: &LinkedTopic) -> Vec<PlannedGroup> {
+        let link = &self.running.link;
+        // A restart that has failed has already removed the topic's offsets from the journal.
+        let pending: &[String] = match &topic.phase {
+            TopicPhase::Restarting(restart) => &restart.groups,
+            _ => &[],
+        };
+        let mut groups = Vec::new();
+        link.journal.with(|recorded| {
+            for family in recorded.readers_of_topic(link.family(), name) {
+                for (group, record) in &family.groups {
+                    let mut synced = family.source_positions.get(group).into_iter().flatten().flatten();
+                    let has_consumed = pending.contains(group)
+                        || synced.any(|at| at.topic == name)
+                        || record.cutover_finals().iter().any(|at| at.topic == name);
+                    groups.push(PlannedGroup { record: record.clone(), has_consumed });
+                }
+            }
+        });
+        groups
+    }
+}

@@ -1,0 +1,255 @@
+//! Carries out the journaled restarts and retirements of topics, before the link mirrors anything. Each effect is
+//! safe to repeat, and the journal records the topic's new IDs last.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_base::state::{Entry, FamilyRecord};
+use towpath_linker_mirror::maps::{Alignment, Both, OffsetMapping, incarnation};
+use towpath_plans::evidence::Body;
+use towpath_plans::start::OmittedTopic;
+use towpath_plans::topics::identity::{LinkedTopic, TopicPhase};
+use towpath_plans::topics::restart::{Restart, TargetAction};
+use towpath_wire::client::admin::{
+    CommitAs, CommittedOffset, ConfigChange, ConfigResource, OffsetSpec, alter_configs, delete_topics,
+    offset_commit,
+};
+use towpath_wire::client::{TopicMetadata, TopicPartition};
+use uuid::Uuid;
+
+use super::adopt::{Content, content, partitions};
+use super::follow::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, WRITTEN_BACK};
+
+/// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
+const REPLACED_WITHIN: Duration = Duration::from_secs(15);
+/// A coordinator deletes a topic's offsets by name, when it learns of the deletion. That may be after another
+/// broker has listed the new topic.
+const OFFSETS_DELETED_WITHIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Follow {
+    /// Loads the journal's record of the link's topics. A topic whose restart fails stays unmirrored with an
+    /// alarm, because the family's groups and its other topics need the link.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub(crate) async fn load_topics(
+        &self,
+        record: &FamilyRecord,
+        journal: &Journal,
+        ledger: &Ledger,
+    ) -> Result<(), LinkerError> {
+        let written_back = record.producers.as_ref().filter(|moved| moved.side() == Side::Target);
+        for (name, topic) in &record.topics {
+            let is_linked = record.linked.plan.mirrors(name)
+                || written_back.is_some_and(|moved| moved.topics.contains(name));
+            let mut topic = topic.clone();
+            let mut failure = None;
+            let evidence = match topic.phase.clone() {
+                TopicPhase::Retiring => {
+                    self.mirror.maps.remove_topic(name);
+                    topic.phase = TopicPhase::Retired;
+                    let sentence = format!("topic {name} is retired: both clusters have deleted it");
+                    vec![Body::TopicEnded { topic: name.clone(), sentence }]
+                }
+                TopicPhase::Restarting(restart) if is_linked => {
+                    let omitted = record.linked.omitted.topic(name);
+                    match Box::pin(self.restart_topic(name, &restart, omitted)).await {
+                        Ok((restarted, evidence)) => {
+                            topic = restarted;
+                            evidence
+                        }
+                        Err(error) => {
+                            failure = Some(error.one_line());
+                            Vec::new()
+                        }
+                    }
+                }
+                TopicPhase::Restarting(_)
+                | TopicPhase::Mirrored
+                | TopicPhase::SourceGone
+                | TopicPhase::Retired => Vec::new(),
+            };
+            if !evidence.is_empty() {
+                self.mirror.maps.save().await?;
+                ledger.record_signed(None, evidence).await?;
+                let topics = BTreeMap::from([(name.clone(), Some(topic.clone()))]);
+                journal.append(Entry::Topics { family: self.mirror.link.clone(), topics }).await?;
+            }
+            if is_linked {
+                self.linked.load(name, topic, failure);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the topic's new record, and the evidence.
+    async fn restart_topic(
+        &self,
+        name: &str,
+        restart: &Restart,
+        omitted: Option<&OmittedTopic>,
+    ) -> Result<(LinkedTopic, Vec<Body>), LinkerError> {
+        let mirror = &self.mirror;
+        let source = self.existing_topic(Side::Source, name).await?;
+        let mut source_starts =
+            offsets(&mirror.source, Side::Source, &partitions(name, &source), OffsetSpec::Earliest).await?;
+        for (id, start) in &mut source_starts {
+            *start = (*start).max(omitted.map_or(0, |omitted| omitted.start_of(id.partition)));
+        }
+        let (target, target_starts) = match &restart.target {
+            TargetAction::Replace { deleted_id } => {
+                (self.replace_on_target(name, &source, *deleted_id).await?, Vec::new())
+            }
+            TargetAction::Keep { starts } => (self.keep_on_target(name, &source).await?, starts.clone()),
+        };
+        // The target's empty log will begin where the source's does, if it keeps the offsets.
+        let begins_at_source_start =
+            mirror.origin() == Side::Source && (mirror.features.keeps_offsets || mirror.identical_offsets);
+        let ids = incarnation(source.topic_id, target.topic_id);
+        let (mut group_offsets, mut mappings) = (BTreeMap::new(), Vec::new());
+        for id in partitions(name, &target) {
+            let start = Both {
+                source: source_starts.get(&id).copied().unwrap_or(0),
+                target: target_starts.get(id.partition as usize).copied().unwrap_or(0),
+            };
+            let offset = if begins_at_source_start { start.source } else { start.target };
+            group_offsets.insert(id.clone(), CommittedOffset { offset, leader_epoch: -1, metadata: None });
+            let mut mapping = OffsetMapping::new(ids, start);
+            if mirror.identical_offsets && !begins_at_source_start && start.source != start.target {
+                mapping.set_alignment(Alignment::Translated);
+            }
+            mappings.push((id, mapping));
+        }
+        if !restart.groups.is_empty() {
+            mirror.env.sleep(OFFSETS_DELETED_WITHIN).await;
+        }
+        for group in &restart.groups {
+            self.commit_start(group, &group_offsets).await?;
+        }
+        mirror.maps.remove_topic(name);
+        if mirror.produces() {
+            for (id, mapping) in mappings {
+                mirror.maps.insert(&id, mapping);
+            }
+        }
+        let mut evidence =
+            vec![Body::TopicEnded { topic: name.to_owned(), sentence: restart.summary.clone() }];
+        evidence.extend(restart.losses.iter().map(|loss| Body::Lost {
+            topic: name.to_owned(),
+            partition: loss.partition,
+            from: loss.offsets.start,
+            to: loss.offsets.end,
+            reason: format!("these offsets of the target's earlier topic {}", loss.reason),
+        }));
+        evidence.push(Body::TopicLinked {
+            topic: name.to_owned(),
+            source_topic_id: source.topic_id.to_string(),
+            target_topic_id: target.topic_id.to_string(),
+            partitions: target.partitions.len() as i32,
+            config_differences: Vec::new(),
+        });
+        evidence.extend(omitted.cloned().map(Body::HistoryOmitted));
+        let (source_id, target_id) = (source.topic_id, target.topic_id);
+        Ok((LinkedTopic { source_id, target_id, phase: TopicPhase::Mirrored }, evidence))
+    }
+
+    async fn keep_on_target(&self, name: &str, source: &TopicMetadata) -> Result<TopicMetadata, LinkerError> {
+        if self.mirror.features.has_mirror_topics {
+            let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), source.topic_id.to_string());
+            alter_configs(&self.mirror.target, &ConfigResource::Topic(name.to_owned()), &[id])
+                .await
+                .map_err(LinkerError::cluster(
+                    Side::Target,
+                    format!("record the source topic id on {name}"),
+                ))?;
+        }
+        self.existing_topic(Side::Target, name).await
+    }
+
+    /// A topic with another ID than `deleted_id` is that of an earlier attempt, or a client has created it.
+    async fn replace_on_target(
+        &self,
+        name: &str,
+        source: &TopicMetadata,
+        deleted_id: Option<Uuid>,
+    ) -> Result<TopicMetadata, LinkerError> {
+        let (mirror, target) = (&self.mirror, &self.mirror.target);
+        let mut wanted = self.new_topic(name, source).await?;
+        if mirror.features.has_mirror_topics && mirror.origin() == Side::Target {
+            wanted.topic = wanted.topic.with_config(MIRROR_STATE, WRITTEN_BACK);
+        }
+        if self.find_topic(Side::Target, name).await?.is_some_and(|old| Some(old.topic_id) == deleted_id) {
+            let request =
+                |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
+            let deleted = self.creator.mutations.send(target, request).await;
+            deleted.map_err(LinkerError::cluster(Side::Target, format!("delete topic {name}")))?;
+        }
+        let until = mirror.env.elapsed() + REPLACED_WITHIN;
+        let mut has_created = false;
+        while mirror.env.elapsed() < until {
+            if !has_created {
+                match self.creator.create(target, &wanted).await {
+                    Ok(()) => has_created = true,
+                    Err(error) if error.code() == Some(ResponseError::TopicAlreadyExists) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            if let Some(new) = self.find_topic(Side::Target, name).await?
+                && (Some(new.topic_id) != deleted_id || (has_created && new.topic_id.is_nil()))
+            {
+                // After the producer cutover, producers may write to the new topic at once.
+                let is_usable = new.partitions.len() == source.partitions.len()
+                    && (mirror.origin() == Side::Target
+                        || content(target, name, &new).await? == Content::Unused);
+                if is_usable {
+                    return Ok(new);
+                }
+            }
+            mirror.env.sleep(POLL_INTERVAL).await;
+        }
+        Err(LinkerError::Answer {
+            side: Side::Target,
+            problem: format!("topic {name} is not deleted yet, or a client has created it again"),
+            fix: "stop the clients that use the topic on the target".into(),
+        })
+    }
+
+    async fn commit_start(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Result<(), LinkerError> {
+        let results = offset_commit(&self.mirror.target, group, &CommitAs::NonMember, offsets).await;
+        results
+            .and_then(|results| results.into_values().collect::<Result<(), _>>())
+            .map_err(LinkerError::cluster(Side::Target, format!("commit the first offsets of group {group}")))
+    }
+
+    /// `None` if the cluster reports an error for the topic.
+    ///
+    /// # Errors
+    /// The cluster does not respond.
+    pub(crate) async fn find_topic(
+        &self,
+        side: Side,
+        name: &str,
+    ) -> Result<Option<TopicMetadata>, LinkerError> {
+        let found = self.mirror.client(side).metadata(&[name]).await;
+        let mut found = found.map_err(LinkerError::cluster(side, format!("look up topic {name}")))?;
+        Ok(found.topics.remove(name).filter(|topic| topic.error.is_none()))
+    }
+
+    async fn existing_topic(&self, side: Side, name: &str) -> Result<TopicMetadata, LinkerError> {
+        self.find_topic(side, name).await?.ok_or_else(|| LinkerError::Answer {
+            side,
+            problem: format!("the cluster does not list topic {name}"),
+            fix: "check that the topic exists".into(),
+        })
+    }
+}

@@ -1,0 +1,81 @@
+//! Whether the topics that a group consumes are still those for which its offsets were made, whichever link owns
+//! them.
+
+use std::collections::BTreeSet;
+
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
+use towpath_plans::topics::identity::{ChangedTopic, TopicChanges};
+use towpath_plans::transition::Position;
+
+use super::owning_links::{OwningLink, Topics};
+use crate::link::linked_topics::BOTH_SIDES;
+
+pub fn topics_of(positions: &[Position]) -> BTreeSet<String> {
+    positions.iter().map(|at| at.topic.clone()).collect()
+}
+
+impl Topics {
+    /// What the owning links have found at their last comparisons.
+    pub fn known_changes(&self) -> TopicChanges {
+        let mut changes = TopicChanges::default();
+        if Safeguard::TopicIds.is_on() {
+            for owner in self.owning_links() {
+                changes.merge(owner.link.follow.linked.changes());
+            }
+        }
+        changes
+    }
+
+    /// Queries `sides`. Call this after reading committed offsets, and before committing them elsewhere.
+    ///
+    /// # Errors
+    /// A cluster does not respond, or the state of a topic is unknown.
+    pub async fn observe_changes(
+        &self,
+        topics: &BTreeSet<String>,
+        sides: &[Side],
+    ) -> Result<TopicChanges, LinkerError> {
+        let mut changes = TopicChanges::default();
+        for (_, of_link) in Box::pin(self.changes_by_link(topics, sides)).await? {
+            changes.merge(of_link);
+        }
+        Ok(changes)
+    }
+
+    /// The first of these topics that either cluster has deleted or re-created.
+    ///
+    /// # Errors
+    /// As [`Topics::observe_changes`].
+    pub async fn changed_topic(&self, topics: &[String]) -> Result<Option<ChangedTopic>, LinkerError> {
+        let topics: BTreeSet<String> = topics.iter().cloned().collect();
+        let by_link = Box::pin(self.changes_by_link(&topics, BOTH_SIDES)).await?;
+        Ok(by_link.iter().find_map(|(owner, changes)| owner.link.follow.first_of(changes)))
+    }
+
+    /// A shared group consumes the topics of many links, so each cluster gets one request for all of them.
+    async fn changes_by_link(
+        &self,
+        topics: &BTreeSet<String>,
+        sides: &[Side],
+    ) -> Result<Vec<(OwningLink, TopicChanges)>, LinkerError> {
+        let (mut owners, mut linked) = (Vec::new(), Vec::new());
+        if !topics.is_empty() {
+            for owner in self.owning_links() {
+                let own = owner.link.follow.linked_among(topics);
+                if !own.is_empty() {
+                    linked.extend(own);
+                    owners.push(owner);
+                }
+            }
+        }
+        let Some(first) = owners.first() else { return Ok(Vec::new()) };
+        let listed = first.link.follow.list_topics(&linked, sides).await?;
+        let mut by_link = Vec::new();
+        for owner in owners {
+            let changes = owner.link.follow.changes_in(topics, &listed).await?;
+            by_link.push((owner, changes));
+        }
+        Ok(by_link)
+    }
+}

@@ -1,0 +1,175 @@
+//! Offsets belong to a topic ID: topics that are deleted, created again or retired during a migration.
+
+use towpath_api::{OperationView, Request, exit};
+use towpath_linker::producers::Direct;
+use towpath_plans::alarms::{AlarmKind, FixAction};
+use towpath_plans::evidence::{Body, Entry};
+use towpath_plans::gates::Risk;
+use towpath_plans::topics::identity::TopicPhase;
+use towpath_plans::transition::MoveKind;
+use towpath_tests::mirroring::produce;
+use towpath_tests::wait;
+use towpath_wire::client::Client;
+use towpath_wire::client::admin::{
+    CommitAs, CommittedOffset, NewTopic, OffsetSpec, create_topic, delete_topics, list_offset, offset_commit,
+    offset_fetch_all,
+};
+
+use crate::starvation::{Estate, Target, done, ended, partition, raised};
+use crate::{FAMILY, LIMIT, request};
+
+const TARGETS: [Target; 2] = [Target::Bundled, Target::Kafka];
+
+async fn commit(client: &Client, offset: i64) {
+    let offsets = [(partition("views"), CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
+    let results = offset_commit(client, "ranker", &CommitAs::NonMember, &offsets).await.unwrap();
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+}
+
+async fn committed(client: &Client) -> Option<i64> {
+    offset_fetch_all(client, "ranker", false).await.unwrap().get(&partition("views")).map(|at| at.offset)
+}
+
+async fn await_end(client: &Client, end: i64) {
+    let reached = wait::until("the end offset", LIMIT, async || {
+        let listed = list_offset(client, &partition("views"), OffsetSpec::Latest).await?;
+        Ok((listed.offset == end).then_some(()))
+    });
+    reached.await.unwrap();
+}
+
+async fn delete(client: &Client) {
+    assert!(delete_topics(client, &["views"]).await.unwrap().values().all(Result::is_ok));
+}
+
+async fn recreate(client: &Client, records: usize) {
+    delete(client).await;
+    create_topic(client, NewTopic::new("views", 1)).await.unwrap();
+    produce(client, &partition("views"), records).await.unwrap();
+}
+
+async fn resume(estate: &Estate, request: Request) -> OperationView {
+    let request = request.allowing(Risk::Recreated.of("views"));
+    estate.service.resume(FAMILY, Vec::new(), &request).await.unwrap().ended().await
+}
+
+async fn move_group(estate: &Estate, verb: MoveKind, group: &str) -> OperationView {
+    let request = Request { accept_outage: true, accept_memberless: true, ..request() };
+    estate.service.move_groups(verb, FAMILY, Some(group), &request).await.unwrap().ended().await
+}
+
+async fn cut_over_producers(estate: &Estate) {
+    let (request, direct) = (request(), Direct { accept: true, ..Direct::default() });
+    done(
+        estate
+            .service
+            .move_producers(MoveKind::Cutover, FAMILY, direct, &request)
+            .await
+            .unwrap()
+            .ended()
+            .await,
+    );
+}
+
+async fn evidence(estate: &Estate) -> Vec<Body> {
+    let lines = estate.service.family(FAMILY).unwrap().link.ledger.lines().await.unwrap();
+    lines.iter().map(|line| serde_json::from_str::<Entry>(&line.json).unwrap().body).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_the_new_one() {
+    for kind in TARGETS {
+        let estate = Estate::with_moved_group(kind).await;
+        let (source, target) = (&estate.source.client, &estate.target.client);
+        commit(target, 6).await;
+        recreate(source, 25).await;
+        let blocked = move_group(&estate, MoveKind::Rollback, "ranker").await;
+        assert_eq!(blocked.exit_code, Some(exit::GATE_FAILED), "{blocked:#?}");
+        assert!(blocked.problem.unwrap().contains("re-created on the source"));
+        commit(target, 7).await;
+        let at_start = wait::until("the start of the new topic on the source", LIMIT, async || {
+            Ok((committed(source).await == Some(0)).then_some(()))
+        });
+        at_start.await.unwrap();
+
+        let alarm = raised(&estate.service, |alarm| alarm.kind == AlarmKind::MirrorHalted).await;
+        assert_eq!(
+            alarm.fix.command,
+            Some(FixAction::Resume.of(FAMILY).accepting(Risk::Recreated.of("views")))
+        );
+        let blocked = resume(&estate, request()).await;
+        assert!(blocked.problem.unwrap().contains("views-0: 3 offsets from offset 7 were not consumed"));
+        let accepting = request().allowing(Risk::Loss.of("views-0"));
+        done(resume(&estate, Request { dry_run: true, ..accepting.clone() }).await);
+        assert_eq!(committed(target).await, Some(7));
+        done(resume(&estate, accepting.clone()).await);
+        await_end(target, 25).await;
+        assert_eq!(committed(target).await, Some(0));
+        assert!(
+            evidence(&estate).await.iter().any(|body| matches!(body, Body::Lost { from: 7, to: 10, .. }))
+        );
+
+        commit(target, 20).await;
+        done(resume(&estate, accepting).await);
+        done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+        done(move_group(&estate, MoveKind::Rollback, "ranker").await);
+        assert_eq!(committed(source).await, Some(20));
+        done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
+        estate.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_the_producer_cutover_the_new_records_follow_the_old_ones_on_the_target() {
+    let estate = Estate::with_moved_producers().await;
+    let (source, target) = (&estate.source.client, &estate.target.client);
+    commit(target, 10).await;
+    recreate(source, 4).await;
+    let blocked = move_group(&estate, MoveKind::Rollback, "ranker").await;
+    assert_eq!(blocked.exit_code, Some(exit::GATE_FAILED), "{blocked:#?}");
+    done(resume(&estate, request()).await);
+    await_end(target, 14).await;
+    assert_eq!(committed(target).await, Some(10));
+    done(move_group(&estate, MoveKind::Rollback, "ranker").await);
+    assert_eq!(committed(source).await, Some(0));
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_the_target_has_deleted_returns_only_with_the_command() {
+    let estate = Estate::with_moved_group(Target::Bundled).await;
+    let target = &estate.target.client;
+    delete(target).await;
+    raised(&estate.service, |alarm| alarm.cause.contains("views was deleted on the target")).await;
+    assert!(target.metadata(&["views"]).await.unwrap().topics["views"].error.is_some());
+    done(resume(&estate, request()).await);
+    await_end(target, 10).await;
+    assert_eq!(committed(target).await, Some(0));
+    ended(&estate.service, |alarm| alarm.kind == AlarmKind::MirrorHalted).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_both_clusters_have_deleted_ends_and_needs_no_override() {
+    let estate = Estate::with_moved_group(Target::Kafka).await;
+    let (source, target) = (&estate.source.client, &estate.target.client);
+    done(move_group(&estate, MoveKind::Cutover, "audit").await);
+    cut_over_producers(&estate).await;
+    delete(target).await;
+    raised(&estate.service, |alarm| alarm.cause.contains("views was deleted on the target")).await;
+    delete(source).await;
+    let retired = wait::until("the end of the topic", LIMIT, async || {
+        let record = estate.service.journal().recorded().families[FAMILY].clone();
+        let has_ended = record.topics["views"].phase == TopicPhase::Retired && record.link.halts.is_empty();
+        Ok((has_ended && estate.service.family(FAMILY).is_ok()).then_some(()))
+    });
+    retired.await.unwrap();
+    assert!(evidence(&estate).await.iter().any(|body| matches!(body, Body::TopicEnded { .. })));
+    // The clusters have no ACLs.
+    let request = request().allowing(Risk::NoStop);
+    done(estate.service.complete_family(FAMILY, &request).await.unwrap().ended().await);
+    for cluster in [source, target] {
+        assert!(cluster.metadata(&["views"]).await.unwrap().topics["views"].error.is_some());
+    }
+    estate.stop().await;
+}
