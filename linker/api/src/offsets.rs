@@ -44,7 +44,8 @@ pub enum OffsetsState {
     /// yet.
     Filling,
     /// No mirrored record has another offset, but one cluster lacks offsets that the other has: the mirror
-    /// lags or has halted. Also while `searches` has uncompared or hidden partitions.
+    /// lags or has halted. Also while `searches` has uncompared partitions, and for up to 10 minutes while
+    /// it has hidden ones.
     Behind,
     /// Every mirrored record has the same offset on both clusters. The internal topics of Kafka Streams do
     /// not count.

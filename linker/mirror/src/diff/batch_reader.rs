@@ -96,6 +96,7 @@ pub(super) struct FetchedRanges {
     /// By the index of the range. A range is omitted if it has to wait for a later fetch.
     pub(super) ranges: HashMap<usize, Fetched>,
     pub(super) is_throttled: bool,
+    pub(super) has_timed_out: bool,
 }
 
 impl Fetched {
@@ -294,7 +295,7 @@ impl BatchReader {
         });
         let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))? else {
             self.unless_failed::<()>(None);
-            return Ok(FetchedRanges { ranges: fetched, is_throttled: false });
+            return Ok(FetchedRanges { ranges: fetched, is_throttled: false, has_timed_out: true });
         };
         let mut throttle_ms = 0;
         for ((broker, queue), response) in queues.into_iter().zip(responses) {
@@ -327,7 +328,7 @@ impl BatchReader {
             let wait = async { self.env.sleep(throttled).await };
             block_on(&runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
         }
-        Ok(FetchedRanges { ranges: fetched, is_throttled: !throttled.is_zero() })
+        Ok(FetchedRanges { ranges: fetched, is_throttled: !throttled.is_zero(), has_timed_out: false })
     }
 
     /// Groups the ranges by the broker IDs of their leaders, and omits those that cannot be fetched now.

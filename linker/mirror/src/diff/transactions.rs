@@ -7,10 +7,12 @@
 use std::ops::Range;
 
 use futures::future::join_all;
+use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{Difference, TransactionLog, compare_transactions};
 use towpath_wire::client::admin::{ReadBatches, empty_tails, read_batches};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::bandwidth::Throttle;
 use super::comparison::{Compared, Comparison, Found, Terms};
@@ -21,6 +23,8 @@ use super::topics;
 use crate::maps::Both;
 
 const PARTITIONS_AT_ONCE: usize = 16;
+/// After a response of this size, the log probably has more batches.
+const FULL_READ_BYTES: usize = 512 << 10;
 
 /// The outcomes of one partition, which must not be reported before its transactions are compared.
 pub(super) struct Unconfirmed {
@@ -128,19 +132,25 @@ impl Reading<'_> {
         let failed = || LinkerError::cluster(side, format!("read the transactions of {id}"));
         let mut logged = Logged::default();
         let mut next = from;
+        let mut expects_batches = false;
         while next < to {
-            // A read would wait in vain where compaction has removed the last batches of the log.
-            let tail = [(id.clone(), next)];
-            let tails = empty_tails(client, &tail).await.map_err(failed())?;
-            if matches!(tails.get(&id), Some(Ok(Some(end))) if *end >= to) {
+            // A read would wait in vain at an empty tail, but the check costs a round trip and a batch.
+            if !expects_batches && is_empty_tail(client, &id, next..to).await.map_err(failed())? {
                 break;
             }
-            let read = read_batches(client, &id, next..to, false).await.map_err(failed())?;
+            let read = match read_batches(client, &id, next..to, false).await {
+                Err(error) if expects_batches && error.code() == Some(ResponseError::RequestTimedOut) => {
+                    expects_batches = false;
+                    continue;
+                }
+                read => read.map_err(failed())?,
+            };
             let start = read.as_ref().map_or(to, |read| read.from);
             if start > next {
                 logged.deleted_before = if side == Side::Source { start } else { numbers.start(start) };
             }
             let Some(read) = read else { break };
+            expects_batches = read.records.len() >= FULL_READ_BYTES;
             next = append(&mut logged.log, &read, start..to, side, &numbers).map_err(|Undecodable| {
                 LinkerError::Answer {
                     side,
@@ -155,6 +165,17 @@ impl Reading<'_> {
         }
         Ok(logged)
     }
+}
+
+/// Whether compaction has removed the batches of `offsets`, together with all later ones.
+async fn is_empty_tail(
+    client: &Client,
+    id: &TopicPartition,
+    offsets: Range<i64>,
+) -> Result<bool, ClientError> {
+    let tail = [(id.clone(), offsets.start)];
+    let tails = empty_tails(client, &tail).await?;
+    Ok(matches!(tails.get(id), Some(Ok(Some(end))) if *end >= offsets.end))
 }
 
 /// Appends the batches within `offsets`, which are those of `side`. Returns the offset of the next read.

@@ -91,6 +91,7 @@ impl Link {
             }));
         }
         let searches = self.searches_status();
+        let reason_to_wait = self.searches.reason_to_wait(searches.uncompared_partitions, self.env.elapsed());
         let mut filling = None;
         let (state, summary) = if is_filling {
             let (progress, summary) = self.filling_progress();
@@ -107,13 +108,8 @@ impl Link {
             (OffsetsState::Different, format!("different in {topics}; groups are translated, but {AFFECTED}"))
         } else if is_behind {
             (OffsetsState::Behind, "not valid on both clusters until the mirror has caught up".to_owned())
-        } else if searches.hidden_partitions > 0 {
-            (
-                OffsetsState::Behind,
-                "searches by timestamp miss records on the target (see the alarms)".to_owned(),
-            )
-        } else if searches.uncompared_partitions > 0 {
-            (OffsetsState::Behind, "not confirmed until searches by timestamp have been compared".to_owned())
+        } else if let Some(reason) = reason_to_wait {
+            (OffsetsState::Behind, reason)
         } else if mirror.identical_offsets {
             (OffsetsState::Identical, self.identical_summary(&searches.different_topics))
         } else {

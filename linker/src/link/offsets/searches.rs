@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_api::SearchesStatus;
 use towpath_linker_base::error::{LinkerError, Side};
@@ -19,9 +20,10 @@ use towpath_linker_mirror::Placed;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::model::format_count;
 use towpath_plans::offsets::between_searches;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{OffsetSpec, first_batch, list_offset};
+use towpath_wire::client::admin::{OffsetSpec, empty_tails, first_batch, list_offset};
 
 use super::ALARMS_MAX;
 use crate::link::Link;
@@ -29,17 +31,45 @@ use crate::link::alarms::one_for_each_topic;
 
 const POLL: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-const PARTITIONS_AT_ONCE: usize = 4;
+const PARTITIONS_AT_ONCE: usize = 16;
 /// The shortest interval between the probes of a partition that gets new padding.
 const NEW_PADDING_INTERVAL: Duration = Duration::from_secs(60);
 /// While searches differ, the interval doubles from the first of these values to one of the others.
 const DIFFERENCE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const HIDDEN_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const DIFFERENCE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// Twice Kafka's default `log.retention.check.interval.ms`. A segment that still hides records after this time
+/// has mirrored records too, and remains until they expire, which may be never.
+const HIDDEN_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The last probe of each partition. A failed probe changes nothing.
 #[derive(Default)]
-pub struct Searches(Mutex<BTreeMap<TopicPartition, Probe>>);
+pub struct Searches {
+    /// The last probe of each partition. A failed probe changes nothing.
+    probes: Mutex<BTreeMap<TopicPartition, Probe>>,
+    /// The error of the last round of probes.
+    failure: Mutex<Option<String>>,
+}
+
+impl Searches {
+    /// Why the offsets are not reported as identical yet.
+    pub(super) fn reason_to_wait(&self, uncompared_partitions: u64, now: Duration) -> Option<String> {
+        let awaits_deletion = |probe: &Probe| {
+            probe.difference.is_some_and(|it| it.is_hidden) && now < probe.first_at + HIDDEN_WAIT_MAX
+        };
+        if self.probes.lock().values().any(awaits_deletion) {
+            return Some("searches by timestamp miss records on the target (see the alarms)".to_owned());
+        }
+        if uncompared_partitions == 0 {
+            return None;
+        }
+        let partitions = format_count(uncompared_partitions, "partition");
+        let mut reason = format!("not confirmed until searches by timestamp are compared in {partitions}");
+        if let Some(failure) = self.failure.lock().as_deref() {
+            reason.push_str(&format!(": {failure}"));
+        }
+        Some(reason)
+    }
+}
 
 #[derive(Clone, Copy)]
 struct Probe {
@@ -78,27 +108,26 @@ pub(super) async fn keep_comparing(link: &Link) {
     }
     loop {
         let mut delay = POLL;
-        if let Err(error) = compare_due(link).await {
-            tracing::info!(
-                family = link.family(),
-                error = error.one_line(),
-                "cannot compare searches by timestamp; retrying"
-            );
+        let failure = compare_due(link).await.err().map(|error| error.one_line());
+        if let Some(error) = failure.as_deref() {
+            tracing::info!(family = link.family(), error, "cannot compare searches by timestamp; retrying");
             delay = RETRY_AFTER;
         }
+        *link.searches.failure.lock() = failure;
         link.env.sleep(delay).await;
     }
 }
 
 async fn compare_due(link: &Link) -> Result<(), LinkerError> {
     let partitions = link.mirror.partitions();
+    link.searches.probes.lock().retain(|id, _| link.mirror.partition(id).is_some());
     let mut probes = Vec::new();
     for Placed { replicator, .. } in &partitions {
         let Some(offsets) = common_offsets(replicator) else {
-            link.searches.0.lock().remove(&replicator.id);
+            link.searches.probes.lock().remove(&replicator.id);
             continue;
         };
-        let last = link.searches.0.lock().get(&replicator.id).copied();
+        let last = link.searches.probes.lock().get(&replicator.id).copied();
         let is_due = last.is_none_or(|last| last.is_outdated(replicator, &offsets, link.env.elapsed()));
         if is_due && link.has_caught_up(replicator) {
             probes.push(probe(link, replicator, offsets, last));
@@ -154,7 +183,7 @@ async fn probe(
         checked_to: if difference.is_some() { checked_to } else { offsets.end },
         difference,
     };
-    link.searches.0.lock().insert(replicator.id.clone(), probe);
+    link.searches.probes.lock().insert(replicator.id.clone(), probe);
     Ok(())
 }
 
@@ -167,6 +196,14 @@ async fn later_timestamp(
     let mut later: Option<i64> = None;
     for side in [Side::Source, Side::Target] {
         let read = first_batch(link.mirror.client(side), id, offsets.start, offsets.end).await;
+        // Compaction can leave offsets without batches at the end of a log.
+        if read.as_ref().is_err_and(|error| error.code() == Some(ResponseError::RequestTimedOut)) {
+            let tail = [(id.clone(), offsets.start)];
+            let tails = empty_tails(link.mirror.client(side), &tail).await;
+            if tails.is_ok_and(|tails| matches!(tails.get(id), Some(Ok(Some(_))))) {
+                continue;
+            }
+        }
         let read = read.map_err(LinkerError::cluster(side, format!("read a timestamp of {id}")))?;
         later = later.max(read.map(|(_, batch)| batch.max_timestamp_ms()));
     }
@@ -223,7 +260,7 @@ impl Link {
             if common_offsets(&replicator).is_none() {
                 continue;
             }
-            let Some(probe) = self.searches.0.lock().get(&replicator.id).copied() else {
+            let Some(probe) = self.searches.probes.lock().get(&replicator.id).copied() else {
                 status.uncompared_partitions += 1;
                 continue;
             };
@@ -240,7 +277,7 @@ impl Link {
 
     pub(in crate::link) fn search_alarms(&self) -> Vec<Alarm> {
         let mut of_partitions = Vec::new();
-        for (id, probe) in self.searches.0.lock().iter() {
+        for (id, probe) in self.searches.probes.lock().iter() {
             of_partitions.extend(probe.difference.map(|difference| alarm(id, difference)));
         }
         let alarms = one_for_each_topic(of_partitions).into_iter().take(ALARMS_MAX);
@@ -264,7 +301,7 @@ fn alarm(id: &TopicPartition, difference: Difference) -> Alarm {
             AlarmKind::OffsetsDiffer,
             format!("{results}; a consumer that starts from a time would skip records"),
             "search on the source, and use that offset on the target, until the target has deleted the segment of \
-             the fillers (usually within log.retention.check.interval.ms)",
+             the fillers (usually within log.retention.check.interval.ms, at the latest by retention)",
         )
     } else {
         Alarm::new(
@@ -277,4 +314,28 @@ fn alarm(id: &TopicPartition, difference: Difference) -> Alarm {
         )
     };
     alarm.of_partition(&id.topic, id.partition)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_hidden_records_ends() {
+        let searches = Searches::default();
+        let found = Both { source: Some(1), target: None };
+        let difference = Some(Difference { timestamp_ms: 0, found, is_hidden: true });
+        let probe = Probe { at: Duration::ZERO, first_at: Duration::ZERO, checked_to: 0, difference };
+        searches.probes.lock().insert(TopicPartition::new("views", 0), probe);
+        assert!(searches.reason_to_wait(0, HIDDEN_WAIT_MAX / 2).is_some());
+        assert_eq!(searches.reason_to_wait(0, HIDDEN_WAIT_MAX), None);
+    }
+
+    #[test]
+    fn the_wait_for_a_failing_probe_names_its_error() {
+        let searches = Searches::default();
+        *searches.failure.lock() = Some("access is denied".to_owned());
+        let reason = searches.reason_to_wait(2, Duration::ZERO).unwrap();
+        assert!(reason.ends_with("in 2 partitions: access is denied"), "{reason}");
+    }
 }

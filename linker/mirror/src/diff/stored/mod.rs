@@ -100,6 +100,7 @@ struct Responses {
     /// By the index of the range.
     ranges: HashMap<usize, Fetched>,
     is_throttled: bool,
+    has_timed_out: bool,
     took: Duration,
     round_trip: Duration,
 }
@@ -187,7 +188,10 @@ impl Comparison {
             let round_trip = source.round_trip.max(target.round_trip);
             // No bytes arrive during the next request's round trip, so that time is part of the wait.
             wait = throttle.after(bytes, env).saturating_sub(round_trip);
-            if wait.is_zero() {
+            if source.has_timed_out || target.has_timed_out {
+                // If the network has become slower, a fetch of the same size would time out every time.
+                size.forget_distance();
+            } else if wait.is_zero() {
                 size.adapt_to_distance(bytes, source.took.max(target.took), round_trip);
             }
             self.distance.lock().fetch_size = Some(size);
@@ -347,10 +351,11 @@ async fn fetch(
         });
         session.batch_reader.get_mut().allow_followers(is_limited);
         let began = session.env.elapsed();
-        let FetchedRanges { ranges, is_throttled } =
+        let FetchedRanges { ranges, is_throttled, has_timed_out } =
             session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size, &stop)?;
         let round_trip = session.batch_reader.get_mut().round_trip();
-        Ok(Responses { ranges, is_throttled, took: session.env.elapsed().saturating_sub(began), round_trip })
+        let took = session.env.elapsed().saturating_sub(began);
+        Ok(Responses { ranges, is_throttled, has_timed_out, took, round_trip })
     };
     reader.run(&terms.stop, job).await.map_err(|error| (reader.side, error))
 }
