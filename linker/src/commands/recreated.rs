@@ -153,6 +153,7 @@ impl RestartTopics<'_> {
         }
         let mut target_logs = Vec::new();
         if let Some(on_target) = &on_target {
+            Box::pin(link.follow.check_no_other_link(name, on_target)).await?;
             for log in bounds(&link.target.client, Side::Target, &partitions(name, on_target)).await? {
                 let offsets = log.log_start..log.high_watermark;
                 target_logs.push(self.target_log(&TopicPartition::new(name, log.partition), offsets));
@@ -163,6 +164,7 @@ impl RestartTopics<'_> {
             change,
             origin: link.mirror.origin(),
             has_mirror_topics: link.mirror.features.has_mirror_topics,
+            has_source_id: !topic.source_id.is_nil(),
             target_id: on_target.map(|found| found.topic_id),
             target_logs,
             groups: self.readers_on_target(name, topic).await?,
@@ -190,7 +192,6 @@ impl RestartTopics<'_> {
         name: &str,
         topic: &LinkedTopic,
     ) -> Result<Vec<TargetReader>, LinkerError> {
-        let target = &self.running.link.target.client;
         let mut readers = Vec::new();
         for PlannedGroup { record, has_consumed } in self.planned_groups(name, topic) {
             if !record.state.is_at_rest() {
@@ -202,33 +203,62 @@ impl RestartTopics<'_> {
             if record.route() != Route::Target {
                 continue;
             }
-            let members = describe_group(target, Side::Target, &record.group, &[]).await?;
-            let mut offsets = BTreeMap::new();
-            for (id, at) in committed(target, &record.group).await.map_err(LinkerError::at_target)? {
-                if id.topic == name && at.offset >= 0 {
-                    offsets.insert(id.partition, at.offset);
-                }
-            }
-            if has_consumed || !offsets.is_empty() || members.topics().contains(name) {
-                readers.push(TargetReader {
-                    name: record.group.clone(),
-                    members: members.live.len(),
-                    is_partial: record.share.is_some(),
-                    committed: offsets,
-                });
+            if let Some(reader) = self.reader_on_target(&record.group, name, has_consumed).await? {
+                readers.push(TargetReader { is_partial: record.share.is_some(), ..reader });
             }
         }
+        for group in self.groups_of_moved_connectors(name) {
+            let has_consumed = pending_groups(topic).contains(&group);
+            readers.extend(self.reader_on_target(&group, name, has_consumed).await?);
+        }
         Ok(readers)
+    }
+
+    /// `None` if the group does not consume the topic.
+    async fn reader_on_target(
+        &self,
+        group: &str,
+        topic: &str,
+        has_consumed: bool,
+    ) -> Result<Option<TargetReader>, LinkerError> {
+        let target = &self.running.link.target.client;
+        let members = describe_group(target, Side::Target, group, &[]).await?;
+        let mut offsets = BTreeMap::new();
+        for (id, at) in committed(target, group).await.map_err(LinkerError::at_target)? {
+            if id.topic == topic && at.offset >= 0 {
+                offsets.insert(id.partition, at.offset);
+            }
+        }
+        if !has_consumed && offsets.is_empty() && !members.topics().contains(topic) {
+            return Ok(None);
+        }
+        Ok(Some(TargetReader {
+            name: group.to_owned(),
+            members: members.live.len(),
+            is_partial: false,
+            committed: offsets,
+        }))
+    }
+
+    /// The plans do not list the groups of sink connectors.
+    fn groups_of_moved_connectors(&self, topic: &str) -> Vec<String> {
+        let link = &self.running.link;
+        let mut groups = Vec::new();
+        link.journal.with(|recorded| {
+            for family in recorded.readers_of_topic(link.family(), topic) {
+                for moved in family.connectors.values().filter(|moved| moved.is_away()) {
+                    groups
+                        .push(moved.group.clone().unwrap_or_else(|| format!("connect-{}", moved.connector)));
+                }
+            }
+        });
+        groups
     }
 
     /// The groups of every family that mirrors or uses the topic, except those that have never moved.
     fn planned_groups(&self, name: &str, topic: &LinkedTopic) -> Vec<PlannedGroup> {
         let link = &self.running.link;
-        // A restart that has failed has already removed the topic's offsets from the journal.
-        let pending: &[String] = match &topic.phase {
-            TopicPhase::Restarting(restart) => &restart.groups,
-            _ => &[],
-        };
+        let pending = pending_groups(topic);
         let mut groups = Vec::new();
         link.journal.with(|recorded| {
             for family in recorded.readers_of_topic(link.family(), name) {
@@ -242,5 +272,13 @@ impl RestartTopics<'_> {
             }
         });
         groups
+    }
+}
+
+/// A restart that has failed has already removed the topic's offsets from the journal, but it names their groups.
+fn pending_groups(topic: &LinkedTopic) -> &[String] {
+    match &topic.phase {
+        TopicPhase::Restarting(restart) => &restart.groups,
+        TopicPhase::Mirrored | TopicPhase::SourceGone | TopicPhase::Retiring | TopicPhase::Retired => &[],
     }
 }

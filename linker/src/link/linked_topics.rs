@@ -19,7 +19,7 @@ use towpath_wire::client::admin::describe_topic_configs;
 use towpath_wire::client::{ClusterMetadata, TopicMetadata};
 use uuid::Uuid;
 
-use super::follow::{Follow, MIRROR_LINK};
+use super::follow::{Follow, MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 
 pub(crate) const BOTH_SIDES: &[Side] = &[Side::Source, Side::Target];
 
@@ -30,6 +30,14 @@ const LOOK_UP: &str = "look up the linked topics";
 pub(super) enum Occasion {
     Comparison,
     Commit,
+}
+
+/// The link that a topic of the bundled broker names in its configs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MirrorOwner {
+    Nobody,
+    ThisLink,
+    OtherLink,
 }
 
 #[derive(Default)]
@@ -83,7 +91,11 @@ impl LinkedTopics {
         let Some(known) = topics.get_mut(name) else { return TopicChange::default() };
         if known.change.on(side) != state {
             known.change.set(side, state);
-            if matches!(known.record.phase, TopicPhase::Mirrored | TopicPhase::SourceGone) {
+            if known.change.is_unchanged() {
+                // A pending restart was based on outdated metadata. It must not delete the topic later.
+                known.record.phase = TopicPhase::Mirrored;
+                known.failure = None;
+            } else if matches!(known.record.phase, TopicPhase::Mirrored | TopicPhase::SourceGone) {
                 let is_same = known.change.source == TopicState::Same;
                 known.record.phase = if is_same { TopicPhase::Mirrored } else { TopicPhase::SourceGone };
             }
@@ -327,7 +339,7 @@ impl Follow {
         // adopted, and which a broker with outdated metadata still listed.
         if let Some(found) = found
             && may_be_own
-            && Box::pin(self.is_own_mirror_topic(name)).await?
+            && Box::pin(self.mirror_owner(name)).await? == MirrorOwner::ThisLink
         {
             self.linked.set_target_id(name, found.topic_id);
             return Ok(Some(TopicState::Same));
@@ -335,12 +347,19 @@ impl Follow {
         Ok(state)
     }
 
-    async fn is_own_mirror_topic(&self, name: &str) -> Result<bool, LinkerError> {
+    pub(super) async fn mirror_owner(&self, name: &str) -> Result<MirrorOwner, LinkerError> {
         let failed = || LinkerError::cluster(Side::Target, format!("describe {name}"));
         let mut described = describe_topic_configs(&self.mirror.target, &[name]).await.map_err(failed())?;
         let configs = described.remove(name).transpose().map_err(failed())?.unwrap_or_default();
-        let link = configs.get(MIRROR_LINK).and_then(|config| config.value.as_deref());
-        Ok(link == Some(self.mirror.link.as_str()))
+        let value = |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
+        let (link, cluster_id) = (value(MIRROR_LINK), value(MIRROR_SOURCE_CLUSTER));
+        if link.is_empty() {
+            Ok(MirrorOwner::Nobody)
+        } else if link == self.mirror.link && cluster_id == self.mirror.source_cluster_id {
+            Ok(MirrorOwner::ThisLink)
+        } else {
+            Ok(MirrorOwner::OtherLink)
+        }
     }
 }
 

@@ -1,17 +1,23 @@
 //! Carries out the journaled restarts and retirements of topics, before the link mirrors anything. Each effect is
 //! safe to repeat, and the journal records the topic's new IDs last.
+//!
+//! After a crash or a failed attempt, a restart may run days after its command. It therefore checks that the topics
+//! are still as the command has observed them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::cluster::permissions::lacking_at;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, FamilyRecord};
+use towpath_linker_mirror::SourceTopic;
 use towpath_linker_mirror::maps::{Alignment, Both, OffsetMapping, incarnation};
 use towpath_plans::evidence::Body;
+use towpath_plans::gates::Resource;
 use towpath_plans::start::OmittedTopic;
 use towpath_plans::topics::identity::{LinkedTopic, TopicPhase};
 use towpath_plans::topics::restart::{Restart, TargetAction};
@@ -19,11 +25,12 @@ use towpath_wire::client::admin::{
     CommitAs, CommittedOffset, ConfigChange, ConfigResource, OffsetSpec, alter_configs, delete_topics,
     offset_commit,
 };
-use towpath_wire::client::{TopicMetadata, TopicPartition};
+use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
 use super::adopt::{Content, content, partitions};
-use super::follow::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, WRITTEN_BACK};
+use super::follow::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, WRITTEN_BACK};
+use super::linked_topics::MirrorOwner;
 
 /// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);
@@ -59,7 +66,8 @@ impl Follow {
                 }
                 TopicPhase::Restarting(restart) if is_linked => {
                     let omitted = record.linked.omitted.topic(name);
-                    match Box::pin(self.restart_topic(name, &restart, omitted)).await {
+                    let outcome = Box::pin(self.restart_topic(name, &topic, &restart, omitted)).await;
+                    match outcome {
                         Ok((restarted, evidence)) => {
                             topic = restarted;
                             evidence
@@ -92,21 +100,30 @@ impl Follow {
     async fn restart_topic(
         &self,
         name: &str,
+        linked: &LinkedTopic,
         restart: &Restart,
         omitted: Option<&OmittedTopic>,
     ) -> Result<(LinkedTopic, Vec<Body>), LinkerError> {
         let mirror = &self.mirror;
         let source = self.existing_topic(Side::Source, name).await?;
+        let unexpected = if restart.is_source_recreated { SourceTopic::Same } else { SourceTopic::Recreated };
+        if SourceTopic::of(linked.source_id, Some(&source)) == unexpected {
+            return Err(changed_since_command(Side::Source, name));
+        }
         let mut source_starts =
             offsets(&mirror.source, Side::Source, &partitions(name, &source), OffsetSpec::Earliest).await?;
         for (id, start) in &mut source_starts {
             *start = (*start).max(omitted.map_or(0, |omitted| omitted.start_of(id.partition)));
         }
         let (target, target_starts) = match &restart.target {
-            TargetAction::Replace { deleted_id } => {
-                (self.replace_on_target(name, &source, *deleted_id).await?, Vec::new())
+            TargetAction::Replace { deleted_id, ends } => {
+                Box::pin(self.delete_on_target(name, *deleted_id, ends)).await?;
+                let old_ids = [deleted_id.unwrap_or(linked.target_id), linked.target_id];
+                (Box::pin(self.create_on_target(name, &source, old_ids)).await?, Vec::new())
             }
-            TargetAction::Keep { starts } => (self.keep_on_target(name, &source).await?, starts.clone()),
+            TargetAction::Keep { kept_id, starts } => {
+                (Box::pin(self.keep_on_target(name, &source, *kept_id)).await?, starts.clone())
+            }
         };
         // The target's empty log will begin where the source's does, if it keeps the offsets.
         let begins_at_source_start =
@@ -159,7 +176,42 @@ impl Follow {
         Ok((LinkedTopic { source_id, target_id, phase: TopicPhase::Mirrored }, evidence))
     }
 
-    async fn keep_on_target(&self, name: &str, source: &TopicMetadata) -> Result<TopicMetadata, LinkerError> {
+    /// # Errors
+    /// The target's topic belongs to another link, or the target does not respond.
+    pub(crate) async fn check_no_other_link(
+        &self,
+        name: &str,
+        topic: &TopicMetadata,
+    ) -> Result<(), LinkerError> {
+        let has_other_link = if self.mirror.features.has_mirror_topics {
+            Box::pin(self.mirror_owner(name)).await? == MirrorOwner::OtherLink
+        } else {
+            let topics = BTreeMap::from([(name.to_owned(), topic.clone())]);
+            let target = ClusterMetadata { topics, ..ClusterMetadata::default() };
+            let mut selected: Selected<'_> = target.topics.iter().collect();
+            Box::pin(self.skip_topics_of_others(&mut selected, &target)).await?;
+            selected.is_empty()
+        };
+        if has_other_link {
+            return Err(LinkerError::refused(
+                format!("the target's topic {name} now belongs to another link"),
+                "remove the topic from one of the two plans",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn keep_on_target(
+        &self,
+        name: &str,
+        source: &TopicMetadata,
+        kept_id: Option<Uuid>,
+    ) -> Result<TopicMetadata, LinkerError> {
+        let kept = self.existing_topic(Side::Target, name).await?;
+        if Some(kept.topic_id) != kept_id {
+            return Err(changed_since_command(Side::Target, name));
+        }
+        self.check_no_other_link(name, &kept).await?;
         if self.mirror.features.has_mirror_topics {
             let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), source.topic_id.to_string());
             alter_configs(&self.mirror.target, &ConfigResource::Topic(name.to_owned()), &[id])
@@ -169,26 +221,55 @@ impl Follow {
                     format!("record the source topic id on {name}"),
                 ))?;
         }
-        self.existing_topic(Side::Target, name).await
+        Ok(kept)
     }
 
     /// A topic with another ID than `deleted_id` is that of an earlier attempt, or a client has created it.
-    async fn replace_on_target(
+    async fn delete_on_target(
+        &self,
+        name: &str,
+        deleted_id: Option<Uuid>,
+        ends: &[i64],
+    ) -> Result<(), LinkerError> {
+        let target = &self.mirror.target;
+        let found = self.find_topic(Side::Target, name).await?;
+        let Some(old) = found.filter(|old| Some(old.topic_id) == deleted_id) else { return Ok(()) };
+        self.check_no_other_link(name, &old).await?;
+        let ids = partitions(name, &old);
+        for (id, end) in offsets(target, Side::Target, &ids, OffsetSpec::Latest).await? {
+            if end > ends.get(id.partition as usize).copied().unwrap_or(0) {
+                return Err(LinkerError::refused(
+                    format!(
+                        "{id} has received records on the target since the command, so the link has not deleted the topic"
+                    ),
+                    "stop the producers that write to it on the target",
+                ));
+            }
+        }
+        let request = |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
+        let deleted = self.creator.mutations.send(target, request).await;
+        deleted.map_err(|error| {
+            self.target_error(
+                error,
+                Resource::Topic(name.to_owned()),
+                "Delete",
+                format!("delete topic {name}"),
+            )
+        })?;
+        Ok(())
+    }
+
+    /// Brokers may list a topic with one of `old_ids` for a while after its deletion.
+    async fn create_on_target(
         &self,
         name: &str,
         source: &TopicMetadata,
-        deleted_id: Option<Uuid>,
+        old_ids: [Uuid; 2],
     ) -> Result<TopicMetadata, LinkerError> {
         let (mirror, target) = (&self.mirror, &self.mirror.target);
         let mut wanted = self.new_topic(name, source).await?;
         if mirror.features.has_mirror_topics && mirror.origin() == Side::Target {
             wanted.topic = wanted.topic.with_config(MIRROR_STATE, WRITTEN_BACK);
-        }
-        if self.find_topic(Side::Target, name).await?.is_some_and(|old| Some(old.topic_id) == deleted_id) {
-            let request =
-                |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
-            let deleted = self.creator.mutations.send(target, request).await;
-            deleted.map_err(LinkerError::cluster(Side::Target, format!("delete topic {name}")))?;
         }
         let until = mirror.env.elapsed() + REPLACED_WITHIN;
         let mut has_created = false;
@@ -201,13 +282,16 @@ impl Follow {
                 }
             }
             if let Some(new) = self.find_topic(Side::Target, name).await?
-                && (Some(new.topic_id) != deleted_id || (has_created && new.topic_id.is_nil()))
+                && (!old_ids.contains(&new.topic_id) || (has_created && new.topic_id.is_nil()))
             {
                 // After the producer cutover, producers may write to the new topic at once.
                 let is_usable = new.partitions.len() == source.partitions.len()
                     && (mirror.origin() == Side::Target
                         || content(target, name, &new).await? == Content::Unused);
                 if is_usable {
+                    if !has_created {
+                        self.check_no_other_link(name, &new).await?;
+                    }
                     return Ok(new);
                 }
             }
@@ -226,9 +310,28 @@ impl Follow {
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), LinkerError> {
         let results = offset_commit(&self.mirror.target, group, &CommitAs::NonMember, offsets).await;
-        results
-            .and_then(|results| results.into_values().collect::<Result<(), _>>())
-            .map_err(LinkerError::cluster(Side::Target, format!("commit the first offsets of group {group}")))
+        let committed = results.and_then(|results| results.into_values().collect::<Result<(), _>>());
+        let what = format!("commit the first offsets of group {group}");
+        committed.map_err(|error| self.target_error(error, Resource::Group(group.to_owned()), "Read", what))
+    }
+
+    /// If the target has denied `operation` on `resource`, the fix is the command that grants it.
+    fn target_error(
+        &self,
+        error: ClientError,
+        resource: Resource,
+        operation: &str,
+        what: String,
+    ) -> LinkerError {
+        let denial = if matches!(resource, Resource::Group(_)) {
+            ResponseError::GroupAuthorizationFailed
+        } else {
+            ResponseError::TopicAuthorizationFailed
+        };
+        if error.code() == Some(denial) {
+            return lacking_at(Side::Target, self.mirror.target.config(), resource, operation, &what);
+        }
+        LinkerError::cluster(Side::Target, what)(error)
     }
 
     /// `None` if the cluster reports an error for the topic.
@@ -251,5 +354,13 @@ impl Follow {
             problem: format!("the cluster does not list topic {name}"),
             fix: "check that the topic exists".into(),
         })
+    }
+}
+
+fn changed_since_command(side: Side, name: &str) -> LinkerError {
+    LinkerError::Answer {
+        side,
+        problem: format!("topic {name} is not the one that the command has observed"),
+        fix: "repeat the command".into(),
     }
 }

@@ -349,6 +349,20 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     rights
 }
 
+/// What `resume --accept recreated` needs on the bundled broker. On Kafka, [`rights`] has both permissions.
+pub fn restart_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
+    if is_kafka {
+        return Vec::new();
+    }
+    let on_target = |resource, operation: Operation| Right {
+        side: Side::Target,
+        ..Right::new(Stage::Optional, resource, &[operation], "continue with a re-created topic")
+    };
+    let topics = plan.topics.iter().map(|selector| on_target(topic_resource(selector), Delete));
+    let groups = plan.groups.iter().map(|group| on_target(Resource::Group(group.name.clone()), Read));
+    topics.chain(groups).collect()
+}
+
 fn identical_offsets_rights(plan: &Plan) -> Vec<Right> {
     let on_target = |resource, operations: &[Operation], purpose| Right {
         side: Side::Target,

@@ -13,6 +13,10 @@ use super::identity::{TopicChange, TopicState};
 use crate::Side;
 use crate::model::format_count;
 
+const NOT_COPIED: &str = "were produced to the target, and not copied to the source";
+const MAYBE_TRUNCATED: &str = "may have the only copy of records that the source has lost (without topic IDs, a \
+                               truncation looks like a re-creation)";
+
 /// A topic that is to be restarted, as both clusters show it now.
 pub struct RestartObserved {
     pub topic: String,
@@ -21,6 +25,8 @@ pub struct RestartObserved {
     pub origin: Side,
     /// Whether the link can only write to topics that it has created.
     pub has_mirror_topics: bool,
+    /// Without an ID, a source topic that has lost records looks like a re-created one.
+    pub has_source_id: bool,
     /// `None` if the target has no such topic.
     pub target_id: Option<Uuid>,
     /// By partition.
@@ -65,10 +71,11 @@ pub struct Restart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetAction {
-    /// Deletes the topic with this ID, if there is one, and creates an empty topic.
-    Replace { deleted_id: Option<Uuid> },
-    /// Keeps the topic. The offset map of each partition begins at these offsets.
-    Keep { starts: Vec<i64> },
+    /// Deletes the topic with this ID, if there is one, and creates an empty topic. The losses were counted up
+    /// to `ends`, so a topic with later records is not deleted.
+    Replace { deleted_id: Option<Uuid>, ends: Vec<i64> },
+    /// Keeps the topic with this ID. The offset map of each partition begins at `starts`.
+    Keep { kept_id: Option<Uuid>, starts: Vec<i64> },
 }
 
 /// Offsets of the target whose records a group has not consumed, or that only the target has.
@@ -138,7 +145,7 @@ fn keep_old_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
         seen.change.reason(topic),
         format_count(old_offsets, "offset")
     );
-    let target = TargetAction::Keep { starts };
+    let target = TargetAction::Keep { kept_id: seen.target_id, starts };
     Ok(Restart { is_source_recreated: true, target, groups: Vec::new(), losses, summary })
 }
 
@@ -148,7 +155,10 @@ fn keep_new_target(seen: &RestartObserved) -> Restart {
         |group: &&TargetReader| group.members == 0 && group.committed.is_empty() && !group.is_partial;
     Restart {
         is_source_recreated: seen.change.source != TopicState::Same,
-        target: TargetAction::Keep { starts: seen.target_logs.iter().map(|log| log.offsets.start).collect() },
+        target: TargetAction::Keep {
+            kept_id: seen.target_id,
+            starts: seen.target_logs.iter().map(|log| log.offsets.start).collect(),
+        },
         groups: seen.groups.iter().filter(has_not_begun).map(|group| group.name.clone()).collect(),
         losses: Vec::new(),
         summary: format!(
@@ -186,12 +196,17 @@ fn replace_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
     let mut losses = Vec::new();
     for (partition, log) in (0..).zip(&seen.target_logs) {
         let is_copy = seen.change.target == TopicState::Same;
-        let only_on_target = if is_copy { log.direct_writes.clone() } else { Some(log.offsets.clone()) };
+        let (only_on_target, reason) = if !is_copy {
+            (Some(log.offsets.clone()), NOT_COPIED)
+        } else if seen.has_source_id {
+            (log.direct_writes.clone(), NOT_COPIED)
+        } else {
+            (Some(log.offsets.clone()), MAYBE_TRUNCATED)
+        };
         let mut loss = if is_copy { unconsumed(seen, partition, log.offsets.clone()) } else { None };
         if let Some(offsets) = only_on_target.filter(|offsets| !offsets.is_empty()) {
-            let reason = "were produced to the target, and not copied to the source".to_owned();
             loss = Some(match loss {
-                None => Loss { partition, offsets, reason },
+                None => Loss { partition, offsets, reason: reason.to_owned() },
                 Some(other) => Loss {
                     partition,
                     offsets: offsets.start.min(other.offsets.start)..offsets.end.max(other.offsets.end),
@@ -214,7 +229,10 @@ fn replace_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
     summary.push_str("; the records that only a deleted topic had are unknown");
     Ok(Restart {
         is_source_recreated: seen.change.source != TopicState::Same,
-        target: TargetAction::Replace { deleted_id: seen.target_id },
+        target: TargetAction::Replace {
+            deleted_id: seen.target_id,
+            ends: seen.target_logs.iter().map(|log| log.offsets.end).collect(),
+        },
         groups,
         losses,
         summary,
@@ -253,6 +271,7 @@ mod tests {
             change: TopicChange { source, target },
             origin,
             has_mirror_topics: false,
+            has_source_id: true,
             target_id: Some(Uuid::from_u128(2)),
             target_logs: vec![TargetLog { offsets: 0..100, mapped_to: 80, direct_writes: None }],
             groups: vec![ranker],
@@ -276,6 +295,13 @@ mod tests {
     }
 
     #[test]
+    fn without_a_source_id_the_whole_copy_counts_as_lost() {
+        let forward =
+            RestartObserved { has_source_id: false, groups: Vec::new(), ..seen(Side::Source, NEW, Same) };
+        assert_eq!(lost(&forward), [(0, 100)]);
+    }
+
+    #[test]
     fn a_topic_is_not_replaced_under_running_consumers() {
         let mut forward = seen(Side::Source, NEW, Same);
         forward.groups[0].members = 2;
@@ -287,7 +313,7 @@ mod tests {
         let mut back = seen(Side::Target, NEW, Same);
         back.groups[0].members = 2;
         let restart = plan_restart(&back).unwrap();
-        assert_eq!(restart.target, TargetAction::Keep { starts: vec![80] });
+        assert_eq!(restart.target, TargetAction::Keep { kept_id: back.target_id, starts: vec![80] });
         assert!(restart.groups.is_empty());
         assert_eq!(lost(&back), [(60, 80)]);
     }

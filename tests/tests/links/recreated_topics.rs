@@ -2,10 +2,12 @@
 
 use towpath_api::{OperationView, Request, exit};
 use towpath_linker::producers::Direct;
+use towpath_linker_base::state::Entry as JournalEntry;
 use towpath_plans::alarms::{AlarmKind, FixAction};
 use towpath_plans::evidence::{Body, Entry};
 use towpath_plans::gates::Risk;
-use towpath_plans::topics::identity::TopicPhase;
+use towpath_plans::topics::identity::{LinkedTopic, TopicPhase};
+use towpath_plans::topics::restart::{Restart, TargetAction};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
@@ -117,6 +119,56 @@ async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_
         done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
         estate.stop().await;
     }
+}
+
+/// Leaves the journal as a crash does after the command has decided to replace the target's ten records.
+async fn with_interrupted_restart() -> Estate {
+    let estate = Estate::with_moved_group(Target::Kafka).await;
+    recreate(&estate.source.client, 4).await;
+    let noticed = wait::until("the journal's record of the new topic", LIMIT, async || {
+        let topic = estate.service.journal().recorded().families[FAMILY].topics.get("views").cloned();
+        Ok(topic.filter(|topic| topic.phase == TopicPhase::SourceGone))
+    });
+    let topic = noticed.await.unwrap();
+    let restart = Restart {
+        is_source_recreated: true,
+        target: TargetAction::Replace { deleted_id: Some(topic.target_id), ends: vec![10] },
+        groups: vec!["ranker".into()],
+        losses: Vec::new(),
+        summary: "topic views is replaced".into(),
+    };
+    let topic = LinkedTopic { phase: TopicPhase::Restarting(restart), ..topic };
+    let topics = [("views".to_owned(), Some(topic))].into();
+    estate
+        .service
+        .journal()
+        .append(JournalEntry::Topics { family: FAMILY.to_owned(), topics })
+        .await
+        .unwrap();
+    estate
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_start_finishes_a_restart_that_has_crashed_after_the_deletion() {
+    let estate = with_interrupted_restart().await;
+    estate.service.close().await;
+    delete(&estate.target.client).await;
+    let estate = estate.restarted().await;
+    await_end(&estate.target.client, 4).await;
+    assert_eq!(committed(&estate.target.client).await, Some(0));
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_arrive_after_the_command_are_not_deleted() {
+    let estate = with_interrupted_restart().await;
+    produce(&estate.target.client, &partition("views"), 3).await.unwrap();
+    let estate = estate.restarted().await;
+    raised(&estate.service, |alarm| alarm.cause.contains("has received records on the target")).await;
+    await_end(&estate.target.client, 13).await;
+    let blocked = resume(&estate, request()).await;
+    assert_eq!(blocked.overrides, [Risk::Loss.of("views-0")], "{blocked:#?}");
+    estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -83,7 +83,7 @@ impl Estate {
         producer
     }
 
-    async fn restarted(self) -> Estate {
+    pub(crate) async fn restarted(self) -> Estate {
         let Estate { source, target, service, folder } = self;
         service.close().await;
         drop(service);

@@ -2,6 +2,7 @@
 
 use towpath_linker_base::safeguard::Safeguard::{self, *};
 
+use crate::agenda::FIRST_SEED;
 use crate::cases::Case::{self, *};
 use crate::estate::Target;
 use crate::mishaps::Mishap;
@@ -68,6 +69,16 @@ fn without_the_starvation_check_a_paused_mirror_fails() {
     let run = runner.run(0);
     let violation = run.violation.unwrap_or_default();
     assert!(violation.contains("no alarm names the starving group"), "{}", run.history);
+}
+
+/// `weeks.rs` has the same run with the safeguard.
+#[test]
+fn without_topic_ids_a_recreated_topic_fails() {
+    let choices = "Kafka,Single,Idempotent,Held,Eager,Nothing,Uncompacted,Translated,WholeHistory,PlanOrder,\
+                   SecondDeployment,RestartedConsumers,WithoutCompletion,OneFamily,Consumers,OneChange,\
+                   RecreatedSource,GroupsMoved,WithRollback";
+    let run = Runner::new(choices, &format!("{TopicIds:?}")).run(FIRST_SEED);
+    assert!(run.violation.is_some(), "{}", run.history);
 }
 
 #[test]

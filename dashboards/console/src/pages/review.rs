@@ -42,7 +42,15 @@ pub fn offered_risks(visit: &Visit, command: &Command, dry_run: &OperationView) 
     for risk in command.risks() {
         let acceptances = match (risk, &status) {
             // The dry run of `resume` passes although such a partition would stay halted.
-            (Risk::Loss, Some(status)) => acceptable_losses(status),
+            (Risk::Loss, Some(status)) => {
+                let mut losses = acceptable_losses(status);
+                for named in dry_run.overrides.iter().filter(|it| it.risk == risk) {
+                    if !losses.contains(named) {
+                        losses.push(named.clone());
+                    }
+                }
+                losses
+            }
             (Risk::Recreated, Some(status)) => {
                 let commands = status.alarm_details.iter().filter_map(|alarm| alarm.fix.command.as_ref());
                 commands.flat_map(|fix| &fix.accept).filter(|it| it.risk == risk).cloned().collect()

@@ -19,7 +19,8 @@ use towpath_plans::acls::Operation;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::{
     Condition, Resource, Right, Stage, consumer_rights, forwarding_rights, grant_all, producer_rights,
-    quoted, readiness_rights, rights, rolling_rights, seat_rights, transactional_producer_rights,
+    quoted, readiness_rights, restart_rights, rights, rolling_rights, seat_rights,
+    transactional_producer_rights,
 };
 use towpath_plans::model::{Offsets, Security};
 use towpath_plans::offsets::{INEXACT_PADDING, exact_padding_right};
@@ -325,8 +326,9 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
         Right { side, ..Right::new(Stage::Optional, group, &[Operation::Describe], purpose) }
     });
     let mut grants = Vec::new();
-    let optional =
-        readers.into_iter().chain(readiness_rights()).chain(seat_rights(plan, arguments.kafka_target));
+    let optional = readers.into_iter().chain(readiness_rights());
+    let optional = optional.chain(restart_rights(plan, arguments.kafka_target));
+    let optional = optional.chain(seat_rights(plan, arguments.kafka_target));
     let optional = optional.chain(claim_rights(arguments.kafka_target));
     for right in rights(plan, arguments.kafka_target).into_iter().chain(optional) {
         // Alter on the cluster lets its holder grant itself everything, so it is printed only on request.
