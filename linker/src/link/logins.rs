@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::config::known_logins::{Fingerprint, KnownLogins, LoginTest};
 use towpath_linker_base::text::named;
 use towpath_plans::gates::Obstacle;
 use towpath_wire::client::admin::NewPassword;
-use towpath_wire::client::{Client, ClientError, Mechanism, Sasl, Secret};
+use towpath_wire::client::{Client, ClientConfig, ClientError, Mechanism, Sasl, Secret};
 use towpath_wire::scram::Hash;
 
 use super::access::{Sides, Users};
@@ -21,8 +22,10 @@ use super::admission::Admission;
 /// A changed password must read the same after this time, so that a half-written one is never set.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(1);
 const TEST_LASTS: Duration = Duration::from_secs(300);
-/// A rejection by the target holds back a redeploy, so it is tested again sooner.
+/// A rejection by the target holds back a redeploy, so it is tested again sooner at first.
 const TARGET_REJECTION_LASTS: Duration = Duration::from_secs(20);
+/// Each broker that does not respond delays the comparison by the connect timeout.
+const BROKERS_TRIED_MAX: usize = 2;
 
 /// What the configured passwords show about a family's users.
 #[derive(Default)]
@@ -193,8 +196,9 @@ impl Login<'_> {
         let env = cluster.client.env();
         let password = fingerprint(self.password);
         let latest = self.known.with(self.user, |login| login.tests.get(&cluster.name).copied());
-        if let Some(test) =
-            latest.filter(|test| test.password == password && env.elapsed() < test.valid_until)
+        let latest = latest.filter(|test| test.password == password);
+        if let Some(test) = latest
+            && env.elapsed() < test.tested_at + test.lasts
         {
             return Ok(if test.is_accepted { Tested::Accepted } else { Tested::Rejected });
         }
@@ -207,8 +211,8 @@ impl Login<'_> {
             let mut config = cluster.config.clone();
             config.security.sasl =
                 Some(Sasl::new(mechanism, self.user, Secret::Literal(self.password.into())));
-            match Client::connect(config, env.clone()).await {
-                Ok(_) => {}
+            match log_in(&config, env).await {
+                Ok(()) => {}
                 Err(ClientError::Authentication { .. }) => {
                     is_accepted = false;
                     break;
@@ -216,9 +220,50 @@ impl Login<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let valid_until = env.elapsed() + if is_accepted { TEST_LASTS } else { rejection_lasts };
-        let test = LoginTest { password, is_accepted, valid_until };
+        let lasts = if is_accepted { TEST_LASTS } else { backoff(latest, rejection_lasts) };
+        let test = LoginTest { password, is_accepted, tested_at: env.elapsed(), lasts };
         self.known.with(self.user, |login| login.tests.insert(cluster.name.clone(), test));
         Ok(if is_accepted { Tested::Accepted } else { Tested::Rejected })
+    }
+}
+
+/// Logs in to the first broker that responds. [`Client::connect`] would repeat a rejected login on every broker,
+/// and could report another broker's outage instead. The bootstrap addresses come last, because their name may
+/// already lead to the other cluster.
+async fn log_in(config: &ClientConfig, env: &Env) -> Result<(), ClientError> {
+    let mut addresses = config.pin.brokers();
+    addresses.truncate(BROKERS_TRIED_MAX);
+    addresses.extend(config.bootstrap.iter().cloned());
+    let mut outcome = Ok(());
+    for address in addresses {
+        outcome = Client::connect_through(address, config.clone(), env.clone()).await.map(drop);
+        if matches!(outcome, Ok(()) | Err(ClientError::Authentication { .. })) {
+            break;
+        }
+    }
+    outcome
+}
+
+/// How long a rejection lasts after the `previous` test of the same password. A broker logs each failed login.
+fn backoff(previous: Option<LoginTest>, initial: Duration) -> Duration {
+    match previous {
+        Some(previous) if !previous.is_accepted => (previous.lasts * 2).min(TEST_LASTS),
+        _ => initial,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_that_stays_rejected_is_tested_less_and_less_often() {
+        let mut previous = None;
+        for seconds in [20, 40, 80, 160, 300, 300] {
+            let lasts = backoff(previous, TARGET_REJECTION_LASTS);
+            assert_eq!(lasts.as_secs(), seconds);
+            previous =
+                Some(LoginTest { password: [0; 32], is_accepted: false, tested_at: Duration::ZERO, lasts });
+        }
     }
 }

@@ -17,7 +17,7 @@ use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition}
 
 use super::follow::{Follow, Selected, TopicProblem};
 
-/// Past the end of any log, so that monitoring reports no lag.
+/// Past the end of any log, so that the lag is never positive: Burrow reports 0, and other tools a negative lag.
 const OFFSET: i64 = i64::MAX;
 /// A coordinator writes one request's commits as one batch, which `max.message.bytes` limits.
 const CLAIMS_PER_COMMIT: usize = 500;

@@ -95,6 +95,9 @@ impl Deletions {
                 let log = clusters[side].log(&id);
                 let reader = Reader { group: name.clone(), partition: id, side };
                 let mut watch = earlier.remove(&reader).unwrap_or_default();
+                if log.is_err() {
+                    watch.miss_observation();
+                }
                 if let Ok(Some(log)) = log
                     && let Some(offsets) = watch.observe(log.start, commit)
                 {

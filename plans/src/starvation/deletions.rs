@@ -63,6 +63,11 @@ impl DeletionWatch {
         gap
     }
 
+    /// The log could not be observed. The group may consume any number of records until the next observation.
+    pub fn miss_observation(&mut self) {
+        self.progress = [None; 2];
+    }
+
     fn suspect(&mut self, log_start: i64, previous: PolledCommit, latest: PolledCommit) {
         let examined = std::mem::replace(&mut self.log_start, log_start);
         // The latest poll may already show the commit after the consumer's reset.
@@ -126,6 +131,19 @@ mod tests {
     #[test]
     fn a_group_that_stays_below_the_log_start_is_reported_once_even_after_a_restart() {
         assert_eq!(gaps(false, &[(10, 2), (10, 2), (10, 2), (20, 2), (20, 2), (20, 2)]), [(2, 10)]);
+    }
+
+    #[test]
+    fn records_that_were_consumed_and_deleted_during_an_outage_are_no_gap() {
+        let polled = |offset| PolledCommit { offset, has_members: true, is_new: true };
+        let mut watch = DeletionWatch::default();
+        for offset in [10, 20, 30] {
+            assert_eq!(watch.observe(0, polled(offset)), None);
+        }
+        watch.miss_observation();
+        for offset in [1_000, 1_010, 1_020] {
+            assert_eq!(watch.observe(900, polled(offset)), None);
+        }
     }
 
     #[test]

@@ -28,7 +28,9 @@ pub struct LoginTest {
     pub password: Fingerprint,
     pub is_accepted: bool,
     /// On the monotonic clock.
-    pub valid_until: Duration,
+    pub tested_at: Duration,
+    /// The login is not tested again for this long.
+    pub lasts: Duration,
 }
 
 impl KnownLogins {
