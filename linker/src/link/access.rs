@@ -24,7 +24,6 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
 use towpath_plans::alarms::{Alarm, AlarmKind};
-use towpath_plans::changes::Phase;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
@@ -33,7 +32,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
-use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Situation, produced_topics};
+use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Revocations, Situation, produced_topics};
 use super::admission::{Accounts, Admission};
 use super::agreements::{AgreedAccess, Stored};
 use super::logins::{self, Logins};
@@ -343,6 +342,7 @@ pub struct Access {
     failure: Mutex<Option<Alarm>>,
     admission: Mutex<Option<Admission>>,
     removal: Mutex<Option<Removal>>,
+    revocations: Mutex<Revocations>,
     /// The changes that the link does not follow.
     unfollowed: Mutex<Vec<Alarm>>,
     /// Locked during a comparison, so that no comparison has an older listing than the agreed state.
@@ -370,6 +370,7 @@ impl Access {
             failure: Mutex::default(),
             admission: Mutex::default(),
             removal: Mutex::default(),
+            revocations: Mutex::default(),
             unfollowed: Mutex::default(),
             agreed: tokio::sync::Mutex::new(agreed),
             unwritten: Mutex::default(),
@@ -530,6 +531,8 @@ impl Access {
         let acls = FamilyAcls::of(listed, topics, groups, &situation, &self.sides.service());
         let mut changes = AccessChanges::default();
         changes.decide_acls(&acls, listed, &situation, agreed);
+        let delay = Duration::from_millis(self.mirror.limits.topic_check_ms);
+        self.revocations.lock().retain_confirmed(&mut changes.removed_acls, self.mirror.env.elapsed(), delay);
         changes.decide_credentials(named_users, new_users, listed, &situation, &mut agreed.credentials);
         if let Some(target) = &compared.quotas.target {
             changes.decide_quotas(&compared.quotas.source, target, situation.phase, &mut agreed.quotas);
@@ -549,20 +552,17 @@ impl Access {
     /// Must be called after the ACLs were read. If something has not moved, its ACLs therefore predate its move.
     fn situation(&self, groups: &[GroupPlan]) -> Situation {
         let family = &self.plan.family;
-        let producers =
-            self.journal.with(|recorded| Some(recorded.families.get(family)?.producers.as_ref()?.state));
+        let producers = self.journal.with(|recorded| recorded.families.get(family)?.producers.clone());
         let mut moved_groups = BTreeSet::from_iter(groups.iter().map(|group| group.name.clone()));
         moved_groups.retain(|group| !is_on_source(&self.journal, family, group));
-        let phase = match producers {
-            None | Some(ProducersState::AtSource) if moved_groups.is_empty() => Phase::Linked,
-            None | Some(ProducersState::AtSource) => Phase::GroupsMoved,
-            Some(_) if self.mirror.features.forwards_producers => Phase::WritingBack,
-            Some(_) => Phase::BothWays,
-        };
+        let is_client_away =
+            !moved_groups.is_empty() || self.journal.with(|recorded| !recorded.away(family).is_empty());
+        let state = producers.as_ref().map(|moved| moved.state);
         Situation {
-            phase,
+            phase: Situation::phase_of(state, is_client_away, self.mirror.features.forwards_producers),
             moved_groups,
-            have_producers_ever_moved: producers.is_some(),
+            have_producers_moved: producers
+                .is_some_and(|moved| moved.state != ProducersState::AtSource || moved.has_stale_denials()),
             source_bootstrap: self.sides.source.config.bootstrap.join(","),
             target_bootstrap: self.sides.target.config.bootstrap.join(","),
         }

@@ -2,6 +2,7 @@
 //! credentials of a family. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use towpath_plans::Side;
 use towpath_plans::acls::{self, Acl, Operation, ResourceType};
@@ -10,6 +11,7 @@ use towpath_plans::changes::{Action, Agreed, Change, Phase, Values};
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::shell_word;
 use towpath_plans::model::GroupPlan;
+use towpath_plans::transition::ProducersState;
 use towpath_wire::client::admin::{NewPassword, QuotaEntity};
 use towpath_wire::scram::Hash;
 
@@ -71,10 +73,27 @@ pub(super) fn produced_topics(topics: &[String], groups: &[GroupPlan]) -> Vec<St
 pub(super) struct Situation {
     pub phase: Phase,
     pub moved_groups: BTreeSet<String>,
-    /// Also after their rollback, when a broker may still list the ACLs of `--deny-direct`.
-    pub have_producers_ever_moved: bool,
+    /// Also after their rollback, until the ACLs of `--deny-direct` have been removed.
+    pub have_producers_moved: bool,
     pub source_bootstrap: String,
     pub target_bootstrap: String,
+}
+
+impl Situation {
+    /// `is_client_away`: whether a client of the family's topics, of any family, has left the source.
+    pub fn phase_of(
+        producers: Option<ProducersState>,
+        is_client_away: bool,
+        forwards_producers: bool,
+    ) -> Phase {
+        match producers {
+            None if !is_client_away => Phase::Linked,
+            // After a rollback, a broker may still list the ACLs of `--deny-direct`, which must not be copied.
+            None | Some(ProducersState::AtSource) => Phase::GroupsMoved,
+            Some(_) if forwards_producers => Phase::WritingBack,
+            Some(_) => Phase::BothWays,
+        }
+    }
 }
 
 /// What one comparison requires on the target. The link changes no access on the source.
@@ -90,6 +109,23 @@ pub(super) struct AccessChanges {
     pub restored: Vec<String>,
     /// The changes that the link does not follow.
     pub alarms: Vec<Alarm>,
+}
+
+/// When each ACL that the target still has was first missing on the source, on the monotonic clock.
+#[derive(Default)]
+pub(super) struct Revocations(BTreeMap<Acl, Duration>);
+
+impl Revocations {
+    /// Keeps only those of `removed` that every listing has lacked for `delay`. A lagging broker omits recent
+    /// ACLs, and some tools delete an ACL before they create it again.
+    pub fn retain_confirmed(&mut self, removed: &mut Vec<Acl>, now: Duration, delay: Duration) {
+        let earlier = std::mem::take(&mut self.0);
+        removed.retain(|acl| {
+            let since = earlier.get(acl).copied().unwrap_or(now);
+            self.0.insert(acl.clone(), since);
+            now >= since + delay
+        });
+    }
 }
 
 impl AccessChanges {
@@ -129,6 +165,10 @@ impl AccessChanges {
                 match state.reconcile(&values, situation.phase, change_on) {
                     Action::Nothing | Action::Keep => {}
                     Action::Copy { .. } if !on_target => self.added_acls.push(acl.clone()),
+                    // A broker that has not loaded its ACLs would respond in the same way.
+                    Action::Copy { .. } if listed.at_source.is_empty() && listed.at_target.contains(acl) => {
+                        alarms.push(acl_alarm(AlarmKind::ChangeNotFollowed, acl, Side::Source, &values, situation));
+                    }
                     Action::Copy { .. } if listed.at_target.contains(acl) => self.removed_acls.push(acl.clone()),
                     Action::Copy { .. } => alarms.push(Alarm::new(
                         AlarmKind::ChangeNotFollowed,
@@ -321,7 +361,7 @@ fn revoked_transactional_ids(listed: &AclsAndUsers, agreed: &AgreedAccess) -> BT
 }
 
 fn acl_change(acl: &Acl, is_present: bool, side: Side, situation: &Situation) -> Change {
-    let stops_moved_producers = situation.have_producers_ever_moved
+    let stops_moved_producers = situation.have_producers_moved
         && acl.kind == ResourceType::Topic
         && matches!(acl.operation, Operation::Write | Operation::All);
     let stops_moved_group = acl.kind == ResourceType::Group && situation.moved_groups.contains(&acl.name);
@@ -361,4 +401,74 @@ fn combined(alarms: Vec<Alarm>, name: &str) -> Option<Alarm> {
         first.cause.push_str(&format!(" (and {} more)", count - 1));
     }
     Some(first.named(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn acl(principal: &str, operation: Operation, allows: bool) -> Acl {
+        let (name, principal, host) = ("views".into(), principal.into(), "*".into());
+        Acl { kind: ResourceType::Topic, name, is_prefix: false, principal, host, operation, allows }
+    }
+
+    fn readers() -> Vec<Acl> {
+        vec![acl("User:ann", Operation::Read, true), acl("User:bob", Operation::Read, true)]
+    }
+
+    /// Both clusters have agreed on [`readers`], and the source now lists `at_source`.
+    fn changes(at_source: Vec<Acl>, phase: Phase) -> AccessChanges {
+        let situation = Situation {
+            phase,
+            moved_groups: BTreeSet::new(),
+            have_producers_moved: false,
+            source_bootstrap: "source:9092".into(),
+            target_bootstrap: "target:9092".into(),
+        };
+        let mut agreed = AgreedAccess::default();
+        let mut compare = |at_source: Vec<Acl>| {
+            let listed =
+                AclsAndUsers { at_source, at_target: readers(), source_users: None, target_users: None };
+            let family = FamilyAcls::of(&listed, &["views".to_owned()], &[], &situation, &[]);
+            let mut changes = AccessChanges::default();
+            changes.decide_acls(&family, &listed, &situation, &mut agreed);
+            changes
+        };
+        compare(readers());
+        compare(at_source)
+    }
+
+    #[test]
+    fn an_empty_listing_of_the_source_removes_no_acl() {
+        let empty = changes(Vec::new(), Phase::Linked);
+        assert!(empty.removed_acls.is_empty());
+        assert_eq!(empty.alarms.len(), 1);
+        assert_eq!(changes(readers()[..1].to_vec(), Phase::Linked).removed_acls, readers()[1..].to_vec());
+    }
+
+    #[test]
+    fn an_acl_is_removed_only_after_consecutive_listings_have_lacked_it() {
+        let mut revocations = Revocations::default();
+        for (seconds, mut removed, expected) in [
+            (0, readers(), 0),
+            (30, Vec::new(), 0),
+            (60, readers(), 0),
+            (61, readers(), 0),
+            (90, readers(), 2),
+        ] {
+            revocations.retain_confirmed(&mut removed, Duration::from_secs(seconds), Duration::from_secs(5));
+            assert_eq!(removed.len(), expected, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn a_denial_is_reported_and_not_copied_once_any_client_has_moved() {
+        for (producers, is_client_away) in [(None, true), (Some(ProducersState::AtSource), false)] {
+            let mut at_source = readers();
+            at_source.push(acl("User:ann", Operation::Write, false));
+            let denied = changes(at_source, Situation::phase_of(producers, is_client_away, true));
+            assert!(denied.added_acls.is_empty());
+            assert_eq!(denied.alarms.len(), 1);
+        }
+    }
 }

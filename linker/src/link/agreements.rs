@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::state::Linked;
+use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::changes::Agreed;
 use towpath_plans::model::Security;
+use towpath_plans::transition::LinkState;
 
 const STORE_MAX: Duration = Duration::from_secs(5);
 
@@ -48,13 +49,17 @@ pub(crate) struct Agreements {
 }
 
 impl Agreements {
-    pub async fn read(store: &Arc<dyn ObjectStore>, linked: &Linked) -> Result<Agreements, LinkerError> {
+    pub async fn read(
+        store: &Arc<dyn ObjectStore>,
+        record: &FamilyRecord,
+    ) -> Result<Agreements, LinkerError> {
+        let linked = &record.linked;
         let (source, target) = (linked.source_cluster_id.as_str(), linked.target_cluster_id.as_str());
         let path =
             |part: &str| Path::from_iter(["linker", "agreed", source, target, &linked.plan.family, part]);
-        let topics = Stored::read(store.clone(), path("topics")).await?;
+        let topics = Stored::read(store.clone(), path("topics"), &record.link.state).await?;
         let access = match linked.plan.security {
-            Security::Copy => Stored::read(store.clone(), path("access")).await?,
+            Security::Copy => Stored::read(store.clone(), path("access"), &record.link.state).await?,
             Security::Own => Stored::default(),
         };
         Ok(Agreements { topics, access })
@@ -70,10 +75,21 @@ pub(crate) struct Stored<T> {
 }
 
 impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
-    async fn read(store: Arc<dyn ObjectStore>, path: Path) -> Result<Stored<T>, LinkerError> {
+    /// A new link deletes the state of a cancelled one, because the changes between the two links are none that
+    /// it must follow or undo.
+    async fn read(
+        store: Arc<dyn ObjectStore>,
+        path: Path,
+        link: &LinkState,
+    ) -> Result<Stored<T>, LinkerError> {
         let read = async { store.get(&path).await?.bytes().await };
         let read = tokio::time::timeout(STORE_MAX, read).await.map_err(|error| failed(&path, error))?;
         let value = match read {
+            Ok(_) if *link == LinkState::Created => {
+                let deleted = tokio::time::timeout(STORE_MAX, store.delete(&path)).await;
+                deleted.map_err(|error| failed(&path, error))?.map_err(|error| failed(&path, error))?;
+                T::default()
+            }
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| failed(&path, error))?,
             Err(object_store::Error::NotFound { .. }) => T::default(),
             Err(error) => return Err(failed(&path, error)),
@@ -116,4 +132,23 @@ fn failed(path: &Path, error: impl std::fmt::Display) -> LinkerError {
         format!("cannot use {path} in the object store: {error}"),
         "restore the object store (`store:`), or delete the object if it is damaged",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_link_does_not_continue_with_the_state_of_a_cancelled_one() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let path = Path::from("topics");
+        store.put(&path, br#"{"views":{}}"#.to_vec().into()).await.unwrap();
+        for (link, topics) in [(LinkState::Mirroring, 1), (LinkState::Created, 0), (LinkState::Mirroring, 0)]
+        {
+            let stored = Stored::<AgreedTopics>::read(store.clone(), path.clone(), &link).await.unwrap();
+            assert_eq!(stored.get().len(), topics, "{link:?}");
+        }
+    }
 }

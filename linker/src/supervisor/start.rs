@@ -242,7 +242,7 @@ impl Supervisor {
         let resources = self.capacity.reserve(&plan.family, &source, &target)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
-        let agreed = Box::pin(Agreements::read(&self.store, linked)).await?;
+        let agreed = Box::pin(Agreements::read(&self.store, record)).await?;
         let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
         let maps = maps.owned_by(&self.journal);
         if !features.keeps_offsets || record.producers.is_some() {

@@ -110,8 +110,8 @@ pub const REQUESTS: &[(&str, &[Change])] = &[
 
 /// Each config after whose limit a cluster removes something by itself.
 pub const EXPIRIES: &[(&str, &[Change])] = &[
-    ("retention.ms", &[RecordsDeleted]),
-    ("retention.bytes", &[RecordsDeleted]),
+    ("retention.ms", &[RecordsExpired]),
+    ("retention.bytes", &[RecordsExpired]),
     ("offsets.retention.minutes", &[OffsetsExpired]),
     ("session.timeout.ms", &[HolderRemoved]),
     ("group.consumer.session.timeout.ms", &[HolderRemoved]),

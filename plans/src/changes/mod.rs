@@ -40,7 +40,8 @@ changes! {
     TopicDeleted "Delete a topic"
     TopicRecreated "Delete a topic and create it again"
     PartitionsAdded "Add partitions"
-    RecordsDeleted "Delete records, or let them expire"
+    RecordsDeleted "Delete records"
+    RecordsExpired "Let records expire"
     RetentionShortened "Change a topic config so that more records are deleted"
     InputLimited "Lower `max.message.bytes`, or change a timestamp bound"
     TimestampTypeChanged "Change `message.timestamp.type`"
@@ -67,9 +68,10 @@ changes! {
 /// How far a family has moved. For a change of a group, only that group counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing has moved.
+    /// No client of the family's topics has moved.
     Linked,
-    /// A group is on the target, and the producers are on the source.
+    /// A group is on the target, and the producers are on the source. For ACLs, also after a rollback of the
+    /// producers.
     GroupsMoved,
     /// After the producer cutover to a Kafka cluster. The link mirrors in both directions.
     BothWays,
@@ -82,12 +84,12 @@ pub enum Phase {
 pub enum Response {
     /// Makes the same change on the other cluster.
     Follow,
-    /// Gives the target the source's value again, because applications or records are at risk meanwhile, and
-    /// raises this alarm.
+    /// Gives the changed side the other side's value again, because applications or records are at risk
+    /// meanwhile, and raises this alarm.
     Restore(AlarmKind),
     /// Changes nothing, and raises this alarm.
     Alarm(AlarmKind),
-    /// Changes nothing. A check blocks the step of the migration that the difference would harm.
+    /// Changes nothing. A check blocks or warns before the step of the migration that the difference would harm.
     Check,
     /// Keeps the change from happening to a copy.
     Prevent,
@@ -119,14 +121,11 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
             Linked | GroupsMoved | BothWays => Follow,
             WritingBack => not_followed,
         },
-        (C::TopicCreated, Target) => Alarm(AlarmKind::UnmirroredTopic),
-        (C::TopicDeleted, Source) => {
-            by_producers(Alarm(AlarmKind::MirrorHalted), Alarm(AlarmKind::TopicSync))
-        }
+        (C::TopicCreated, Target) => not_followed,
         (C::TopicRecreated, Source) => {
             by_producers(Alarm(AlarmKind::MirrorHalted), Alarm(AlarmKind::TopicRecreated))
         }
-        (C::TopicDeleted | C::TopicRecreated, Target) => Alarm(AlarmKind::MirrorHalted),
+        (C::TopicDeleted, Source | Target) | (C::TopicRecreated, Target) => Alarm(AlarmKind::MirrorHalted),
 
         // The link changes no topic of the source before the producer cutover.
         (C::PartitionsAdded, Source) => Follow,
@@ -143,7 +142,8 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         // the source's disks must not delete the target's records.
         (C::RetentionShortened, Source) => by_producers(Follow, not_followed),
         (C::RetentionShortened, Target) => by_producers(Restore(RetentionChanged), Alarm(RetentionChanged)),
-        (C::RecordsDeleted, Source) => by_producers(Follow, Local),
+        (C::RecordsDeleted | C::RecordsExpired, Source) => by_producers(Follow, Local),
+        (C::RecordsExpired, Target) => Check,
         // Only the bundled broker reports whether DeleteRecords or retention advanced a log start offset.
         (C::RecordsDeleted, Target) => match phase {
             Linked | GroupsMoved | BothWays => Check,
@@ -171,7 +171,9 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         (C::OffsetsAltered, Target) => by_groups(Restore(OffsetsChanged), Follow),
         (C::OffsetsDeleted, Source) => by_groups(Alarm(OffsetsChanged), Restore(OffsetsChanged)),
         (C::OffsetsDeleted, Target) => by_groups(Restore(OffsetsChanged), Alarm(OffsetsChanged)),
-        (C::OffsetsExpired, Source | Target) => Prevent,
+        // Only the copies on the inactive side are Towpath's to commit.
+        (C::OffsetsExpired, Source) => by_groups(Alarm(OffsetsChanged), Prevent),
+        (C::OffsetsExpired, Target) => by_groups(Prevent, Alarm(OffsetsChanged)),
         (C::HolderRemoved, Source | Target) => Alarm(AlarmKind::HoldExpired),
         (C::TransactionalIdExpired, Source | Target) => Alarm(AlarmKind::TransactionalIdExpiry),
     }

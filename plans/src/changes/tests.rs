@@ -55,10 +55,22 @@ fn a_change_after_an_acknowledged_write_is_no_conflict() {
 }
 
 #[test]
-fn no_config_of_the_target_shortens_the_history_of_the_source() {
+fn no_config_or_expiry_on_the_target_shortens_the_history_of_the_source() {
     for phase in PHASES {
-        for change in [Change::RetentionShortened, Change::ConfigRemoved] {
+        for change in [Change::RetentionShortened, Change::ConfigRemoved, Change::RecordsExpired] {
             assert_ne!(respond(change, Side::Target, phase), Response::Follow, "{change:?} {phase:?}");
+        }
+    }
+}
+
+/// [`Agreed::reconcile`] restores only the target, and offsets do not use it.
+#[test]
+fn only_offsets_are_restored_on_the_source() {
+    for &change in Change::ALL {
+        let is_of_offsets = matches!(change, Change::OffsetsAltered | Change::OffsetsDeleted);
+        for phase in PHASES {
+            let is_restored = matches!(respond(change, Side::Source, phase), Response::Restore(_));
+            assert!(is_of_offsets || !is_restored, "{change:?} {phase:?}");
         }
     }
 }

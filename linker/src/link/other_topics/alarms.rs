@@ -22,6 +22,7 @@ use super::evidence::{Instances, RECENT_MS, client_of};
 use super::members::{PlannedMembers, fits_best};
 use super::subscriptions::subscription_alarms;
 use super::survey::{TopicListing, TopicSurvey, records_requests, release_if_unused};
+use super::target_only::target_only_alarm;
 use crate::link::Link;
 use crate::link::mirror_maker::{Listed, MirrorMakers, is_mirrored_to};
 
@@ -188,6 +189,8 @@ impl OtherTopics {
                     )
                 });
                 raised.own.push(Alarm::new(AlarmKind::TargetOnlyChangelog, cause, fix).of_topic(topic));
+            } else if !link.follow.linked.contains(topic) {
+                raised.own.extend(target_only_alarm(plan, topic));
             }
         }
         let response = self.survey.uses(link, interval).await?;

@@ -8,6 +8,7 @@ mod history;
 mod members;
 mod subscriptions;
 mod survey;
+mod target_only;
 
 pub use alarms::{OtherTopics, unclaimed_alarms};
 pub use evidence::Need;
