@@ -18,6 +18,8 @@ use crate::family::Running;
 use crate::producers::early::has_early_writes;
 
 const OPERATOR: &str = "an operator";
+/// The status explains a quiet period that lasts longer than this. That of a busy topic is shorter.
+const LONG_QUIET_MS: u64 = 2 * 60 * 60_000;
 
 /// The most severe alarm that stops a migration.
 pub(crate) fn alarm_wait(alarms: &[Alarm]) -> Option<Wait> {
@@ -337,7 +339,13 @@ impl Running {
         }
         if let Some(writes) = &status.source_writes {
             let fix = format!("{} (`towpath handbook {}`)", self.redeploy_fix(), shell_word(&status.family));
-            waits.push(Wait::new("the producers' owners", writes.summary(status.observed_ms), fix));
+            let mut reason = writes.summary(status.observed_ms);
+            if writes.quiet_remaining_ms.is_some_and(|ms| ms > LONG_QUIET_MS) {
+                reason.push_str(
+                    ", because the source's records do not rule out a rare job, such as a nightly one",
+                );
+            }
+            waits.push(Wait::new("the producers' owners", reason, fix));
         }
         waits
     }

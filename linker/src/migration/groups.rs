@@ -204,7 +204,7 @@ impl<'a> ArmedGroups<'a> {
                 Some(true) if self.gates_pass(unit, &request).await => {
                     // The members may have changed while the gates were evaluated, or during a soak.
                     if let Some(place) = self.waves.place().await
-                        && self.armed_move.soak(&self.waves).await
+                        && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
                         && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
                         && self.has_quorum(unit, since) == Some(true)
                         && self.may_move()
@@ -330,6 +330,11 @@ impl<'a> ArmedGroups<'a> {
         !self.is_migration()
             || ((!self.producers_remain() || self.are_producers_due())
                 && self.armed_move.may_migrate(&self.running))
+    }
+
+    /// The groups on the source would lack the early writes for as long as the soak lasts.
+    fn skips_soak(&self, unit: &Unit) -> bool {
+        self.stage_ended.is_some() && unit.groups.is_empty()
     }
 
     fn are_producers_due(&self) -> bool {

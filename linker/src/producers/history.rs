@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use futures::future::try_join_all;
 use kafka_protocol::ResponseError;
 use towpath_plans::gates::{
     ATTRIBUTED_MS, DIRECT_WRITES_MS, ProducerSpan, Sequences, WriteHistory, is_attributed,
 };
 use towpath_wire::batch::split;
-use towpath_wire::client::admin::{
-    ActiveProducer, OffsetSpec, list_offset, list_offsets, read_batches, recent_producers,
-};
+use towpath_wire::client::admin::{ActiveProducer, OffsetSpec, list_offsets, read_batches, recent_producers};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 use towpath_wire::private::is_forwarded_by;
 
@@ -19,6 +18,8 @@ use crate::link::Link;
 
 /// The history is sampled at ages from this one on. Each is a fifth greater than the one before.
 const FIRST_SAMPLE_AGE_MS: i64 = 5_000;
+/// Each partition takes up to two fetches of 1 MiB.
+const PARTITIONS_AT_ONCE: usize = 8;
 
 /// A producer's first batch in one fetch.
 struct FirstBatch {
@@ -30,11 +31,22 @@ struct FirstBatch {
 /// By producer ID.
 type FirstBatches = BTreeMap<i64, FirstBatch>;
 
+/// What both ends of a partition's last day show about its producers.
+struct LastDay<'a> {
+    id: &'a TopicPartition,
+    offsets: Range<i64>,
+    at_start: FirstBatches,
+    at_end: FirstBatches,
+}
+
 /// The history of one topic's records before `ends`, which the source had at `last_ms`.
 pub(super) async fn history(link: &Link, ends: &Ends, last_ms: i64) -> Result<WriteHistory, ClientError> {
     let source = &link.source.client;
     let ids = Vec::from_iter(ends.keys().cloned());
     let mut history = sample_times(source, ends, last_ms).await?;
+    history.sampled_ms = link.env.now_ms();
+    let log_starts = listed_offsets(source, &ids, OffsetSpec::Earliest).await?;
+    history.has_deleted_records = log_starts.values().any(|start| *start > 0);
     let mut by_partition: BTreeMap<TopicPartition, Vec<ActiveProducer>> = BTreeMap::new();
     let mut spans: BTreeMap<i64, ProducerSpan> = BTreeMap::new();
     for (id, listed) in recent_producers(source, &ids).await? {
@@ -58,35 +70,61 @@ pub(super) async fn history(link: &Link, ends: &Ends, last_ms: i64) -> Result<Wr
     }
 
     let since_ms = last_ms - ATTRIBUTED_MS;
-    for (id, producers) in &by_partition {
-        let end = ends[id];
-        let start = list_offset(source, id, OffsetSpec::At(since_ms)).await?.offset;
-        if !(0..end).contains(&start) {
-            continue;
-        }
-        let log_end = list_offset(source, id, OffsetSpec::Latest).await?.offset;
-        let at_start = first_batches(source, id, start..end).await?;
-        let at_end = first_batches(source, id, end..log_end).await?;
-        for (producer_id, first) in &at_start {
-            if let Some(span) = spans.get_mut(producer_id) {
-                span.first_ms = span.first_ms.min(first.timestamp_ms);
+    let starts = listed_offsets(source, &ids, OffsetSpec::At(since_ms)).await?;
+    let log_ends = listed_offsets(source, &ids, OffsetSpec::Latest).await?;
+    for chunk in ids.chunks(PARTITIONS_AT_ONCE) {
+        let mut reads = Vec::new();
+        for id in chunk {
+            if (0..ends[id]).contains(&starts[id]) {
+                reads.push(read_last_day(source, id, starts[id]..ends[id], log_ends[id]));
             }
         }
-        // The record that the search has found can be in the middle of its batch.
-        let start = at_start.values().map(|first| first.offset).fold(start, i64::min);
-        // A forwarded producer that has only written since the second fetch has no record in the range.
-        let is_recently_forwarded = |producer: &ActiveProducer| {
-            let has_ended = (since_ms..=last_ms).contains(&producer.last_timestamp_ms);
-            is_forwarded_by(producer.producer_id, &link.target.id)
-                && (has_ended || at_end.contains_key(&producer.producer_id))
-        };
-        if !is_attributed(end - start, &sequences(producers, &at_start, &at_end, is_recently_forwarded)) {
-            history.has_unattributed = true;
+        for LastDay { id, offsets, at_start, at_end } in try_join_all(reads).await? {
+            for (producer_id, first) in &at_start {
+                if let Some(span) = spans.get_mut(producer_id) {
+                    span.first_ms = span.first_ms.min(first.timestamp_ms);
+                }
+            }
+            // A forwarded producer that has only written since the second fetch has no record in the range.
+            let is_recently_forwarded = |producer: &ActiveProducer| {
+                let has_ended = (since_ms..=last_ms).contains(&producer.last_timestamp_ms);
+                is_forwarded_by(producer.producer_id, &link.target.id)
+                    && (has_ended || at_end.contains_key(&producer.producer_id))
+            };
+            let counted = sequences(&by_partition[id], &at_start, &at_end, is_recently_forwarded);
+            history.has_unattributed |= !is_attributed(offsets.end - offsets.start, &counted);
+        }
+        if history.has_unattributed {
             break;
         }
     }
     history.producers = spans.into_values().collect();
     Ok(history)
+}
+
+async fn listed_offsets(
+    source: &Client,
+    ids: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<Ends, ClientError> {
+    let mut offsets = Ends::new();
+    for (id, listed) in list_offsets(source, ids, spec).await? {
+        offsets.insert(id, listed?.offset);
+    }
+    Ok(offsets)
+}
+
+async fn read_last_day<'a>(
+    source: &Client,
+    id: &'a TopicPartition,
+    offsets: Range<i64>,
+    log_end: i64,
+) -> Result<LastDay<'a>, ClientError> {
+    let at_start = first_batches(source, id, offsets.clone()).await?;
+    let at_end = first_batches(source, id, offsets.end..log_end).await?;
+    // The record that the search has found can be in the middle of its batch.
+    let start = at_start.values().map(|first| first.offset).fold(offsets.start, i64::min);
+    Ok(LastDay { id, offsets: start..offsets.end, at_start, at_end })
 }
 
 /// The sequence numbers of the producers that the first fetch has found, and of the forwarded producers, whose

@@ -219,8 +219,9 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                     if length_ms >= DIRECT_WRITES_MS.unsigned_abs() =>
                 {
                     format!(
-                        "a producer with an unknown or daily interval has written directly to {source}; the quiet period \
-                     lasts at least {} more",
+                        "a nightly job may still write directly to {source}: the last day has a long gap, a restarted \
+                         producer, or records that are transactional, not idempotent or deleted; the quiet period \
+                         lasts at least {} more",
                         format_rounded(remaining_ms)
                     )
                 }
@@ -357,6 +358,17 @@ mod tests {
         assert_eq!(refusing(MoveKind::Cutover, false, &seen), [GateName::DirectWriters]);
         assert_eq!(refusing(MoveKind::Cutover, true, &seen), []);
         assert_eq!(refusing(MoveKind::Rollback, false, &seen), []);
+    }
+
+    #[test]
+    fn the_longest_quiet_period_is_explained_and_can_be_overridden() {
+        let direct = DirectWrites { topic: "views".into(), partition: 0, from: 10, to: 20 };
+        let quiet = Some(QuietPeriod { length_ms: DIRECT_WRITES_MS.unsigned_abs(), remaining_ms: 1_000 });
+        let seen = ProducersObserved { direct: vec![direct], quiet, ..well() };
+        let report = evaluate_producers(&Plan::new("views", "a", "b"), MoveKind::Cutover, false, &seen);
+        let gate = report.refusing()[0];
+        assert!(gate.reason.contains("a nightly job"), "{gate:?}");
+        assert!(gate.fix.contains("--accept direct-writers"), "{gate:?}");
     }
 
     #[test]

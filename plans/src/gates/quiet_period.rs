@@ -29,6 +29,10 @@ pub struct WriteHistory {
     pub producers: Vec<ProducerSpan>,
     /// Whether [`is_attributed`] is false for a partition.
     pub has_unattributed: bool,
+    /// Whether a partition has deleted its first records.
+    pub has_deleted_records: bool,
+    /// On a Kafka target, this can be weeks after the producer cutover, at which the history ends.
+    pub sampled_ms: i64,
 }
 
 /// When one producer ID is known to have written.
@@ -59,7 +63,8 @@ impl WriteHistory {
     /// The quiet period after a direct write at `last_ms`: twice the longest interval of any producer, or the
     /// longest period if an interval is unknown.
     pub fn quiet_ms(&self, last_ms: i64) -> i64 {
-        if !self.is_young(last_ms) && (self.has_unattributed || self.has_job(last_ms)) {
+        let is_incomplete = self.has_deleted_records && self.first_ms > last_ms - ATTRIBUTED_MS;
+        if !self.is_young(last_ms) && (is_incomplete || self.has_unattributed || self.has_job(last_ms)) {
             return DIRECT_WRITES_MS;
         }
         let history_ms = (self.latest_ms - self.first_ms).min(DIRECT_WRITES_MS);
@@ -80,6 +85,10 @@ impl WriteHistory {
 
     /// A producer ID can outlast its records, so it also shows the age of a topic with a short retention.
     pub fn is_young(&self, last_ms: i64) -> bool {
+        // The retention may have deleted a long history while the producers were redeployed.
+        if self.has_deleted_records && self.sampled_ms - last_ms >= YOUNG_MS {
+            return false;
+        }
         let earliest_ms =
             self.recent_producers(last_ms).map(|producer| producer.last_ms).fold(self.first_ms, i64::min);
         self.latest_ms - earliest_ms < YOUNG_MS
@@ -127,7 +136,7 @@ mod tests {
             latest_ms: 0,
             silence_ms: silence * 60_000,
             producers: producers.iter().map(span).collect(),
-            has_unattributed: false,
+            ..WriteHistory::default()
         }
     }
 
@@ -147,6 +156,20 @@ mod tests {
             ("a job that has missed its run", 50 * HOUR, 0, vec![job(26 * HOUR), BUSY], 75),
         ] {
             assert_eq!(history(length, silence, &producers).quiet_ms(0) / 60_000, expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn deleted_records_of_the_last_day_can_hide_a_job() {
+        for (case, length, sampled_after, expected) in [
+            ("a retention of a week", 168 * HOUR, 1, 75),
+            ("a retention of six hours", 6 * HOUR, 1, LONGEST),
+            ("a trial that purges its topic", 10, 1, 1),
+            ("a redeploy that has outlasted the retention", 0, 200 * HOUR, LONGEST),
+        ] {
+            let sampled_ms = sampled_after * 60_000;
+            let history = WriteHistory { has_deleted_records: true, sampled_ms, ..history(length, 0, &[]) };
+            assert_eq!(history.quiet_ms(0) / 60_000, expected, "{case}");
         }
     }
 

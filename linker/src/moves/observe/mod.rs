@@ -437,7 +437,9 @@ impl Observer<'_> {
                 && placed.replicator.mapping().is_some_and(|mapping| {
                     let mapping = mapping.lock();
                     // A group that has consumed no record after the early writes receives each of them once.
-                    let is_exact = may_have_early_writes && mapping.repeated(side, at.offset).is_none();
+                    // Live members continue to consume until the move stops them.
+                    let stops_at = if group.members.live > 0 { log.high_watermark } else { at.offset };
+                    let is_exact = may_have_early_writes && mapping.repeated(side, stops_at).is_none();
                     (mapping.strays(side.other()).is_some() && !is_exact)
                         || mapping.strays(side).is_some_and(|strays| strays.start < at.offset)
                 })

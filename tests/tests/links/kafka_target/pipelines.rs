@@ -15,7 +15,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use super::member::Member;
-use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request};
+use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request};
 
 const FREQUENT_CHECK_MS: u64 = 200;
 
@@ -53,14 +53,18 @@ async fn with_early_writes() -> Estate {
     estate
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_without_duplicates() {
-    let estate = with_early_writes().await;
-    let migration = migrate(&estate).await;
+async fn await_early_writes_copied(estate: &Estate, migration: &Operation) {
     let copied = wait::until("the source to have the service's records", LIMIT, async || {
         Ok((ends(&estate.source.client, TOPIC).await? == [15]).then_some(()))
     });
     copied.await.unwrap_or_else(|error| panic!("{error}: {:#?}", migration.view()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_without_duplicates() {
+    let estate = with_early_writes().await;
+    let migration = migrate(&estate).await;
+    await_early_writes_copied(&estate, &migration).await;
 
     let reader = Member::join(&estate.target, "redeployed", "range", &[TOPIC]).await;
     let ended = wait::until("the migration to end", LIMIT, async || Ok(migration.view().exit_code));
@@ -78,6 +82,37 @@ async fn early_writes_do_not_keep_their_reader_held() {
     assert_done(&estate.move_group(MoveKind::Cutover).await);
     reader.await_delivered(5).await;
     assert_eq!(reader.stop().await, [10, 11, 12, 13, 14]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_live_reader_does_not_move_once_a_mirrored_record_follows_the_early_writes() {
+    let estate = with_early_writes().await;
+    let reader = Member::join(&estate.source, "old", "range", &[TOPIC]).await;
+    produce(&estate.source.client, &partition(), 1).await.unwrap();
+    estate.mirrored(Side::Source, 11).await;
+    assert_fails_with(&estate.move_group(MoveKind::Cutover).await, "exist on only one cluster");
+    reader.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_early_cutover_does_not_wait_for_the_soak_of_the_canary() {
+    let estate = Estate::checking_topics_every(FREQUENT_CHECK_MS, &[]).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.commit(10).await;
+    let plan = format!(
+        "family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n\
+         groups: [{{ name: {GROUP}, pause_max: 20s }}, archiver]\nwaves: {{ canary: {GROUP}, soak: 1h }}\n\
+         gates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
+    );
+    assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    estate.mirrored(Side::Source, 10).await;
+    estate.assert_equal().await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    produce(&estate.target.client, &partition(), 5).await.unwrap();
+    let migration = migrate(&estate).await;
+    await_early_writes_copied(&estate, &migration).await;
     estate.stop().await;
 }
 
