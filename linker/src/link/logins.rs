@@ -1,8 +1,9 @@
 //! Logs in as the applications' users with the passwords in `clusters.NAME.users`, and finds the passwords
 //! that have changed there.
 //!
-//! Only a change that the service has observed is set on the target. If the target rejects an unchanged
-//! password, an administrator may have set a newer one there, so that is reported and never reverted.
+//! Only a change that the service has observed, and that the source does not reject, is set on the target. If
+//! the target rejects an unchanged password, an administrator may have set a newer one there, so that is reported
+//! and never reverted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,16 +70,20 @@ impl Logins {
                 *known.applied.get_or_insert(current) != current
             });
             let login = Login { known: &sides.logins, user: &user, password: &password };
+            let rejection_lasts = if is_changed { TARGET_REJECTION_LASTS } else { TEST_LASTS };
+            let source_test = login.test(&sides.source, &mechanisms(on_source, &user), rejection_lasts).await;
+            // A typing error in the file would lock the redeployed applications out.
+            let may_be_set = matches!(source_test, Ok(Tested::Accepted | Tested::NotOffered));
             match login.test(&sides.target, &held, TARGET_REJECTION_LASTS).await {
                 Ok(Tested::Accepted) => sides.logins.with(&user, |known| known.applied = Some(current)),
-                _ if is_changed => {
+                _ if is_changed && may_be_set => {
                     changed.insert(user.clone(), password.clone());
                 }
                 Ok(Tested::Rejected) => logins.rejected_by_target.push(user.clone()),
                 Ok(Tested::NotOffered) => {}
                 Err(error) => logins.note_failure(&sides.target, &error),
             }
-            match login.test(&sides.source, &mechanisms(on_source, &user), TEST_LASTS).await {
+            match source_test {
                 Ok(Tested::Rejected) => logins.rejected_by_source.push(user.clone()),
                 Ok(Tested::Accepted | Tested::NotOffered) => {}
                 Err(error) => logins.note_failure(&sides.source, &error),

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{GroupId, OffsetFetchRequest, TopicName};
 use parking_lot::Mutex;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::Replicator;
@@ -12,13 +14,14 @@ use towpath_plans::gates::shell_word;
 use towpath_plans::topic_claims::{
     APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, concluded, next_step,
 };
-use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit, offset_fetch, offset_fetch_all};
-use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
+use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartition};
 
 use super::follow::{Follow, Selected, TopicProblem};
 
-/// Past the end of any log, so that the lag is never positive: Burrow reports 0, and other tools a negative lag.
-const OFFSET: i64 = i64::MAX;
+/// Kafka stores the metadata of this offset too, but the admin client and the lag monitors that use OffsetFetch
+/// omit the partition. Any real offset would add a false lag to their sums.
+const NO_OFFSET: i64 = -1;
 /// A coordinator writes one request's commits as one batch, which `max.message.bytes` limits.
 const CLAIMS_PER_COMMIT: usize = 500;
 /// An application, its conclusion, and the claim that the other applicant may leave to this one.
@@ -30,37 +33,46 @@ const COMMIT_AGAIN: Duration = Duration::from_millis(100);
 pub(crate) const REJECTION_LASTS: Duration = Duration::from_secs(600);
 
 /// Claims by topic.
-pub(crate) type ClaimsByTopic = BTreeMap<String, Claim>;
+pub type ClaimsByTopic = BTreeMap<String, Claim>;
 
-/// Reads the claims on `topics`, or on all topics.
-pub(crate) async fn read_claims(
+/// Reads the claims on `topics`, or on all topics. The client's own `offset_fetch` would omit [`NO_OFFSET`].
+///
+/// # Errors
+/// The error of the group or of a topic.
+pub async fn read_claims(
     target: &Client,
     group: &str,
     topics: Option<Vec<String>>,
 ) -> Result<ClaimsByTopic, ClientError> {
-    let offsets = match topics {
-        Some(topics) if topics.is_empty() => BTreeMap::new(),
-        Some(topics) => {
-            let ids = Vec::from_iter(topics.into_iter().map(|topic| TopicPartition::new(topic, 0)));
-            offset_fetch(target, group, &ids, false).await?
-        }
-        None => offset_fetch_all(target, group, false).await?,
+    if topics.as_ref().is_some_and(Vec::is_empty) {
+        return Ok(ClaimsByTopic::new());
+    }
+    let first_partition = |topic: String| {
+        OffsetFetchRequestTopic::default().with_name(TopicName(topic.into())).with_partition_indexes(vec![0])
     };
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(group.to_owned().into()))
+        .with_topics(topics.map(|topics| topics.into_iter().map(first_partition).collect()));
+    let response = Box::pin(target.send(To::Coordinator(group.to_owned()), request)).await?;
+    let check = |code| ClientError::check("OffsetFetch", || format!("group {group}"), code, None);
+    check(response.error_code)?;
     let mut claims = ClaimsByTopic::new();
-    for (id, committed) in offsets {
-        if let Ok(claim) = serde_json::from_str(&committed.metadata.unwrap_or_default()) {
-            claims.insert(id.topic, claim);
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            check(partition.error_code)?;
+            if let Ok(claim) = serde_json::from_str(partition.metadata.as_deref().unwrap_or_default()) {
+                claims.insert(topic.name.to_string(), claim);
+            }
         }
     }
     Ok(claims)
 }
 
-/// Commits all claims that the target accepts, and returns the first error.
-pub(crate) async fn commit_claims(
-    target: &Client,
-    group: &str,
-    claims: &ClaimsByTopic,
-) -> Result<(), ClientError> {
+/// Commits all claims that the target accepts.
+///
+/// # Errors
+/// The first error of a topic.
+pub async fn commit_claims(target: &Client, group: &str, claims: &ClaimsByTopic) -> Result<(), ClientError> {
     let mut requests: Vec<BTreeMap<TopicPartition, CommittedOffset>> = Vec::new();
     for (index, (topic, claim)) in claims.iter().enumerate() {
         if index.is_multiple_of(CLAIMS_PER_COMMIT) {
@@ -68,7 +80,7 @@ pub(crate) async fn commit_claims(
         }
         let metadata = serde_json::to_string(claim).ok();
         if let Some(request) = requests.last_mut() {
-            let offset = CommittedOffset { offset: OFFSET, leader_epoch: -1, metadata };
+            let offset = CommittedOffset { offset: NO_OFFSET, leader_epoch: -1, metadata };
             request.insert(TopicPartition::new(topic.as_str(), 0), offset);
         }
     }

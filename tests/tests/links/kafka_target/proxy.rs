@@ -235,8 +235,11 @@ impl Relay {
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let client = connect(&self.broker.to_string()).await?;
-        let response = client.send(To::Leader(TOPIC.into(), 0), request).await?;
-        assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
+        // The check of the permissions ends a transaction before the topic exists.
+        if client.metadata(&[TOPIC]).await?.topics.get(TOPIC).is_some_and(|topic| topic.error.is_none()) {
+            let response = client.send(To::Leader(TOPIC.into(), 0), request).await?;
+            assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
+        }
         client.close();
         Ok(())
     }

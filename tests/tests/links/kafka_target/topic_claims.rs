@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use towpath_linker::link::topic_claims::{commit_claims, read_claims};
 use towpath_linker::service::Service;
 use towpath_plans::Side;
 use towpath_plans::topic_claims::{CLAIMS_GROUP, Claim};
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
-use towpath_wire::client::admin::{
-    CommitAs, create_topic, delete_groups, list_groups, offset_commit, offset_fetch_all,
-};
+use towpath_wire::client::admin::{create_topic, delete_groups, list_groups, offset_fetch_all};
 
 use super::proxy::Cluster;
 use super::{Estate, FAMILY, LIMIT, TOPIC, assert_done, partition, request, serve, topic};
@@ -27,9 +26,7 @@ async fn rejection(service: &Arc<Service>, family: &str) -> String {
 }
 
 async fn claim(target: &Cluster) -> Option<Claim> {
-    let committed =
-        offset_fetch_all(&target.client, CLAIMS_GROUP, false).await.unwrap().remove(&partition())?;
-    serde_json::from_str(&committed.metadata?).ok()
+    read_claims(&target.client, CLAIMS_GROUP, None).await.unwrap().remove(TOPIC)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,6 +45,8 @@ async fn the_second_link_is_rejected_until_the_first_is_cancelled() {
         assert!(error.contains(&owner) && !error.contains("delete the topic"), "{error}");
     }
     assert!(list_groups(&estate.target.client).await.unwrap().is_empty());
+    let offsets = offset_fetch_all(&estate.target.client, CLAIMS_GROUP, false).await.unwrap();
+    assert!(offsets.is_empty(), "a lag monitor would count {offsets:?}");
 
     // A link of an earlier version has no claim, and neither has one whose claim has expired.
     delete_groups(&estate.target.client, &[CLAIMS_GROUP]).await.unwrap();
@@ -72,9 +71,7 @@ async fn a_link_that_already_shares_a_topic_halts_and_marks_the_other_claim() {
 
     let mut other = claim(&estate.target).await.unwrap();
     other.owner.source_cluster_id = "west".into();
-    let mut offsets = offset_fetch_all(&estate.target.client, CLAIMS_GROUP, false).await.unwrap();
-    offsets.get_mut(&partition()).unwrap().metadata = Some(serde_json::to_string(&other).unwrap());
-    offset_commit(&estate.target.client, CLAIMS_GROUP, &CommitAs::NonMember, &offsets).await.unwrap();
+    commit_claims(&estate.target.client, CLAIMS_GROUP, &[(TOPIC.to_owned(), other)].into()).await.unwrap();
 
     let halt = estate.halted().await;
     assert!(halt.contains("from cluster west") && halt.contains("also mirrors"), "{halt}");

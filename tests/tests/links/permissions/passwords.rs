@@ -67,6 +67,10 @@ async fn a_changed_password_reaches_the_target_and_one_that_the_target_rejects_h
     sync(&running).await;
     log_in(&target, "first").await;
 
+    std::fs::write(path.join("users.yaml"), "ann: secnod").unwrap();
+    sync(&running).await;
+    log_in(&target, "first").await;
+
     set_password(&source, "second").await;
     std::fs::write(path.join("users.yaml"), "ann: second").unwrap();
     sync(&running).await;

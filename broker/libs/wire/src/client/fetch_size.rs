@@ -92,7 +92,7 @@ impl FetchSize {
         self.distant_bytes = if took > wanted { fitting } else { fitting.max(self.distant_bytes) };
     }
 
-    /// Returns to the size for a near broker.
+    /// Returns to the size for a near broker, to save memory.
     pub fn forget_distance(&mut self) {
         self.distant_bytes = 0;
     }
