@@ -10,6 +10,7 @@ mod continuous;
 mod count;
 mod key_history;
 mod order;
+mod topic_check;
 mod watch;
 
 use std::collections::HashMap;
@@ -50,6 +51,7 @@ pub(crate) struct DirectWrites {
     turned: Notify,
     connections: Both<connections::Connections>,
     policies: Mutex<HashMap<String, order::Policy>>,
+    confirmed_topics: topic_check::ConfirmedTopics,
     copied_records: AtomicU64,
 }
 
@@ -223,7 +225,9 @@ impl<'a> DirectWriteLog<'a> {
     /// Reads the first direct writes in `left`, and advances `left` past them.
     async fn read(&self, left: &mut Range<i64>, limit: SizeLimit) -> Result<Read, LinkerError> {
         let requested = self.mapping.lock().next_unmapped(self.side, left.start)..left.end;
-        let read = read_batches(self.mirror.client(self.side), &self.id, requested.clone(), true).await;
+        let reading = read_batches(self.mirror.client(self.side), &self.id, requested.clone(), true);
+        let (read, checked) = tokio::join!(reading, Box::pin(self.check_topic_id()));
+        checked?;
         left.start = left.end;
         let read = read.map_err(self.failed(self.side))?;
         let first = read.as_ref().map_or(requested.end, |read| read.from);

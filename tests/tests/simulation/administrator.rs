@@ -2,7 +2,7 @@
 //! raise an alarm whose fix ends with every record delivered.
 
 use towpath_plans::Side;
-use towpath_plans::alarms::Stops;
+use towpath_plans::alarms::AlarmKind;
 use towpath_wire::client::admin::OffsetSpec;
 
 use crate::agenda::{self, Change, Event};
@@ -112,7 +112,8 @@ async fn is_reported() -> bool {
     sleep(FOLLOW_MS).await;
     let status = status().await;
     let report = status.alarm_details.iter().find(|alarm| {
-        alarm.subject.topic.as_deref() == Some(INPUT) && alarm.kind.spec().stops == Stops::Migration
+        let is_report = matches!(alarm.kind, AlarmKind::ChangeNotFollowed | AlarmKind::TopicSync);
+        is_report && alarm.subject.topic.as_deref() == Some(INPUT)
     });
     if let Some(alarm) = report {
         cover(format_args!("a change reported as {:?}", alarm.kind));

@@ -12,8 +12,9 @@ use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::starvation;
 
+use crate::agenda::{AGENDA, Cleanup};
 use crate::commands::describe_alarms;
-use crate::estate::{ESTATE, cluster_name};
+use crate::estate::{ESTATE, Writes, cluster_name};
 use crate::history::{cover, note};
 use crate::ledger::{LEDGER, RecordId};
 use crate::runner::Runner;
@@ -149,6 +150,12 @@ impl AlarmWatch {
                 AlarmKind::GroupStopped | AlarmKind::GroupWithoutMembers | AlarmKind::Starvation => {
                     let groups = alarm.groups();
                     !groups.is_empty() && groups.into_iter().all(was_waiting)
+                }
+                // Padding has the time at which it was written.
+                AlarmKind::OffsetsDiffer => {
+                    let is_padded =
+                        AGENDA.cleanup == Cleanup::Compacted || ESTATE.writes != Writes::Idempotent;
+                    is_padded && alarm.subject.name.as_deref() == Some("searches")
                 }
                 _ => false,
             };

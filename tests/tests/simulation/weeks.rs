@@ -191,6 +191,13 @@ fn a_moved_group_receives_the_records_of_a_recreated_source_topic() {
     assert_covered(choices, &format!("{SURVIVED}{:?}", Change::RecreatedSource));
 }
 
+/// The new topic passes the old one's end before the link's next topic check.
+#[test]
+fn a_source_topic_that_is_recreated_after_the_producer_cutover_is_copied_from_its_start() {
+    let choices = "OneFamily,Producers,OneChange,RecreatedSource,Redeployed,WithoutRollback";
+    assert_covered(choices, &format!("{SURVIVED}{:?}", Change::RecreatedSource));
+}
+
 #[test]
 fn the_reader_of_a_redeployed_service_receives_its_output() {
     assert_covered("Pipeline,Producers,NoChange", PIPELINE_MOVED);
