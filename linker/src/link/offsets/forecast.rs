@@ -210,7 +210,7 @@ impl Forecast<'_> {
                      target, and link again"
                 )),
                 Some(gaps) => warnings.push(format!(
-                    "padding the transactions of topic {topic} takes about {}; fix: remove `offsets: identical` if no application \
+                    "padding the transactions of topic {topic} takes an estimated {}; fix: remove `offsets: identical` if no application \
                      stores offsets outside Kafka",
                     format_rounded(padding_ms(gaps))
                 )),
@@ -237,7 +237,7 @@ impl Forecast<'_> {
         }
         if unfilled > 0 {
             warnings.push(format!(
-                "the link first fills {} on the target, which takes about {}, or 5.5 minutes more if groups outside the plans run \
+                "the link first fills {} on the target, which takes an estimated {}, or 5.5 minutes more if groups outside the plans run \
                  there. It waits while such a group consumes these topics. Until then, start no `read_uncommitted` consumer there that uses assign() or a share group: the link \
                  cannot detect it, and it would receive empty records. Searches by timestamp can miss records for some minutes afterwards",
                 format_count(unfilled, "offset"),
