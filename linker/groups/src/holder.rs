@@ -404,8 +404,15 @@ impl Holder {
     /// Removes all members except Towpath's own, and returns them.
     async fn evict(&self) -> Result<Vec<GroupMember>, LinkerError> {
         let seen = self.describe_group(&self.instance_ids()).await?;
-        self.evict_these(&seen.live).await?;
+        self.evict_late(&seen.live).await?;
         Ok(seen.live)
+    }
+
+    async fn evict_late(&self, late: &[GroupMember]) -> Result<(), LinkerError> {
+        if !late.is_empty() {
+            ResumeTimes::note_removal(&self.read_on, self.env.elapsed());
+        }
+        self.evict_these(late).await
     }
 
     async fn evict_these(&self, evicted: &[GroupMember]) -> Result<(), LinkerError> {

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use towpath_env::Env;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::FenceHold;
@@ -30,7 +31,7 @@ use self::requests::{Lanes, Requests};
 use self::role::Role;
 use self::roster::Roster;
 use crate::fence::Membership;
-use crate::holder::{Removed, Stop};
+use crate::holder::{Removed, ResumeTimes, Stop};
 use crate::members::{self, Members};
 use crate::positions::Committed;
 
@@ -66,6 +67,7 @@ pub struct Seats {
     guarded: Mutex<BTreeMap<String, usize>>,
     /// Locked while the group is changed.
     memory: tokio::sync::Mutex<Memory>,
+    read_on: watch::Sender<ResumeTimes>,
 }
 
 /// Cached state that only avoids requests. A restarted process sends those requests again.
@@ -98,7 +100,13 @@ impl Seats {
             withheld: Mutex::new(Withheld::All),
             guarded: Mutex::default(),
             memory: tokio::sync::Mutex::default(),
+            read_on: watch::Sender::default(),
         }
+    }
+
+    /// Reports only the removals, because the consumers never resume during a stop.
+    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
+        self.read_on.subscribe()
     }
 
     /// The instance ID of the member whose membership the journal records.
@@ -195,6 +203,7 @@ impl Seats {
             let is_known = removed.late.iter().any(|late| late.member_id == owner.member.member_id);
             if is_late && !owner.has_closed() && !is_known {
                 removed.late.push(owner.member.clone());
+                ResumeTimes::note_removal(&self.read_on, self.env.elapsed());
             }
         }
         self.requests.remove(&ids, members::EVICTION_REASON).await

@@ -23,6 +23,8 @@ use crate::pause_limit::PauseLimit;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// A broker that takes longer has stalled. Distant clusters get more time.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
+/// A probe that has waited this long also opens a separate connection.
+const SHARED_RESPONSE_MAX: Duration = Duration::from_millis(250);
 /// The stop fails this long before it would remove members.
 const REMOVAL_MARGIN: Duration = Duration::from_millis(100);
 
@@ -39,7 +41,7 @@ impl StallWatch {
     ///
     /// # Errors
     /// `stopping` fails, or it is cancelled because a broker has stalled and the members have not stopped in
-    /// time.
+    /// time. It is not cancelled after it has begun to remove them, because that would spare no member.
     pub async fn guard<T>(
         self,
         read_on: watch::Receiver<ResumeTimes>,
@@ -56,7 +58,11 @@ impl StallWatch {
         let began = self.env.elapsed();
         let error = self.first_stall().await;
         loop {
-            let paused_at = began.max(read_on.borrow().until);
+            let times = *read_on.borrow();
+            if times.removed_at.is_some_and(|at| at >= began) {
+                return std::future::pending().await;
+            }
+            let paused_at = began.max(times.until);
             let fails_at = paused_at + self.limit.stop_timeout().saturating_sub(REMOVAL_MARGIN);
             let now = self.env.elapsed();
             if now >= fails_at {
@@ -84,9 +90,7 @@ impl StallWatch {
         let response_max = RESPONSE_MAX + self.limit.round_trips() / 2;
         loop {
             self.env.sleep(PROBE_INTERVAL).await;
-            let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-            let response = timeout(response_max, client.send(To::Broker(broker), request)).await;
-            if !matches!(response, Ok(Ok(_))) {
+            if !timeout(response_max, self.responds(client, broker)).await.unwrap_or(false) {
                 return LinkerError::Answer {
                     side,
                     problem: format!(
@@ -96,6 +100,22 @@ impl StallWatch {
                     fix: "repeat the command when every broker responds".into(),
                 };
             }
+        }
+    }
+
+    /// A healthy broker also delays the shared connection: it mutes a connection that has exceeded a quota
+    /// (KIP-219), and handles one request at a time. The handshake of a new connection waits for neither.
+    async fn responds(&self, client: &Client, broker: i32) -> bool {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let separate = async {
+            self.env.sleep(SHARED_RESPONSE_MAX).await;
+            client.connection(To::Broker(broker)).await
+        };
+        tokio::select! {
+            biased;
+            Ok(_) = client.send(To::Broker(broker), request) => true,
+            Ok(_) = separate => true,
+            else => false,
         }
     }
 }

@@ -248,6 +248,14 @@ impl Mirror {
         !self.features.forwards_producers && journal.with(has_moved) == Some(true)
     }
 
+    /// Whether a direct write on `side` reaches a Kafka target before the producer cutover.
+    pub fn is_early_write(&self, side: Side, journal: &Journal) -> bool {
+        side == Side::Target
+            && !self.features.forwards_producers
+            && self.origin() == Side::Source
+            && !self.mirrors_both_ways(journal)
+    }
+
     /// The side that the mirror fetches from.
     pub fn origin(&self) -> Side {
         self.direction().origin()

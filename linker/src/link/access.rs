@@ -36,8 +36,10 @@ use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Revocations, Situ
 use super::admission::{Accounts, Admission};
 use super::agreements::{AgreedAccess, Stored};
 use super::logins::{self, Logins};
+use super::own_acls::OwnAcls;
 use super::quotas::{self, Quotas};
 use super::removals::Removal;
+use super::rights::known_principal;
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 pub(super) const TOPIC_CHECKS_PER_POLL: u32 = 6;
@@ -83,6 +85,8 @@ pub struct Sides {
     /// Passwords of the target's users.
     pub passwords: Passwords,
     pub logins: KnownLogins,
+    /// The principals of the service's client certificates. They are read once, because that decrypts a key store.
+    pub certificate_principals: Vec<String>,
 }
 
 impl Sides {
@@ -90,7 +94,12 @@ impl Sides {
     pub fn new(config: &ServiceConfig, source: &Cluster, target: &Cluster) -> Sides {
         let passwords = config.clusters.get(&target.name).map(|cluster| cluster.users.clone());
         let logins = config.clusters.get(&target.name).map(|cluster| cluster.logins.clone());
+        let with_certificate =
+            [source, target].into_iter().filter(|cluster| logs_in_with_certificate(cluster));
         Sides {
+            certificate_principals: with_certificate
+                .filter_map(|cluster| known_principal(&cluster.config))
+                .collect(),
             source: source.clone(),
             target: target.clone(),
             passwords: passwords.unwrap_or_default(),
@@ -280,12 +289,20 @@ impl Sides {
         read.boxed()
     }
 
-    /// The linking service's own principals, whose ACLs are not copied. The principal of a certificate is
-    /// unknown.
+    /// The linking service's own principals, whose ACLs are not copied.
     fn service(&self) -> Vec<String> {
         let logins =
             [&self.source, &self.target].into_iter().filter_map(|side| side.config.security.sasl.as_ref());
-        logins.map(|sasl| format!("User:{}", sasl.principal_name())).collect()
+        let of_logins = logins.map(|sasl| format!("User:{}", sasl.principal_name()));
+        of_logins.chain(self.certificate_principals.iter().cloned()).collect()
+    }
+
+    /// `None` if only the target knows it. A listener may map a certificate's subject to another name, so the
+    /// subject counts only if an ACL names it.
+    fn principal_on_target(&self, at_target: &[Acl]) -> Option<String> {
+        let principal = known_principal(&self.target.config)?;
+        let is_named = at_target.iter().any(|acl| acl.principal == principal);
+        (is_named || !logs_in_with_certificate(&self.target)).then_some(principal)
     }
 
     async fn create_users(&self, new_users: &[NewPassword]) -> Result<(), LinkerError> {
@@ -304,6 +321,11 @@ impl Sides {
         }
         Ok(())
     }
+}
+
+fn logs_in_with_certificate(cluster: &Cluster) -> bool {
+    let security = &cluster.config.security;
+    security.sasl.is_none() && security.tls.as_ref().is_some_and(|tls| tls.certificate_place().is_some())
 }
 
 /// The groups whose ACLs are copied.
@@ -533,6 +555,10 @@ impl Access {
         changes.decide_acls(&acls, listed, &situation, agreed);
         let delay = Duration::from_millis(self.mirror.limits.topic_check_ms);
         self.revocations.lock().retain_confirmed(&mut changes.removed_acls, self.mirror.env.elapsed(), delay);
+        if !changes.removed_acls.is_empty() {
+            let principal = self.sides.principal_on_target(&listed.at_target);
+            changes.keep_own_acls(&OwnAcls { principal, at_target: &listed.at_target, topics }, &situation);
+        }
         changes.decide_credentials(named_users, new_users, listed, &situation, &mut agreed.credentials);
         if let Some(target) = &compared.quotas.target {
             changes.decide_quotas(&compared.quotas.source, target, situation.phase, &mut agreed.quotas);

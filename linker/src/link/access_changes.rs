@@ -17,6 +17,7 @@ use towpath_wire::scram::Hash;
 
 use super::access::{AclsAndUsers, Users};
 use super::agreements::{AgreedAccess, AgreedValues};
+use super::own_acls::OwnAcls;
 use super::quotas::{Limits, QuotaChanges};
 
 /// The ACLs of transactional IDs are stored as those of one resource, because no plan lists all IDs.
@@ -190,6 +191,22 @@ impl AccessChanges {
         // The allow ACLs are removed before the deny ACLs that limit them.
         self.removed_acls.sort_by_key(|acl| !acl.allows);
         self.alarms.extend(combined(alarms, "ACLs"));
+    }
+
+    /// Raises an alarm instead of each removal that could lock the link out of the target.
+    pub fn keep_own_acls(&mut self, own: &OwnAcls<'_>, situation: &Situation) {
+        let mut alarms = Vec::new();
+        for acl in self.removed_acls.extract_if(.., |acl| own.may_need(acl)) {
+            let cause =
+                format!("an ACL was removed on the source, but the link may need it on the target: {acl}");
+            let fix = format!(
+                "if Towpath does not depend on it (see `towpath plan permissions`), run {}; otherwise add the ACL on \
+                 the source again",
+                acl.remove(&situation.target_bootstrap)
+            );
+            alarms.push(Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix));
+        }
+        self.alarms.extend(combined(alarms, "own ACLs"));
     }
 
     /// Records that the target has accepted the quotas.

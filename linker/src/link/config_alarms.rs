@@ -6,18 +6,32 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind};
-use towpath_plans::changes::Action;
+use towpath_plans::changes::{Action, Values};
 
 use super::config_changes::{ComparedConfigs, Decision, Step};
 use super::retention::deletes_more;
-use super::settings::{Configs, value};
+use super::settings::{AFTER, BEFORE, Configs, DIFFERENCE, value};
 
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;
+/// A broker can describe the previous value for a while after its controller has acknowledged a write.
+const EFFECTIVE_WITHIN: Duration = Duration::from_secs(30);
 
-/// By topic and config.
+/// Both maps are by topic and config.
 #[derive(Default)]
-pub(super) struct ConfigAlarms(Mutex<BTreeMap<String, BTreeMap<String, Finding>>>);
+pub(super) struct ConfigAlarms {
+    findings: Mutex<BTreeMap<String, BTreeMap<String, Finding>>>,
+    acknowledged: Mutex<BTreeMap<String, BTreeMap<String, AcknowledgedCopy>>>,
+}
+
+/// A copy that a cluster has acknowledged, and that no comparison has seen take effect.
+struct AcknowledgedCopy {
+    /// The values that required the copy.
+    values: Values,
+    /// The first acknowledgement, on the monotonic clock.
+    at: Duration,
+    is_ineffective: bool,
+}
 
 struct Finding {
     alarm: Alarm,
@@ -39,7 +53,8 @@ struct Restored {
 impl ConfigAlarms {
     /// Raises the alarms of a comparison's decisions, and ends those whose cause is gone.
     pub fn update(&self, compared: &ComparedConfigs<'_>, decisions: &[Decision], now: Duration) {
-        let mut topics = self.0.lock();
+        self.check_acknowledged(compared.topic, decisions, now);
+        let mut topics = self.findings.lock();
         let findings = topics.entry(compared.topic.to_owned()).or_default();
         findings.retain(|key, finding| match &finding.restored {
             Some(restored) => {
@@ -53,9 +68,40 @@ impl ConfigAlarms {
             }
         });
         for decision in decisions {
-            if let Some(finding) = finding(compared, decision, now) {
+            if let Step::Reconcile(Action::Copy { to }) = decision.step
+                && self.is_ineffective(compared.topic, &decision.key)
+            {
+                findings.insert(decision.key.clone(), ineffective_copy(compared, &decision.key, to));
+            } else if let Some(finding) = finding(compared, decision, now) {
                 findings.insert(decision.key.clone(), finding);
             }
+        }
+    }
+
+    /// Records that a cluster has accepted the copy that `decision` requires.
+    pub fn acknowledge_copy(&self, topic: &str, decision: &Decision, now: Duration) {
+        let copy = AcknowledgedCopy { values: decision.values.clone(), at: now, is_ineffective: false };
+        self.acknowledged
+            .lock()
+            .entry(topic.to_owned())
+            .or_default()
+            .entry(decision.key.clone())
+            .or_insert(copy);
+    }
+
+    /// Whether an acknowledged copy has not taken effect in time. The link does not repeat such a copy.
+    pub fn is_ineffective(&self, topic: &str, key: &str) -> bool {
+        let topics = self.acknowledged.lock();
+        topics.get(topic).and_then(|copies| copies.get(key)).is_some_and(|copy| copy.is_ineffective)
+    }
+
+    /// Forgets the copies after which either value has changed.
+    fn check_acknowledged(&self, topic: &str, decisions: &[Decision], now: Duration) {
+        if let Some(copies) = self.acknowledged.lock().get_mut(topic) {
+            copies.retain(|key, copy| {
+                copy.is_ineffective = now >= copy.at + EFFECTIVE_WITHIN;
+                decisions.iter().any(|decision| decision.key == *key && decision.values == copy.values)
+            });
         }
     }
 
@@ -69,18 +115,19 @@ impl ConfigAlarms {
             format!("{} on the {to}, or undo the change on the {from}", instruction(key, values.on(from)));
         let alarm = Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).of_topic(topic).named(key);
         let finding = Finding { alarm, endangers_records: false, restored: None };
-        self.0.lock().entry(topic.to_owned()).or_default().insert(key.clone(), finding);
+        self.findings.lock().entry(topic.to_owned()).or_default().insert(key.clone(), finding);
     }
 
     /// Ends the alarm about a config that has been copied after all.
     pub fn end(&self, topic: &str, key: &str) {
-        if let Some(findings) = self.0.lock().get_mut(topic) {
+        if let Some(findings) = self.findings.lock().get_mut(topic) {
             findings.retain(|other, finding| other != key || finding.restored.is_some());
         }
     }
 
     pub fn retain_topics(&self, is_linked: impl Fn(&String) -> bool) {
-        self.0.lock().retain(|topic, findings| !findings.is_empty() && is_linked(topic));
+        self.findings.lock().retain(|topic, findings| !findings.is_empty() && is_linked(topic));
+        self.acknowledged.lock().retain(|topic, copies| !copies.is_empty() && is_linked(topic));
     }
 
     pub fn all(&self, now: Duration) -> Vec<Alarm> {
@@ -92,7 +139,7 @@ impl ConfigAlarms {
     }
 
     fn active(&self, now: Duration, is_wanted: impl Fn(&Finding) -> bool) -> Vec<Alarm> {
-        let topics = self.0.lock();
+        let topics = self.findings.lock();
         let mut findings: Vec<&Finding> = topics.values().flat_map(BTreeMap::values).collect();
         findings.retain(|finding| {
             is_wanted(finding) && finding.restored.as_ref().is_none_or(|restored| now < restored.alarm_until)
@@ -163,6 +210,24 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
     };
     let alarm = Alarm::new(kind, cause, fix).of_topic(topic).named(key);
     Some(Finding { alarm, endangers_records, restored })
+}
+
+fn ineffective_copy(compared: &ComparedConfigs<'_>, key: &str, to: Side) -> Finding {
+    let (topic, from) = (compared.topic, to.other());
+    let cause = format!(
+        "{key} of {topic} was changed on the {from}; the {to} has accepted the same change, but the change has not \
+         taken effect there"
+    );
+    let has_old_bound =
+        to == Side::Source && [BEFORE, AFTER].contains(&key) && compared.source.contains_key(DIFFERENCE);
+    let remedy = if has_old_bound {
+        format!("lift {DIFFERENCE} of the source's topic, which applies where {key} sets no limit")
+    } else {
+        format!("make the change in the tool that manages the {to}'s topics")
+    };
+    let fix = format!("{remedy}; or undo the change on the {from}");
+    let alarm = Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).of_topic(topic).named(key);
+    Finding { alarm, endangers_records: false, restored: None }
 }
 
 fn shown<'a>(configs: &'a Configs, key: &str) -> &'a str {

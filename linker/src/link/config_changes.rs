@@ -263,4 +263,46 @@ mod tests {
             assert_eq!(comparisons.alarms.all(Duration::from_secs(310)).len(), alarms);
         }
     }
+
+    #[test]
+    fn an_acknowledged_copy_that_takes_no_effect_raises_an_alarm() {
+        const NO_BOUND: &str = "9223372036854775807";
+        let configs = |all: &[(&str, &str)]| {
+            let own =
+                |value: &str| ConfigValue { value: Some(value.into()), source: Resource, read_only: false };
+            let mut configs =
+                Configs::from_iter(all.iter().map(|(key, value)| ((*key).to_owned(), own(value))));
+            configs.insert(TIMESTAMPS.to_owned(), own("CreateTime"));
+            configs
+        };
+        let Comparisons { moved, mut agreed, alarms } = Comparisons::new();
+        for (seconds, difference, on_target, is_ineffective) in [
+            (0, "5", "5", false),
+            (5, "5", NO_BOUND, false),
+            (30, "5", NO_BOUND, false),
+            (35, "5", NO_BOUND, true),
+            (40, NO_BOUND, NO_BOUND, false),
+        ] {
+            let now = Duration::from_secs(seconds);
+            let source = configs(&[(DIFFERENCE, difference), (BEFORE, NO_BOUND), (AFTER, "7")]);
+            let target = configs(&[(BEFORE, on_target), (AFTER, "7")]);
+            let compared = ComparedConfigs {
+                topic: "views",
+                source: &source,
+                target: &target,
+                features: KAFKA,
+                phase: Phase::BothWays,
+                moved: Some(&moved),
+            };
+            let decisions = compared.decide(&mut agreed);
+            alarms.update(&compared, &decisions, now);
+            assert_eq!(alarms.is_ineffective("views", BEFORE), is_ineffective, "{seconds}");
+            let raised = alarms.all(now);
+            assert_eq!(raised.len(), usize::from(is_ineffective), "{seconds}");
+            assert!(raised.iter().all(|alarm| alarm.fix.text.contains(DIFFERENCE)));
+            for decision in &decisions {
+                alarms.acknowledge_copy("views", decision, now);
+            }
+        }
+    }
 }

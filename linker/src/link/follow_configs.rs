@@ -187,6 +187,10 @@ impl Follow {
                     continue;
                 }
                 Step::Pin | Step::Initialize | Step::Reconcile(Action::Restore(_)) => Side::Target,
+                Step::Reconcile(Action::Copy { .. }) if self.config_alarms.is_ineffective(topic, key) => {
+                    self.differ(found, topic, what, "copied without effect: see the alarm");
+                    continue;
+                }
                 Step::Reconcile(Action::Copy { to }) => {
                     if let Some(problem) = store_problem {
                         self.config_alarms.reject(topic, decision, to, problem);
@@ -235,6 +239,9 @@ impl Follow {
                         state.acknowledge_write();
                     }
                     self.config_alarms.end(topic, &decision.key);
+                    if is_copy {
+                        self.config_alarms.acknowledge_copy(topic, decision, self.mirror.env.elapsed());
+                    }
                 }
                 Some(Err(error)) if is_copy && !error.is_retriable() && !error.is_outcome_unknown() => {
                     self.config_alarms.reject(topic, decision, side, &error.to_string());

@@ -127,7 +127,7 @@ impl Follow {
         };
         for placed in self.mirror.partitions() {
             if placed.replicator.id.topic == topic {
-                self.mirror.halt_permanently(&placed.replicator, kind, change.reason(topic));
+                self.mirror.halt_permanently(&placed.replicator, kind, self.linked.reason(topic, change));
             }
         }
     }

@@ -71,7 +71,7 @@ impl Link {
         let mut alarms = Vec::new();
         // After a new start of the family, such a topic has no partitions in the mirror.
         for (topic, change) in changes.iter() {
-            let mut cause = change.reason(topic);
+            let mut cause = self.follow.linked.reason(topic, *change);
             if let Some(failure) = self.follow.restart_failure(topic) {
                 cause.push_str(&format!(", and the link could not continue with it: {failure}"));
             }

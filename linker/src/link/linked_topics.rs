@@ -143,6 +143,19 @@ impl LinkedTopics {
         changes
     }
 
+    /// Describes the change, as far as the link can know it.
+    pub(crate) fn reason(&self, name: &str, change: TopicChange) -> String {
+        let reason = change.reason(name);
+        let lacks_id = self.topics.lock().get(name).is_some_and(|known| known.record.source_id.is_nil());
+        if lacks_id && matches!(change.source, TopicState::Recreated { .. }) {
+            format!(
+                "{reason}, or the source has truncated its log (without topic IDs, the two look the same)"
+            )
+        } else {
+            reason
+        }
+    }
+
     /// Resolves when [`LinkedTopics::records`] or [`LinkedTopics::changes`] may have changed.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
@@ -268,7 +281,10 @@ impl Follow {
 
     pub(crate) fn first_of(&self, changes: &TopicChanges) -> Option<ChangedTopic> {
         let (topic, change) = changes.iter().next()?;
-        Some(ChangedTopic { reason: change.reason(topic), fix: self.fix_of_change(topic, *change).text })
+        Some(ChangedTopic {
+            reason: self.linked.reason(topic, *change),
+            fix: self.fix_of_change(topic, *change).text,
+        })
     }
 
     /// Why the journaled restart of a topic has failed.
@@ -377,5 +393,16 @@ mod tests {
         assert_eq!(state(Uuid::nil(), true), Some(TopicState::Recreated { partitions: 0 }));
         assert_eq!(state(Uuid::from_u128(1), true), Some(TopicState::Same));
         assert_eq!(topic_state(Uuid::nil(), false, None), None);
+    }
+
+    #[test]
+    fn without_ids_the_reason_also_names_a_truncation() {
+        let change =
+            TopicChange { source: TopicState::Recreated { partitions: 1 }, target: TopicState::Same };
+        for id in [Uuid::nil(), Uuid::from_u128(1)] {
+            let linked = LinkedTopics::default();
+            linked.note_mirrored("views", id, id);
+            assert_eq!(linked.reason("views", change).contains("truncated"), id.is_nil());
+        }
     }
 }

@@ -26,6 +26,7 @@ pub mod mirror_maker;
 mod mutations;
 pub mod offsets;
 pub mod other_topics;
+mod own_acls;
 pub(crate) mod producer_expiry;
 pub mod quotas;
 mod rejections;

@@ -141,6 +141,11 @@ impl Follow {
             if mirror.identical_offsets && !begins_at_source_start && start.source != start.target {
                 mapping.set_alignment(Alignment::Translated);
             }
+            if mirror.origin() == Side::Target
+                && let Some(earlier) = mirror.maps.get(&id)
+            {
+                mapping.continue_write_back(&earlier.lock());
+            }
             mappings.push((id, mapping));
         }
         if !restart.groups.is_empty() {

@@ -9,6 +9,7 @@ use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
 use towpath_api::{GroupStatus, Request, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_linker_base::state::ReportedGap;
 use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::alarms::{Alarm, arrange};
 use towpath_plans::model::GroupPlan;
@@ -208,9 +209,9 @@ impl Mover {
         self.group.alarms()
     }
 
-    /// Raises an alarm about a past event that a check outside the group's task has found.
-    pub fn report_incident(&self, alarm: Alarm) {
-        self.group.findings.raise_first(alarm);
+    /// Raises the alarm about records that the group has skipped, once for each gap.
+    pub fn report_gap(&self, gap: ReportedGap, alarm: Alarm) {
+        self.group.findings.raise_gap(gap, alarm);
     }
 
     /// Ends the group's alarms about past events, and returns them.

@@ -11,10 +11,7 @@ use crate::link::Link;
 
 /// Whether a direct write on `side` would be an early write.
 pub(crate) fn is_early_write(link: &Link, side: Side) -> bool {
-    side == Side::Target
-        && !link.mirror.features.forwards_producers
-        && link.mirror.origin() == Side::Source
-        && !link.mirrors_both_ways()
+    link.mirror.is_early_write(side, &link.journal)
 }
 
 /// Whether the source lacks early writes. Reads only the service's memory.

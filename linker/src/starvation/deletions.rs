@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::FutureExt;
+use towpath_linker_base::state::ReportedGap;
 use towpath_linker_mirror::maps::Both;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
@@ -13,6 +14,7 @@ use towpath_plans::gates::{is_repartition_topic, shell_option};
 use towpath_plans::starvation::{Backlog, DeletionWatch, ObservationTime, RecordSearch, SearchResult};
 use towpath_wire::client::admin::describe_topic_configs;
 use towpath_wire::client::{Client, Protocol, TopicPartition};
+use uuid::Uuid;
 
 use super::StarvationWatch;
 use super::family_check::FamilyCheck;
@@ -38,6 +40,7 @@ struct Reader {
 }
 
 struct Gap {
+    topic_id: Uuid,
     offsets: Range<i64>,
     /// When the other side is examined, on the monotonic clock.
     due: Duration,
@@ -105,8 +108,12 @@ impl Deletions {
                     // what it would have lost without the migration.
                     let due = if side == owner.link.mirror.origin() { now + check.limit() } else { now };
                     let end = offsets.end;
-                    let gap =
-                        self.gaps.entry(reader.clone()).or_insert(Gap { offsets, due, examination: None });
+                    let gap = self.gaps.entry(reader.clone()).or_insert(Gap {
+                        topic_id: log.topic_id,
+                        offsets,
+                        due,
+                        examination: None,
+                    });
                     gap.offsets.end = end;
                 }
                 self.watches.insert(reader, watch);
@@ -139,7 +146,15 @@ pub(super) async fn report(checks: &mut [FamilyCheck<'_>]) {
             && has_records
             && let Some(mover) = check.watch.movers.get(&reader.group)
         {
-            mover.report_incident(alarm(check.watch, &reader, &gap.offsets, &copies));
+            let alarm = alarm(check.watch, &reader, &gap.offsets, &copies);
+            let reported = ReportedGap {
+                side: reader.side,
+                topic: reader.partition.topic.clone(),
+                topic_id: gap.topic_id.to_string(),
+                partition: reader.partition.partition,
+                offsets: gap.offsets,
+            };
+            mover.report_gap(reported, alarm);
         }
     }
 }

@@ -18,4 +18,4 @@ steps:
   - produce: { on: legacy, topic: views, as: after, records: { seed: 2, count: 20, now: true } }
   - await_ends: { on: target, reach: legacy, topics: [views] }
   - towpath: { run: "diff views", within_s: 100 }
-  - shell: { run: "grep -q 'diff consumer because it received no records' service/service.log" }
+  - shell: { run: "grep -q 'reconnecting the diff consumer' service/service.log" }

@@ -19,5 +19,6 @@ mod topics;
 pub mod undelivered;
 
 pub use armed::Armed;
+pub use incidents::ReportedGap;
 pub use migration::{Migration, Part};
 pub use recorded::{Entry, FamilyRecord, Linked, Recorded};

@@ -14,6 +14,7 @@ use towpath_plans::transition::{
 use towpath_plans::{Plan, PlanHash, Side};
 use towpath_wire::private::FamilyTenure;
 
+use super::incidents::{GroupIncidents, ReportedGap};
 use super::index::Index;
 use super::tables::{TableChange, TableRecord};
 use super::{Armed, Migration, Part};
@@ -50,7 +51,14 @@ pub enum Entry {
         positions: Vec<Position>,
     },
     /// All unacknowledged alarms about a group's past events. Versions up to 0.4.0 reject a journal that has one.
-    Incidents { family: String, group: String, alarms: Vec<Alarm> },
+    Incidents {
+        family: String,
+        group: String,
+        alarms: Vec<Alarm>,
+        /// The last gap of each partition, acknowledged or not.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        gaps: Vec<ReportedGap>,
+    },
     /// Where a family's producers write. Version 0.1.0 rejects a journal that has one.
     Producers(Box<ProducersMove>),
     /// Entries that were decided at the same time, in order. Version 0.1.0 rejects a journal that has one.
@@ -213,7 +221,7 @@ pub struct Recorded {
     pub rolled_back: BTreeSet<(String, Part)>,
     /// The unacknowledged alarms about past events, by family and group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) incidents: BTreeMap<String, BTreeMap<String, Vec<Alarm>>>,
+    pub(super) incidents: BTreeMap<String, BTreeMap<String, GroupIncidents>>,
     /// Tables by name; removed ones stay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tables: BTreeMap<String, TableRecord>,

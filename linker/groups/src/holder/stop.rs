@@ -72,6 +72,18 @@ pub struct ResumeTimes {
     pub from: Duration,
     /// The latest time at which their next pause had not begun.
     pub until: Duration,
+    /// When the latest removal of late members began. A change of this field notifies no receiver.
+    pub removed_at: Option<Duration>,
+}
+
+impl ResumeTimes {
+    /// Must precede the request that removes late members.
+    pub(crate) fn note_removal(times: &watch::Sender<ResumeTimes>, now: Duration) {
+        times.send_if_modified(|times| {
+            times.removed_at = Some(now);
+            false
+        });
+    }
 }
 
 /// The state of a stop in progress.
@@ -317,6 +329,6 @@ impl Holder {
     /// Records that the pause has ended, because the members' own leader has assigned partitions.
     pub(super) fn end_pause(&self) {
         let now = self.env.elapsed();
-        self.read_on.send_replace(ResumeTimes { from: now, until: now });
+        self.read_on.send_modify(|read_on| (read_on.from, read_on.until) = (now, now));
     }
 }

@@ -61,12 +61,17 @@ impl Holder {
                     return Ok(hold);
                 }
                 if !self.await_revocation(&hold, until).await? {
-                    late.extend(self.evict_some(&revoking).await?);
+                    let members = self.live_members_among(&revoking).await?;
+                    self.evict_late(&members).await?;
+                    late.extend(members);
                 }
                 // Idle members are removed: they own nothing, and would delay this rebalance until their next
                 // heartbeat.
                 idle.remove(&hold.member_id);
-                self.evict_some(&idle).await?;
+                if !idle.is_empty() {
+                    let members = self.live_members_among(&idle).await?;
+                    self.evict_these(&members).await?;
+                }
             }
             let left = Some(until.saturating_sub(self.env.elapsed()));
             let (joined, connection) = self.rejoin(&leader.member_id, &leader.assignors, left, late).await?;
@@ -84,14 +89,8 @@ impl Holder {
         }
     }
 
-    async fn evict_some(&self, ids: &BTreeSet<String>) -> Result<Vec<GroupMember>, LinkerError> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
+    async fn live_members_among(&self, ids: &BTreeSet<String>) -> Result<Vec<GroupMember>, LinkerError> {
         let seen = self.describe_group(&self.instance_ids()).await?;
-        let evicted: Vec<GroupMember> =
-            seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect();
-        self.evict_these(&evicted).await?;
-        Ok(evicted)
+        Ok(seen.live.into_iter().filter(|member| ids.contains(&member.member_id)).collect())
     }
 }

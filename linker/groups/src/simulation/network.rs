@@ -83,6 +83,8 @@ pub struct Network {
     pub reads_ahead: Mutex<bool>,
     /// The broker reads no request before this time.
     pub frozen_until: Mutex<Duration>,
+    /// Whether the connections that open from now on ignore `frozen_until`, as if a quota had muted the others.
+    pub serves_new_connections: Mutex<bool>,
     /// Whether `group.max.size` is readable, which placeholders require.
     pub shows_configs: Mutex<bool>,
     /// The coordinator restarts after this many further requests.
@@ -103,6 +105,7 @@ impl Network {
             is_overloaded: Mutex::new(false),
             reads_ahead: Mutex::new(false),
             frozen_until: Mutex::default(),
+            serves_new_connections: Mutex::new(false),
             shows_configs: Mutex::new(false),
             restarts_in: Mutex::new(None),
             broken: watch::Sender::new(0),
@@ -140,6 +143,7 @@ impl Network {
     /// Handles requests in order of arrival. A pipelined request waits for the previous response, unless the
     /// broker reads ahead. Responses are always in order.
     async fn serve(&self, io: DuplexStream) {
+        let is_exempt = *self.serves_new_connections.lock();
         let (mut reader, mut writer) = tokio::io::split(io);
         let (arrive, mut arriving) = mpsc::unbounded_channel();
         let (start, mut started) = mpsc::unbounded_channel::<(i16, i32, Response<'_>)>();
@@ -155,7 +159,7 @@ impl Network {
             while let Some((at, frame)) = arriving.recv().await {
                 self.until(at).await;
                 let frozen_until = *self.frozen_until.lock();
-                if self.env.elapsed() < frozen_until {
+                if self.env.elapsed() < frozen_until && !is_exempt {
                     self.until(frozen_until).await;
                 }
                 if *self.is_overloaded.lock() {

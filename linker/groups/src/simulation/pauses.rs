@@ -132,7 +132,7 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             start_members(&mut schedule, true, heartbeat).await;
             let began = stop_settled(&mut schedule).await?;
             within(schedule.env.elapsed() - began, heartbeat + SLACK, "the pause")?;
-            let ResumeTimes { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
             within(schedule.env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
@@ -205,7 +205,7 @@ fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
             schedule.overlooks = usize::MAX;
             start_members(&mut schedule, true, Duration::from_millis(200)).await;
             let began = stop_settled(&mut schedule).await?;
-            let ResumeTimes { from, until: reported } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.read_on().borrow();
             assert_eq!(from, Duration::ZERO, "the pause has not ended");
             within(reported.saturating_sub(began), SLACK, "the part of the pause that is not reported")
         });
@@ -261,7 +261,9 @@ fn spared_members_are_still_in_the_group_when_the_limit_expires() {
 fn late_members_are_removed_only_if_no_broker_has_stalled_during_the_stop() {
     let limit = PauseLimit::of(&GroupPlan { pause_max_ms: 2_500, ..GroupPlan::named("ranker") });
     // The shorter freeze ends before the members' time does, and the longer one just before `pause_max`.
-    for (freeze_ms, removed_count) in [(0, 3), (1_400, 0), (2_100, 0)] {
+    for (freeze_ms, is_quota, removed_count) in
+        [(0, false, 3), (1_400, false, 0), (2_100, false, 0), (1_400, true, 3)]
+    {
         simulate(0, async |mut schedule| {
             start_members(&mut schedule, false, Duration::from_secs(8)).await;
             let (env, group) = (&schedule.env, &schedule.group);
@@ -272,11 +274,16 @@ fn late_members_are_removed_only_if_no_broker_has_stalled_during_the_stop() {
                 env.sleep(Duration::from_millis(300)).await;
                 let until = env.elapsed() + Duration::from_millis(freeze_ms);
                 *schedule.world.network.frozen_until.lock() = until;
+                *schedule.world.network.serves_new_connections.lock() = is_quota;
             };
             let mut removed = Removed::default();
             let stopping = group.holder.stop(&before, limit.stop(true), &mut removed);
             let (stopped, ()) = tokio::join!(watch.guard(group.holder.read_on(), stopping), freeze);
-            assert_eq!((stopped.is_ok(), removed.late.len()), (freeze_ms == 0, removed_count), "{stopped:?}");
+            assert_eq!(
+                (stopped.is_ok(), removed.late.len()),
+                (removed_count > 0, removed_count),
+                "{stopped:?}"
+            );
             if stopped.is_err() {
                 group.leave(None, "undone").await.unwrap();
                 assert_eq!(group.describe_group().await.unwrap().live.len(), before.live.len());
@@ -284,6 +291,30 @@ fn late_members_are_removed_only_if_no_broker_has_stalled_during_the_stop() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_stall_after_the_removal_of_late_members_does_not_fail_the_stop() {
+    let limit = PauseLimit::of(&GroupPlan { pause_max_ms: 2_500, ..GroupPlan::named("ranker") });
+    simulate(0, async |mut schedule| {
+        start_members(&mut schedule, false, Duration::from_secs(8)).await;
+        let (env, group) = (&schedule.env, &schedule.group);
+        let before = group.describe_group().await.unwrap();
+        let clusters = vec![(Side::Source, schedule.client.clone())];
+        let watch = StallWatch { env: env.clone(), limit: limit.clone(), clusters };
+        let times = group.holder.read_on();
+        let freeze = async {
+            while times.borrow().removed_at.is_none() {
+                env.sleep(Duration::from_millis(1)).await;
+            }
+            *schedule.world.network.frozen_until.lock() = env.elapsed() + Duration::from_millis(1_600);
+        };
+        let mut removed = Removed::default();
+        let stopping = group.holder.stop(&before, limit.stop(true), &mut removed);
+        let (stopped, ()) = tokio::join!(watch.guard(group.holder.read_on(), stopping), freeze);
+        assert_eq!((stopped.is_ok(), removed.late.len()), (true, 3), "{stopped:?}");
+        Ok(())
+    });
 }
 
 #[test]

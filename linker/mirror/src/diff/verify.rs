@@ -11,6 +11,7 @@ use towpath_api::{Bottleneck, Progress};
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::Operation;
+use towpath_plans::alarms::FixAction;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Verdict;
@@ -290,9 +291,14 @@ fn uncopied(diff: &Diff) -> Vec<(TopicPartition, Side)> {
 pub(super) fn doubts(diff: &Diff) -> Vec<String> {
     let (mirror, family) = (&diff.link.mirror, diff.link.family());
     let strays = uncopied(diff).into_iter().map(|(id, side)| {
-        format!(
-            "{id} has direct writes that exist only on the {side}; fix: run `towpath strays copy {family}`"
-        )
+        let copy = FixAction::CopyDirectWrites.of(family);
+        let fix = if mirror.is_early_write(side, &diff.link.journal) {
+            let cutover = FixAction::CutoverProducers.of(family);
+            format!("run `{cutover}`; if the producer does not belong on the target, stop it and run `{copy}` instead")
+        } else {
+            format!("run `{copy}`")
+        };
+        format!("{id} has direct writes that exist only on the {side}; fix: {fix}")
     });
     let halts = mirror
         .partitions()

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
 
 use serde::{Deserialize, Serialize};
-use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOffset};
+use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOffset, TopicId};
 use towpath_wire::client::admin::ProducerIdentity;
 
 pub use self::alignment::Alignment;
@@ -450,6 +450,28 @@ impl OffsetMapping {
         self.notes.sides[side].lost = offsets;
         self.revision += 1;
         self.write_ahead = self.revision;
+    }
+
+    /// Continues the write-back of `earlier`, the map of a source topic that was created again. Produce names the
+    /// topic, so the batches in flight may have reached the new topic. With the same producer ID and skips,
+    /// [`OffsetMapping::take_tail`] maps those batches, and neither side gets their records twice.
+    ///
+    /// Only a recorded loss shows that `earlier` has mapped no batch of the new topic. Such a batch would have an
+    /// earlier sequence number than the author, and halt the partition. So would the batches of a topic without
+    /// an ID, which may only have been truncated.
+    pub fn continue_write_back(&mut self, earlier: &OffsetMapping) {
+        let (old, new) = (earlier.incarnation(), self.incarnation());
+        let is_recreated =
+            old.source != new.source && ![old.source, new.source].contains(&TopicId::default());
+        if let Some(author) = earlier.author(Side::Source)
+            && earlier.lost(Side::Source).is_some_and(|lost| self.end().source <= lost.start)
+            && is_recreated
+            && old.target == new.target
+            && earlier.end().target == self.end().target
+        {
+            self.notes.sides[Side::Target].skipped.clone_from(&earlier.notes.sides[Side::Target].skipped);
+            self.set_author(Side::Source, author);
+        }
     }
 
     /// What is on its way.

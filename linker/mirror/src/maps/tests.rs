@@ -42,6 +42,28 @@ fn only_a_mirrored_batch_beyond_the_map_is_an_opposite_write() {
 }
 
 #[test]
+fn a_batch_that_was_written_back_to_a_recreated_topic_is_no_direct_write() {
+    let mut earlier = mapping();
+    mirror(&mut earlier, 10, 0);
+    earlier.set_author(Source, AUTHOR);
+    earlier.skip(Target, 12..13);
+    let continued = |earlier: &OffsetMapping, source| {
+        let ids = Incarnation { source: TopicId(source), target: TopicId([2; 16]) };
+        let mut new = OffsetMapping::new(ids, Both { source: 0, target: 10 });
+        new.continue_write_back(earlier);
+        new
+    };
+    assert_eq!(continued(&earlier, [3; 16]).author(Source), None);
+    earlier.set_lost(Source, Some(4..10));
+    assert_eq!(continued(&earlier, [1; 16]).author(Source), None);
+
+    let mut new = continued(&earlier, [3; 16]);
+    let direct = TailBatch { offsets: 0..4, sequence: None, is_padding: false };
+    assert_eq!(new.take_tail(Source, &[direct, ours(4..7, 0)], 7), Ok(()));
+    assert_eq!((new.strays(Source), new.end()), (Some(0..4), Both { source: 7, target: 14 }));
+}
+
+#[test]
 fn records_are_sent_only_in_order_and_under_sequence_numbers_without_a_gap() {
     let mut mapping = mapping();
     mapping.skip(Source, 3..5);

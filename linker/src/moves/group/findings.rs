@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use towpath_linker_base::error::Side;
+use towpath_linker_base::state::ReportedGap;
 use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending};
 use towpath_plans::evidence::{Actor, Body};
@@ -23,7 +24,7 @@ const UNTRANSLATED_FIX: &str = "let the mirror reach this offset: resume it if i
 const EXPIRY_FIX: &str = "tell the group's owners that records may have been processed twice, and run a standby so \
                           that holds do not expire";
 
-/// Shared by the group's steps and duties. Only the incidents survive a restart.
+/// Shared by the group's steps and duties. Only the incidents and the reported gaps survive a restart.
 pub struct Findings {
     group: String,
     found: Mutex<Found>,
@@ -41,6 +42,8 @@ struct Found {
     /// Why a committed offset cannot be translated, and for how many rounds the reason has been the same.
     untranslated: BTreeMap<TopicPartition, (Untranslatable, u32)>,
     evidence: Vec<(Option<Actor>, Body)>,
+    /// The last gap of each partition.
+    gaps: Vec<ReportedGap>,
 }
 
 /// An incident is a past event. Unlike a condition, it does not end by itself.
@@ -71,6 +74,26 @@ impl Findings {
         self.keep_evidence(None, vec![Body::Noted { sentence: alarm.headline() }]);
         let first = self.found.lock().raised.get(&alarm.key()).cloned();
         self.raise(first.unwrap_or(alarm));
+    }
+
+    /// Raises the alarm about `gap`, unless the group has not passed the gap that was last reported.
+    pub fn raise_gap(&self, gap: ReportedGap, alarm: Alarm) {
+        if self.found.lock().gaps.iter().any(|earlier| earlier.is_continued_by(&gap)) {
+            return;
+        }
+        self.raise_first(alarm);
+        let mut found = self.found.lock();
+        found.gaps.retain(|earlier| !earlier.is_of_same_partition(&gap));
+        found.gaps.push(gap);
+        self.incident_changes.notify_one();
+    }
+
+    pub fn reported_gaps(&self) -> Vec<ReportedGap> {
+        self.found.lock().gaps.clone()
+    }
+
+    pub fn restore_gaps(&self, gaps: Vec<ReportedGap>) {
+        self.found.lock().gaps = gaps;
     }
 
     pub fn incidents(&self) -> Vec<Alarm> {
@@ -220,6 +243,22 @@ mod tests {
         findings.raise_expiry("legacy", "expired during the move".into(), 1, Vec::new());
         assert_eq!(kinds(&findings.finish_move()), [AlarmKind::ForeignFence]);
         assert_eq!(kinds(&findings.alarms()), [AlarmKind::HoldExpired]);
+    }
+
+    #[test]
+    fn an_acknowledged_gap_does_not_return_after_a_restart() {
+        let raises = |findings: &Findings, topic_id: &str, offsets| {
+            let (topic, topic_id) = ("views".to_owned(), topic_id.to_owned());
+            let gap = ReportedGap { side: Side::Target, topic, topic_id, partition: 0, offsets };
+            findings.raise_gap(gap, Alarm::new(AlarmKind::RecordsSkipped, "deleted", "read them"));
+            !findings.acknowledge().is_empty()
+        };
+        let (first, restarted) = (Findings::new("ranker"), Findings::new("ranker"));
+        assert!(raises(&first, "old", 2..10));
+        restarted.restore_gaps(first.reported_gaps());
+        assert!(!raises(&restarted, "old", 2..20));
+        assert!(raises(&restarted, "old", 20..30));
+        assert!(raises(&restarted, "new", 2..10));
     }
 
     #[test]

@@ -36,16 +36,18 @@ impl LinkedGroup {
     }
 
     async fn write_incidents(&self) -> Result<(), LinkerError> {
+        // The gaps are read first, so that the journal has no gap without its alarm.
+        let gaps = self.findings.reported_gaps();
         let journaled = self.journal.incidents();
         let mut alarms = Vec::new();
         for alarm in self.findings.incidents() {
             alarms.push(self.for_journal(alarm, &journaled));
         }
-        if alarms == journaled || self.record().state.is_over() {
+        if (alarms == journaled && gaps == self.journal.reported_gaps()) || self.record().state.is_over() {
             return Ok(());
         }
         let (family, group) = (self.link.family().to_owned(), self.name().to_owned());
-        self.journal.append(Entry::Incidents { family, group, alarms }).await
+        self.journal.append(Entry::Incidents { family, group, alarms, gaps }).await
     }
 
     /// A restored alarm no longer knows its hosts, which must not reach the evidence.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::state::Entry;
+use towpath_linker_base::state::{Entry, ReportedGap};
 use towpath_plans::alarms::Alarm;
 use towpath_plans::transition::GroupMove;
 
@@ -50,6 +50,11 @@ impl GroupJournal {
     pub fn incidents(&self) -> Vec<Alarm> {
         let link = &self.family.link;
         link.journal.with(|recorded| recorded.incidents_of(link.family(), &self.group).to_vec())
+    }
+
+    pub fn reported_gaps(&self) -> Vec<ReportedGap> {
+        let link = &self.family.link;
+        link.journal.with(|recorded| recorded.reported_gaps_of(link.family(), &self.group).to_vec())
     }
 
     /// Appends the entry, and retries until it is durable.

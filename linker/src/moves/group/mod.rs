@@ -65,6 +65,7 @@ impl LinkedGroup {
         for incident in journal.incidents() {
             findings.raise(incident);
         }
+        findings.restore_gaps(journal.reported_gaps());
         let source = SourceSide::new(&family, &group, &target, &journal, &findings, &stop);
         let progress = ProgressTracker::new(
             group.name.clone(),

@@ -88,7 +88,7 @@ impl Pause {
 
     /// Excludes the time in which the members consumed again. Returns the length of the pause that this
     /// ended, if any.
-    pub(super) fn restart(&mut self, ResumeTimes { from, until }: ResumeTimes) -> Option<u64> {
+    pub(super) fn restart(&mut self, ResumeTimes { from, until, .. }: ResumeTimes) -> Option<u64> {
         let left = self.left?;
         self.left = Some(left.max(until));
         self.report();
@@ -188,11 +188,17 @@ mod tests {
         let mut pause = Pause::new(&env, seconds(5));
         env.sleep(seconds(10)).await;
         pause.begin();
-        assert_eq!(pause.restart(ResumeTimes { from: seconds(2), until: seconds(3) }), None);
+        assert_eq!(
+            pause.restart(ResumeTimes { from: seconds(2), until: seconds(3), removed_at: None }),
+            None
+        );
         assert_eq!(pause.deadline(), Some(seconds(15)));
-        assert_eq!(pause.restart(ResumeTimes { from: seconds(13), until: seconds(13) }), Some(3_000));
+        assert_eq!(
+            pause.restart(ResumeTimes { from: seconds(13), until: seconds(13), removed_at: None }),
+            Some(3_000)
+        );
         assert_eq!(pause.deadline(), Some(seconds(18)));
-        pause.restart(ResumeTimes { from: seconds(13), until: seconds(17) });
+        pause.restart(ResumeTimes { from: seconds(13), until: seconds(17), removed_at: None });
         assert_eq!(pause.deadline(), Some(seconds(22)));
         env.sleep(seconds(8)).await;
         pause.opened();

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use tokio::sync::watch;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::Removed;
 use towpath_linker_groups::members::Members;
@@ -82,11 +81,10 @@ impl SourceSide {
         }
         let how = self.target.pause_limit.stop(stop == StopMode::InOrder);
         let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
-        let never_resumed = watch::Sender::default().subscribe();
         let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
         let stopping = Box::pin(seats.stop(partitions, how, &mut report.removed));
-        let stopping = stalls.guard(never_resumed.clone(), stopping);
-        let hold = await_stop(report.run, record.state, never_resumed, stopping).await??;
+        let stopping = stalls.guard(seats.read_on(), stopping);
+        let hold = await_stop(report.run, record.state, seats.read_on(), stopping).await??;
         Ok(Some(Fenced { hold, held: seen.live.clone() }))
     }
 }

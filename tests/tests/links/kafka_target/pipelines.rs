@@ -76,6 +76,15 @@ async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_wit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_diff_names_the_producer_cutover_as_the_fix_for_early_writes() {
+    let estate = with_early_writes().await;
+    let diff = estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await;
+    let output = format!("{diff:#?}");
+    assert!(output.contains(&format!("fix: run `{}`", FixAction::CutoverProducers.of(FAMILY))), "{output}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn early_writes_do_not_keep_their_reader_held() {
     let estate = with_early_writes().await;
     let reader = Member::join(&estate.target, "redeployed", "range", &[TOPIC]).await;
