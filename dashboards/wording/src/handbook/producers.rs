@@ -49,7 +49,7 @@ fn steps(facts: &ProducerHandbook) -> Vec<String> {
     let when = if facts.is_cut_over {
         "Now"
     } else if facts.target_is_kafka {
-        "After the migration lead has cut the producers over, or with your consumers if they share the setting"
+        "After the migration lead has cut the producers over, and not earlier"
     } else {
         "At any time before the producer cutover"
     };

@@ -7,7 +7,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::positions::{committed_bounds, settled, to_positions};
 use towpath_linker_groups::route::positions_of;
-use towpath_plans::model::format_count;
+use towpath_plans::model::{Uncommitted, format_count};
 use towpath_plans::transition::{
     Event, FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds, Position,
 };
@@ -64,8 +64,9 @@ impl LinkedGroup {
             MoveKind::Rollback => self.settled_at_broker(run).await?,
         };
         // After a rollback, a partition that had no committed offset has none again, unless the group
-        // advanced in it.
-        let given = record.given();
+        // advanced in it. With `ask`, only empty partitions got an offset. They keep it, because a consumer that
+        // resets to `latest` would otherwise skip their first records.
+        let given = if self.group.uncommitted == Uncommitted::Ask { Vec::new() } else { record.given() };
         let (moving, unmoved): (Vec<_>, _) = committed.into_iter().partition(|at| record.moves(at.partition));
         let (unread, committed): (Vec<Position>, Vec<Position>) =
             moving.into_iter().partition(|at| verb == MoveKind::Rollback && at.is_among(&given));

@@ -143,3 +143,20 @@ async fn a_partition_without_a_committed_offset_starts_as_planned_and_has_none_a
     assert_eq!(back.get(&1).copied(), there.committed(1), "it has read on");
     estate.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_rollback_keeps_the_offset_of_a_partition_that_was_empty_at_the_cutover() {
+    let estate = Estate::start("4.1.1").await;
+    let legacy = estate.legacy();
+    fill(&legacy, 0, 10);
+    commit(&estate, &[(0, 10)]).await;
+    estate.link_with(EVICT).await;
+    for verb in [MoveKind::Cutover, MoveKind::Rollback] {
+        estate.dry_run(verb, exit::DONE).await;
+        let moved = estate.execute(verb, without_successors()).await;
+        assert_eq!(moved.exit_code, exit::DONE, "{moved:#?}");
+        fill(&legacy, 1, 20);
+    }
+    assert_eq!(committed_at(&legacy, GROUP).await, BTreeMap::from([(0, 10), (1, 0), (2, 0)]));
+    estate.stop().await;
+}

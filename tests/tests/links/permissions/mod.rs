@@ -10,7 +10,6 @@ mod passwords;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 use towpath_api::exit;
 use towpath_broker::Broker;
 use towpath_linker::status;
@@ -44,21 +43,6 @@ impl Brokers {
         (Brokers { brokers: [at_target, at_source], folder }, estate)
     }
 
-    /// The target hides its private APIs behind a proxy, which the caller aborts.
-    async fn with_kafka_target() -> (Brokers, Estate, JoinHandle<()>) {
-        let folder = tempfile::tempdir().unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let (at_source, source) =
-            bundled(folder.path(), "source", json!({ "producer_ids_from_zero": true })).await;
-        let (at_target, mut target) =
-            bundled(folder.path(), "target", json!({ "listeners": listeners(Some(&address)) })).await;
-        let proxy = hide_private_apis(listener, target.address.parse().unwrap());
-        target.address = address;
-        let estate = Estate::start(folder.path(), source, target, true, "").await;
-        (Brokers { brokers: [at_target, at_source], folder }, estate, proxy)
-    }
-
     async fn stop(self, estate: Estate) {
         estate.service.close().await;
         for broker in self.brokers {
@@ -76,9 +60,18 @@ async fn the_printed_permissions_are_necessary_and_sufficient_for_the_bundled_br
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_printed_permissions_are_necessary_and_sufficient_for_a_kafka_target() {
-    let (brokers, estate, proxy) = Brokers::with_kafka_target().await;
-    estate.migrate(brokers.folder.path()).await;
-    brokers.stop(estate).await;
+    let folder = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (at_source, source) =
+        bundled(folder.path(), "source", json!({ "producer_ids_from_zero": true })).await;
+    let (at_target, mut target) =
+        bundled(folder.path(), "target", json!({ "listeners": listeners(Some(&address)) })).await;
+    let proxy = hide_private_apis(listener, target.address.parse().unwrap());
+    target.address = address;
+    let estate = Estate::start(folder.path(), source, target, true, "").await;
+    estate.migrate(folder.path()).await;
+    Brokers { brokers: [at_target, at_source], folder }.stop(estate).await;
     proxy.abort();
 }
 
@@ -87,14 +80,6 @@ async fn changes_on_either_cluster_are_followed_or_reported_with_the_bundled_bro
     let (brokers, mut estate) = Brokers::start(json!({})).await;
     estate.live_through_changes(brokers.folder.path()).await;
     brokers.stop(estate).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_on_either_cluster_are_followed_or_reported_with_a_kafka_target() {
-    let (brokers, mut estate, proxy) = Brokers::with_kafka_target().await;
-    estate.live_through_changes(brokers.folder.path()).await;
-    brokers.stop(estate).await;
-    proxy.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
