@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use towpath_api::{Request, exit};
+use towpath_api::outcome::LinkStateOutcome;
+use towpath_api::{Outcome, Request, exit};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::Entry;
@@ -14,7 +15,7 @@ use towpath_plans::gates::{Acceptance, Risk};
 use towpath_plans::model::format_count;
 use towpath_plans::topics::identity::{LinkedTopic, TopicChange, TopicPhase, TopicState};
 use towpath_plans::topics::restart::{Restart, RestartObserved, TargetLog, TargetReader, plan_restart};
-use towpath_plans::transition::{GroupMove, Route};
+use towpath_plans::transition::{GroupMove, LinkState, Route};
 use towpath_wire::client::TopicPartition;
 
 use super::link_state_result;
@@ -108,7 +109,16 @@ impl RestartTopics<'_> {
         {
             operation.step(None, format!("the source's records are not copied yet: {}", error.one_line()));
         }
-        Ok(link_state_result(&restarted))
+        // The journal keeps the halts of the earlier topics until the family next checks its mirror.
+        let (mut record, halted) = (restarted.record(), link.mirror.halted_partitions());
+        record.halts.retain(|halt| {
+            !names.contains(&halt.topic) || halted.iter().any(|one| one.id.topic == halt.topic)
+        });
+        if record.state == LinkState::Halted && record.halts.is_empty() && halted.is_empty() {
+            record.state = LinkState::Mirroring;
+        }
+        let outcome = LinkStateOutcome { family: link.family().to_owned(), link: record, groups: None };
+        Ok(CommandResult::done(Outcome::LinkState(outcome)))
     }
 
     /// The result of the command, unless the request accepts every loss.

@@ -122,7 +122,10 @@ impl TopicChange {
                     .to_owned()
             }
             (Same, Deleted) => {
-                format!("if the topic is retired, delete it on the source too; otherwise {STOP}, and")
+                format!(
+                    "the source has the only copy of the topic's records; for the groups on the target to get \
+                     those that they have not read, {STOP}, and"
+                )
             }
             (Recreated { .. }, Same) if origin == Side::Target => {
                 "let the groups on the target consume the old records, and".to_owned()
@@ -134,8 +137,13 @@ impl TopicChange {
                 format!("{STOP}, and")
             }
         };
+        let last = if (self.source, self.target) == (Same, Deleted) {
+            "; if the topic is retired and no group needs its records, delete it on the source too"
+        } else {
+            ""
+        };
         Fix::with(FixAction::Resume.of(family).accepting(Risk::Recreated.of(topic)), |command| {
-            format!("{first} run {command} to continue with the source's topic from its start")
+            format!("{first} run {command} to continue with the source's topic from its start{last}")
         })
     }
 }

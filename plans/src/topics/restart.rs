@@ -16,6 +16,8 @@ use crate::model::format_count;
 const NOT_COPIED: &str = "were produced to the target, and not copied to the source";
 const MAYBE_TRUNCATED: &str = "may have the only copy of records that the source has lost (without topic IDs, a \
                                truncation looks like a re-creation)";
+const MAYBE_TWICE: &str = "; if the link has written records back to the source's new topic, consumers on the \
+                           target may receive those twice";
 
 /// A topic that is to be restarted, as both clusters show it now.
 pub struct RestartObserved {
@@ -108,11 +110,15 @@ pub fn plan_restart(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
             fix: "create the topic on the source; or, if it is retired, delete it on the target too".into(),
         });
     }
-    match (seen.origin, change.target) {
+    let mut restart = match (seen.origin, change.target) {
         (Side::Target, TopicState::Same) => keep_old_target(seen),
         (Side::Target, TopicState::Recreated { .. }) if !seen.has_mirror_topics => Ok(keep_new_target(seen)),
         (Side::Source | Side::Target, _) => replace_target(seen),
+    }?;
+    if seen.origin == Side::Target && restart.is_source_recreated {
+        restart.summary.push_str(MAYBE_TWICE);
     }
+    Ok(restart)
 }
 
 fn keep_old_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {

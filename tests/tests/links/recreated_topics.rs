@@ -84,6 +84,8 @@ async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_
         let estate = Estate::with_moved_group(kind).await;
         let (source, target) = (&estate.source.client, &estate.target.client);
         commit(target, 6).await;
+        let diff = async || estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await;
+        done(diff().await);
         recreate(source, 25).await;
         let blocked = move_group(&estate, MoveKind::Rollback, "ranker").await;
         assert_eq!(blocked.exit_code, Some(exit::GATE_FAILED), "{blocked:#?}");
@@ -99,6 +101,12 @@ async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_
             alarm.fix.command,
             Some(FixAction::Resume.of(FAMILY).accepting(Risk::Recreated.of("views")))
         );
+        assert_ne!(diff().await.exit_code, Some(exit::DONE));
+        let last_end = evidence(&estate).await.iter().rev().find_map(|body| match body {
+            Body::DiffVerdict { partitions, .. } => Some(partitions[0].offsets.as_ref()?.source.to),
+            _ => None,
+        });
+        assert_eq!(last_end, Some(10), "the offsets of the new topic are no gap in the old one");
         let blocked = resume(&estate, request()).await;
         assert!(blocked.problem.unwrap().contains("views-0: 3 offsets from offset 7 were not consumed"));
         let accepting = request().allowing(Risk::Loss.of("views-0"));
@@ -113,7 +121,7 @@ async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_
 
         commit(target, 20).await;
         done(resume(&estate, accepting).await);
-        done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+        done(diff().await);
         done(move_group(&estate, MoveKind::Rollback, "ranker").await);
         assert_eq!(committed(source).await, Some(20));
         done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);

@@ -22,6 +22,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::ends::BothEnds;
 use super::run::{Diff, report_of};
 use super::state::{Note, Partition};
+use crate::replicator::HaltKind;
 
 /// How long the mirror may stall before the verdict is based on the records mirrored so far.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);
@@ -46,6 +47,14 @@ pub(super) async fn verify(
         // reports it.
         let _ = tokio::time::timeout(MIRROR_STALL_MAX, diff.link.mirror.reached(origin, &ends)).await;
         ends = diff.link.translator.source_ends(ends);
+    } else {
+        // ListOffsets names the topic, so it has returned the end of the new one.
+        for placed in diff.link.mirror.partitions() {
+            let replicator = &placed.replicator;
+            if replicator.halt_kind() == Some(HaltKind::TopicRecreated) {
+                ends.insert(replicator.id.clone(), replicator.positions().source_high_watermark);
+            }
+        }
     }
     if from_start {
         forget_compared(diff, &ids).await?;
@@ -303,7 +312,7 @@ pub(super) fn doubts(diff: &Diff) -> Vec<String> {
     let halts = mirror
         .partitions()
         .into_iter()
-        .filter(|_| mirror.produces())
+        .filter(|placed| mirror.produces() || placed.replicator.halt_kind() == Some(HaltKind::TopicRecreated))
         .filter_map(|placed| placed.replicator.halted());
     let unrepaired = mirror.unchecked_copies().into_iter().filter_map(|(id, side)| {
         let (cause, fix) = mirror.order_problem(&id, side)?;
