@@ -50,7 +50,7 @@ pub fn exact_padding_right(side: Side) -> Right {
     Right { side, ..Right::new(Stage::Optional, Resource::Cluster, &[Operation::Alter], purpose) }
 }
 
-/// The offsets that a consumer reads on only one cluster, if it starts at the result of the same search by
+/// The offsets that only one cluster delivers to a consumer that starts at the result of the same search by
 /// timestamp. `common` are the offsets that both clusters have. Without a result, it starts at the end.
 pub fn between_searches(source: Option<i64>, target: Option<i64>, common: Range<i64>) -> Range<i64> {
     let start = |found: Option<i64>| found.unwrap_or(common.end).max(common.start).min(common.end);
