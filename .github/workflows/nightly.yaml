@@ -45,7 +45,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: ["-p towpath-tests --test simulation", "-p towpath-broker --lib"]
+        include:
+          - { target: "-p towpath-tests --test simulation", base: 1000000 }
+          # From this seed on, teams administer both clusters during the migration.
+          - { target: "-p towpath-tests --test simulation", base: 1000000000 }
+          - { target: "-p towpath-broker --lib", base: 1000000 }
     env:
       CARGO_INCREMENTAL: "0"
       RUST_MIN_STACK: "16777216"
@@ -54,7 +58,7 @@ jobs:
         with: { persist-credentials: false }
       - name: Run 10,000 new seeds
         run: |
-          first=$((1000000 + GITHUB_RUN_NUMBER * 10000))
+          first=$((${{ matrix.base }} + GITHUB_RUN_NUMBER * 10000))
           export TOWPATH_SEEDS=$first..$((first + 10000))
           echo "TOWPATH_SEEDS=$TOWPATH_SEEDS"
           cargo test --config .cargo/optimized.toml --locked ${{ matrix.target }} many_seeds -- --ignored --nocapture

@@ -215,6 +215,16 @@ fn a_message_size_that_is_raised_on_the_source_after_the_producer_cutover_applie
     assert_covered(choices, &format!("{SURVIVED}{:?}", Change::LargerRecords));
 }
 
+/// The holder is alone in the group on the source when its coordinator restarts.
+#[test]
+fn cooperative_consumers_can_return_to_a_source_that_has_restarted() {
+    let choices = "Kafka,Single,Idempotent,Held,Cooperative,Nothing,Uncompacted,Translated,WholeHistory,\
+                   PlanOrder,Replacement,RestartedConsumers,WithoutCompletion,OneFamily,Producers,\
+                   OneChange,RestartedLeader,GroupsMoved,OnSource,WithRollback";
+    let event = format!("{SURVIVED}{:?}", Change::RestartedLeader);
+    Runner::new(choices, "").assert_covers(FIRST_SEED, &[&event]);
+}
+
 #[test]
 fn migrations_during_which_both_clusters_are_in_use_keep_the_guarantees() {
     let runner = Runner::new("", "");

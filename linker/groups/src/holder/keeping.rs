@@ -1,5 +1,6 @@
 //! Keeps a group held, and releases it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -40,10 +41,27 @@ impl Holder {
         }
         let present = self.present(hold);
         match self.beat(&present).await? {
-            None => Ok(Membership::Present),
+            None => Box::pin(self.offer_assignors_again(&present)).await,
             Some(code) if is_another_generation(code) => self.renew_after(code, &present).await,
             Some(code) => self.membership_after_error("Heartbeat", code),
         }
+    }
+
+    /// Rejoins if the holder is alone, and the coordinator may have loaded the group again. A coordinator
+    /// stores only the selected assignor of each member, and would then reject every consumer that uses
+    /// another one. No response reports that load, so a new connection to the coordinator stands for it.
+    async fn offer_assignors_again(&self, present: &FenceHold) -> Result<Membership, LinkerError> {
+        let coordinator = self.client.shared_connection(&self.coordinator()).await;
+        let coordinator = coordinator.map_err(|error| self.failed("reach its coordinator", error))?;
+        let coordinator = Arc::downgrade(&coordinator);
+        if self.kept.lock().coordinator.ptr_eq(&coordinator) {
+            return Ok(Membership::Present);
+        }
+        // When the last other member leaves, the holder rejoins anyway.
+        let is_alone = self.describe_group(&self.instance_ids()).await?.live.is_empty();
+        let membership = if is_alone { self.renew(present).await? } else { Membership::Present };
+        self.kept.lock().coordinator = coordinator;
+        Ok(membership)
     }
 
     /// Checks that the holder is still a member, without completing a rebalance in progress. That is safe,
