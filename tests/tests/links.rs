@@ -4,6 +4,8 @@
 mod budget;
 #[path = "links/compaction.rs"]
 mod compaction;
+#[path = "links/deletions.rs"]
+mod deletions;
 #[path = "links/discovery/mod.rs"]
 mod discovery;
 #[path = "links/distant_move.rs"]

@@ -135,6 +135,8 @@ struct State {
     sent_to: i64,
     /// See [`Replicator::purged_to`].
     purged_to: i64,
+    /// The highest log start offset that MirrorAppend may give the copy.
+    deletable_to: i64,
     loss_accepted_to: i64,
     marks: Marks,
     /// The end of the backoff, on the monotonic clock.
@@ -202,6 +204,7 @@ impl Replicator {
             positions,
             sent_to: copy.log_end,
             purged_to: 0,
+            deletable_to: i64::MAX,
             loss_accepted_to: 0,
             marks: Marks::default(),
             not_before: Duration::ZERO,
@@ -336,8 +339,8 @@ impl Replicator {
         state.positions.record_origin(response.log_start, response.high_watermark, now_ms);
         state.marks.record_origin(&mut state.positions, now_ms);
         state.readable_end = response.readable_end;
-        let log_start_moved =
-            response.log_start > state.positions.copy().start.max(state.next.log_start_sent);
+        let log_start = response.log_start.min(state.deletable_to);
+        let log_start_moved = log_start > state.positions.copy().start.max(state.next.log_start_sent);
         let Some((end, epoch)) = response.end else {
             if response.readable_end > at.offset {
                 return state.next.empty(at, response.readable_end);
@@ -347,12 +350,12 @@ impl Replicator {
             if !log_start_moved {
                 return FetchOutcome::Nothing;
             }
-            state.next.log_start_sent = response.log_start;
+            state.next.log_start_sent = log_start;
             return FetchOutcome::Range(fetched_range(at, at.offset, -1));
         };
         state.next.last_epoch = epoch;
         state.next.moved_to(end);
-        state.next.log_start_sent = state.next.log_start_sent.max(response.log_start);
+        state.next.log_start_sent = state.next.log_start_sent.max(log_start);
         FetchOutcome::Range(fetched_range(at, end, epoch))
     }
 
@@ -376,6 +379,22 @@ impl Replicator {
     pub fn start_at(&self, offset: i64) {
         let mut state = self.state.lock();
         state.next = Next::at(offset, -1, state.next.generation + 1);
+        // The target accepts a gap only before the log start offset.
+        state.deletable_to = state.deletable_to.max(offset);
+    }
+
+    /// From now on, the copy follows the source's log start offset only up to [`Replicator::allow_deletion`].
+    pub fn withhold_deletions(&self) {
+        self.state.lock().deletable_to = 0;
+    }
+
+    pub fn allow_deletion(&self, before: i64) {
+        let mut state = self.state.lock();
+        state.deletable_to = state.deletable_to.max(before);
+    }
+
+    pub fn deletable_to(&self) -> i64 {
+        self.state.lock().deletable_to
     }
 
     /// Omits the last epoch from the next fetches, because the origin does not know it.

@@ -217,7 +217,7 @@ fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
             index: id.partition,
             from_offset: chunk.range.from,
             source_leader_epoch: chunk.leader_epoch,
-            source_log_start: chunk.log_start,
+            source_log_start: chunk.log_start.min(chunk.replicator.deletable_to()),
             source_high_watermark: chunk.high_watermark,
             log_end: chunk.range.to,
             records: chunk.records.clone(),

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use towpath_api::outcome::LinkStateOutcome;
-use towpath_api::{Outcome, Request, exit};
+use towpath_api::{Request, exit};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::Entry;
@@ -15,7 +15,7 @@ use towpath_plans::gates::{Acceptance, Risk};
 use towpath_plans::model::format_count;
 use towpath_plans::topics::identity::{LinkedTopic, TopicChange, TopicPhase, TopicState};
 use towpath_plans::topics::restart::{Restart, RestartObserved, TargetLog, TargetReader, plan_restart};
-use towpath_plans::transition::{GroupMove, LinkState, Route};
+use towpath_plans::transition::{GroupMove, Route};
 use towpath_wire::client::TopicPartition;
 
 use super::link_state_result;
@@ -23,6 +23,10 @@ use crate::family::Running;
 use crate::link::adopt::partitions;
 use crate::link::linked_topics::BOTH_SIDES;
 use crate::service::Service;
+
+/// How long the family may take to journal that the earlier topics' halts have ended.
+const HALTS_END_WITHIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One run of the command.
 pub(super) struct RestartTopics<'a> {
@@ -109,16 +113,11 @@ impl RestartTopics<'_> {
         {
             operation.step(None, format!("the source's records are not copied yet: {}", error.one_line()));
         }
-        // The journal keeps the halts of the earlier topics until the family next checks its mirror.
-        let (mut record, halted) = (restarted.record(), link.mirror.halted_partitions());
-        record.halts.retain(|halt| {
-            !names.contains(&halt.topic) || halted.iter().any(|one| one.id.topic == halt.topic)
-        });
-        if record.state == LinkState::Halted && record.halts.is_empty() && halted.is_empty() {
-            record.state = LinkState::Mirroring;
+        let until = link.env.elapsed() + HALTS_END_WITHIN;
+        while has_outdated_halt(&restarted) && link.env.elapsed() < until {
+            link.env.sleep(POLL_INTERVAL).await;
         }
-        let outcome = LinkStateOutcome { family: link.family().to_owned(), link: record, groups: None };
-        Ok(CommandResult::done(Outcome::LinkState(outcome)))
+        Ok(link_state_result(&restarted))
     }
 
     /// The result of the command, unless the request accepts every loss.
@@ -283,6 +282,14 @@ impl RestartTopics<'_> {
         });
         groups
     }
+}
+
+/// Whether the journal has a halt of a partition that runs again. Only the family's own task clears halts.
+fn has_outdated_halt(running: &Running) -> bool {
+    running.record().halts.iter().any(|halt| {
+        let placed = running.link.mirror.partition(&TopicPartition::new(halt.topic.as_str(), halt.partition));
+        placed.is_none_or(|placed| placed.replicator.halted().is_none())
+    })
 }
 
 /// A restart that has failed has already removed the topic's offsets from the journal, but it names their groups.

@@ -15,7 +15,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_plans::waves::soaks_until_ms;
 
 use crate::family::Running;
-use crate::producers::early::has_early_writes;
+use crate::producers::early::has_early_output;
 
 const OPERATOR: &str = "an operator";
 /// The status explains a quiet period that lasts longer than this. That of a busy topic is shorter.
@@ -39,7 +39,7 @@ impl Running {
         waiting_for.extend(self.admission_wait());
         let mut action = stage.as_ref().map_or("complete the migration".to_owned(), describe);
         let mut command = format!("towpath status {family} --watch");
-        let is_early = matches!(stage, Some(Stage::Groups(_))) && has_early_writes(&self.link);
+        let is_early = matches!(stage, Some(Stage::Groups(_))) && has_early_output(&self.link);
         if is_early {
             action = format!("cut over the producers early, and {action}");
         }
@@ -353,7 +353,7 @@ impl Running {
     /// After the producer cutover to a Kafka cluster, producers write to both sides, and a group that moves
     /// may receive records twice. With early writes, waiting avoids nothing and starves these groups.
     pub(crate) fn readers_before_producers(&self) -> Vec<Wait> {
-        if self.link.mirror.features.forwards_producers || has_early_writes(&self.link) {
+        if self.link.mirror.features.forwards_producers || has_early_output(&self.link) {
             return Vec::new();
         }
         self.other_readers(true)

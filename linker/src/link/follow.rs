@@ -35,6 +35,7 @@ use uuid::Uuid;
 use super::agreements::{AgreedTopics, Stored};
 use super::config_alarms::ConfigAlarms;
 use super::create::{TopicCreator, WantedTopic};
+use super::deletions::Deletions;
 use super::durability::SourceDurability;
 use super::follow_configs::TopicChange;
 use super::follow_gone::GoneSince;
@@ -103,6 +104,7 @@ pub struct Follow {
     pub(super) rejected_changes: Rejections<TopicChange>,
     pub(super) agreed: Stored<AgreedTopics>,
     pub(super) config_alarms: ConfigAlarms,
+    pub(super) deletions: Deletions,
     /// About the source's topics that the link cannot add after the producer cutover.
     pub(super) late_topics: Mutex<Option<Alarm>>,
 }
@@ -140,6 +142,7 @@ impl Follow {
             rejected_changes: Rejections::default(),
             agreed: Stored::default(),
             config_alarms: ConfigAlarms::default(),
+            deletions: Deletions::default(),
             late_topics: Mutex::default(),
         }
     }
@@ -179,6 +182,7 @@ impl Follow {
     pub(super) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.alarms.lock().values().cloned().collect();
         alarms.extend(self.config_alarms.all(self.mirror.env.elapsed()));
+        alarms.extend(self.deletion_alarms());
         alarms.extend(self.late_topics.lock().clone());
         alarms
     }
@@ -318,7 +322,9 @@ impl Follow {
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.compare_replicas(&selected, &placed_on, &mut found);
         Box::pin(self.follow_configs(&selected, &placed_on, &mut found)).await?;
-        if !self.mirror.features.has_mirror_topics {
+        if self.mirror.features.has_mirror_topics {
+            Box::pin(self.approve_deletions()).await;
+        } else {
             let placed = self.mirror.partitions().into_iter();
             let starts = placed
                 .map(|placed| (placed.replicator.id.clone(), placed.replicator.positions().source_log_start));
@@ -742,6 +748,7 @@ impl Follow {
         let held = CopiedLog { last_epoch, ..held };
         let mut replicator = Replicator::new(id, mirrored, self.mirror.direction(), held);
         replicator.start = self.start_of(&replicator.id, mirrored);
+        self.withhold_deletions(&replicator);
         if !mirrored.is_nil() && !topic_id.is_nil() && mirrored != topic_id {
             let reason = format!(
                 "topic {} was deleted and re-created on the source: its id is {topic_id}, but the mirror was \

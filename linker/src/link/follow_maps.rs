@@ -193,6 +193,7 @@ impl Follow {
         if side == Side::Source {
             due = self.keep_unconsumed(due).await?;
         }
+        let due = Box::pin(self.limit_deletions(side, due)).await;
         if due.is_empty() {
             return Ok(Vec::new());
         }

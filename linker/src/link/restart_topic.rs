@@ -31,6 +31,7 @@ use uuid::Uuid;
 use super::adopt::{Content, content, partitions};
 use super::follow::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, WRITTEN_BACK};
 use super::linked_topics::MirrorOwner;
+use super::restart_write_back::first_mapped_batch;
 
 /// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);
@@ -117,7 +118,9 @@ impl Follow {
         }
         let (target, target_starts) = match &restart.target {
             TargetAction::Replace { deleted_id, ends } => {
-                Box::pin(self.delete_on_target(name, *deleted_id, ends)).await?;
+                // The bundled broker forwards the writes to a mirror topic, so its deletion loses none.
+                let is_writable = !mirror.features.has_mirror_topics || *deleted_id != Some(linked.target_id);
+                Box::pin(self.delete_on_target(name, *deleted_id, ends, is_writable)).await?;
                 let old_ids = [deleted_id.unwrap_or(linked.target_id), linked.target_id];
                 (Box::pin(self.create_on_target(name, &source, old_ids)).await?, Vec::new())
             }
@@ -137,14 +140,21 @@ impl Follow {
             };
             let offset = if begins_at_source_start { start.source } else { start.target };
             group_offsets.insert(id.clone(), CommittedOffset { offset, leader_epoch: -1, metadata: None });
-            let mut mapping = OffsetMapping::new(ids, start);
+            let mut continued = None;
+            let earlier = mirror.maps.get(&id).map(|earlier| earlier.lock().clone());
+            if let Some(earlier) = earlier
+                && mirror.origin() == Side::Target
+                && restart.is_source_recreated
+                && !linked.source_id.is_nil()
+            {
+                let first = Box::pin(first_mapped_batch(&mirror.source, &id, start.source, &earlier)).await;
+                let first = first.map_err(LinkerError::cluster(Side::Source, format!("read {id}")))?;
+                continued = OffsetMapping::continuing_write_back(&earlier, ids, start, first.as_ref());
+            }
+            let mut mapping = continued.unwrap_or_else(|| OffsetMapping::new(ids, start));
+            let start = mapping.start();
             if mirror.identical_offsets && !begins_at_source_start && start.source != start.target {
                 mapping.set_alignment(Alignment::Translated);
-            }
-            if mirror.origin() == Side::Target
-                && let Some(earlier) = mirror.maps.get(&id)
-            {
-                mapping.continue_write_back(&earlier.lock());
             }
             mappings.push((id, mapping));
         }
@@ -235,13 +245,35 @@ impl Follow {
         name: &str,
         deleted_id: Option<Uuid>,
         ends: &[i64],
+        is_writable: bool,
     ) -> Result<(), LinkerError> {
-        let target = &self.mirror.target;
         let found = self.find_topic(Side::Target, name).await?;
         let Some(old) = found.filter(|old| Some(old.topic_id) == deleted_id) else { return Ok(()) };
         self.check_no_other_link(name, &old).await?;
         let ids = partitions(name, &old);
-        for (id, end) in offsets(target, Side::Target, &ids, OffsetSpec::Latest).await? {
+        if !is_writable {
+            self.check_not_grown(&ids, ends).await?;
+            return self.send_deletion(name).await;
+        }
+        let admit_writes = self.change_that_admits_writes(name).await?;
+        let deletion = async {
+            // The first check spares running producers the rejections.
+            self.check_not_grown(&ids, ends).await?;
+            self.reject_writes(name).await?;
+            self.check_not_grown(&ids, ends).await?;
+            self.send_deletion(name).await
+        };
+        let deleted = deletion.await;
+        if deleted.is_err()
+            && let Err(error) = self.change_target_config(name, admit_writes).await
+        {
+            tracing::warn!(topic = name, %error, "the target's topic may still reject all writes");
+        }
+        deleted
+    }
+
+    async fn check_not_grown(&self, ids: &[TopicPartition], ends: &[i64]) -> Result<(), LinkerError> {
+        for (id, end) in offsets(&self.mirror.target, Side::Target, ids, OffsetSpec::Latest).await? {
             if end > ends.get(id.partition as usize).copied().unwrap_or(0) {
                 return Err(LinkerError::refused(
                     format!(
@@ -251,8 +283,12 @@ impl Follow {
                 ));
             }
         }
+        Ok(())
+    }
+
+    async fn send_deletion(&self, name: &str) -> Result<(), LinkerError> {
         let request = |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
-        let deleted = self.creator.mutations.send(target, request).await;
+        let deleted = self.creator.mutations.send(&self.mirror.target, request).await;
         deleted.map_err(|error| {
             self.target_error(
                 error,

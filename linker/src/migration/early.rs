@@ -1,4 +1,4 @@
-//! Cuts the producers over before the last group, if one of them already writes to a Kafka target
+//! Cuts the producers over before the last group, if a redeployed service already writes to a Kafka target
 //! ([`crate::producers::early`]). The groups on the source would lack its records until their own moves.
 //!
 //! The groups do not wait for this cutover, because its gates may never pass.
@@ -14,7 +14,7 @@ use towpath_plans::migration::Until;
 use super::ArmedMove;
 use super::groups::ArmedGroups;
 use crate::family::Running;
-use crate::producers::early::has_early_writes;
+use crate::producers::early::has_early_output;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,7 +39,7 @@ impl ArmedMove {
             return;
         }
         let may_move_producers = || self.options().is_some_and(|options| options.until == Until::Producers);
-        while !(has_early_writes(link) && may_move_producers()) {
+        while !(has_early_output(link) && may_move_producers()) {
             if stage_ended.run_until_cancelled(link.env.sleep(POLL_INTERVAL)).await.is_none() {
                 return;
             }

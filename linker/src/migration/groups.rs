@@ -23,7 +23,7 @@ use super::{ArmedMove, TICK};
 use crate::family::{Running, mover_of};
 use crate::moves::{Blocked, Mover};
 use crate::producers::Direct;
-use crate::producers::early::has_early_writes;
+use crate::producers::early::{has_early_output, has_early_writes};
 use crate::runner::requested;
 
 /// Gates that block a group are evaluated again after this time, which doubles up to the maximum.
@@ -339,7 +339,7 @@ impl<'a> ArmedGroups<'a> {
 
     fn are_producers_due(&self) -> bool {
         if self.stage_ended.is_some() {
-            has_early_writes(&self.running.link)
+            has_early_output(&self.running.link)
         } else {
             self.running.readers_before_producers().is_empty()
         }

@@ -4,8 +4,11 @@
 //! group moves. Kafka cannot forward that output, and only the producer cutover makes the link copy it to the
 //! source continuously.
 
+use std::collections::BTreeMap;
+
 use towpath_linker_base::error::Side;
 use towpath_plans::alarms::{Fix, FixAction};
+use towpath_plans::topics::may_be_output_of;
 
 use crate::link::Link;
 
@@ -18,6 +21,38 @@ pub(crate) fn is_early_write(link: &Link, side: Side) -> bool {
 pub(crate) fn has_early_writes(link: &Link) -> bool {
     is_early_write(link, Side::Target)
         && link.mirror.strays_waiting().iter().any(|(_, side, _)| *side == Side::Target)
+}
+
+/// Whether the early writes look like the output of a service whose group has moved. Only then does a migration
+/// move the producers early. Reads only the service's memory, and visits other families only during early writes.
+pub(crate) fn has_early_output(link: &Link) -> bool {
+    if !is_early_write(link, Side::Target) {
+        return false;
+    }
+    let mut written: BTreeMap<String, i64> = BTreeMap::new();
+    for (id, side, offsets) in link.mirror.strays_waiting() {
+        if side == Side::Target
+            && let Some(mapping) = link.mirror.maps.get(&id)
+        {
+            let unmapped = mapping.lock().unmapped(side, offsets);
+            *written.entry(id.topic).or_default() += unmapped.iter().map(|it| it.end - it.start).sum::<i64>();
+        }
+    }
+    if written.is_empty() {
+        return false;
+    }
+    link.journal.with(|recorded| {
+        for family in recorded.families.values().filter(|it| it.linked.target_cluster_id == link.target.id) {
+            for group in &family.linked.plan.groups {
+                if let Some(record) = family.groups.get(&group.name)
+                    && written.iter().any(|(topic, count)| may_be_output_of(group, record, topic, *count))
+                {
+                    return true;
+                }
+            }
+        }
+        false
+    })
 }
 
 pub(crate) fn early_writes_fix(link: &Link) -> Fix {

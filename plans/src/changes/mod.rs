@@ -5,11 +5,13 @@
 
 mod agreed;
 mod causes;
+mod deletions;
 #[cfg(test)]
 mod tests;
 
 pub use self::agreed::{Action, Agreed, Values};
 pub use self::causes::{EXPIRIES, REQUESTS};
+pub use self::deletions::{consumes_on, first_needed};
 use crate::Side;
 use crate::alarms::AlarmKind;
 

@@ -4,6 +4,7 @@
 mod clients;
 mod conventions;
 pub mod identity;
+mod outputs;
 pub mod restart;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ pub use clients::{TopicRequest, client_stem, group_named_by, is_same_application
 pub use conventions::{
     Companion, CompanionKind, Consumer, companions, holds_state, is_per_cluster, is_state_topic,
 };
+pub use outputs::may_be_output_of;
 
 /// A principal that may use more topics beyond those of its groups has a team's permissions, which say little
 /// about one application.

@@ -115,7 +115,11 @@ pub fn plan_restart(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
         (Side::Target, TopicState::Recreated { .. }) if !seen.has_mirror_topics => Ok(keep_new_target(seen)),
         (Side::Source | Side::Target, _) => replace_target(seen),
     }?;
-    if seen.origin == Side::Target && restart.is_source_recreated {
+    // In all other cases, the new offset maps recognize the batches that the link has written back.
+    let forgets_batches = !seen.has_source_id
+        || seen.change.target != TopicState::Same
+        || seen.target_logs.iter().any(|log| log.direct_writes.is_some());
+    if seen.origin == Side::Target && restart.is_source_recreated && forgets_batches {
         restart.summary.push_str(MAYBE_TWICE);
     }
     Ok(restart)
@@ -321,6 +325,7 @@ mod tests {
         let restart = plan_restart(&back).unwrap();
         assert_eq!(restart.target, TargetAction::Keep { kept_id: back.target_id, starts: vec![80] });
         assert!(restart.groups.is_empty());
+        assert!(!restart.summary.contains(MAYBE_TWICE));
         assert_eq!(lost(&back), [(60, 80)]);
     }
 

@@ -1,8 +1,10 @@
 //! The offsets at which a group resumes, computed from its committed offsets once it is fenced.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
-use super::record::{FinalPosition, MoveKind, Origin, Position};
+use super::record::{FinalPosition, GroupMove, MoveKind, Origin, Position};
 use crate::model::Uncommitted;
 
 /// The offset range of one partition on the side that the group leaves. It is read **before** the fence, so
@@ -108,6 +110,73 @@ pub fn final_positions(
     if failed.is_empty() { Ok(finals) } else { Err(failed) }
 }
 
+/// The offsets of the target, sorted by what the offset sync and a rollback do with them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ReturningOffsets {
+    /// The source gets these offsets.
+    pub copied: Vec<Position>,
+    /// The start of each partition that was added after the cutover, and has no committed offset yet. The source
+    /// gets these too.
+    pub added: Vec<Position>,
+    /// `uncommitted: latest` chose these offsets, and the group has not advanced. They would skip old records that
+    /// the group may still consume on the source.
+    pub withheld: Vec<Position>,
+}
+
+/// Decides which offsets the source gets from a group on the target. An offset before a partition's first record
+/// always returns, because a consumer that resets to `latest` would otherwise skip records.
+///
+/// `committed` has the group's offsets on the target. `log_start` returns the target's log start offset of a
+/// partition, or `None` if that partition is not mirrored.
+pub fn returning_offsets(
+    record: &GroupMove,
+    uncommitted: Uncommitted,
+    committed: Vec<Position>,
+    log_start: impl Fn(&str, i32) -> Option<i64>,
+) -> ReturningOffsets {
+    let finals = record.cutover_finals();
+    let mut returning = ReturningOffsets::default();
+    if uncommitted != Uncommitted::NoPosition {
+        let mut last_partitions: BTreeMap<&str, i32> = BTreeMap::new();
+        for at in &finals {
+            let last = last_partitions.entry(at.topic.as_str()).or_default();
+            *last = at.partition.max(*last);
+        }
+        let has_offset: BTreeSet<(&str, i32)> = committed
+            .iter()
+            .filter(|at| at.offset >= 0)
+            .map(|at| (at.topic.as_str(), at.partition))
+            .collect();
+        let consumed: BTreeSet<&str> = has_offset.iter().map(|(topic, _)| *topic).collect();
+        for (topic, last) in last_partitions.into_iter().filter(|(topic, _)| consumed.contains(topic)) {
+            let mut partition = last + 1;
+            while let Some(offset) = log_start(topic, partition) {
+                if record.is_of_target(partition) && !has_offset.contains(&(topic, partition)) {
+                    returning.added.push(Position {
+                        topic: topic.to_owned(),
+                        partition,
+                        offset,
+                        metadata: None,
+                    });
+                }
+                partition += 1;
+            }
+        }
+    }
+    let at_start = finals.iter().filter(|at| at.origin == Origin::Earliest);
+    let at_start: BTreeSet<(&str, i32)> = at_start.map(|at| (at.topic.as_str(), at.partition)).collect();
+    let mut at_end = record.given();
+    at_end.retain(|at| !at_start.contains(&(at.topic.as_str(), at.partition)));
+    for at in committed {
+        if at.is_among(&at_end) {
+            returning.withheld.push(at);
+        } else {
+            returning.copied.push(at);
+        }
+    }
+    returning
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,6 +233,23 @@ mod tests {
             assert_eq!(found(MoveKind::Cutover, rule, &empty), [(1, 90, 1_090, Origin::Earliest)]);
         }
         assert_eq!(found(MoveKind::Cutover, Uncommitted::NoPosition, &empty), []);
+    }
+
+    #[test]
+    fn the_source_gets_the_offsets_of_empty_and_of_added_partitions() {
+        let bounds = [bounds(0), PartitionBounds { log_start: 90, ..bounds(1) }, bounds(2)];
+        let returning = |rule| {
+            let finals = final_positions(MoveKind::Cutover, rule, &bounds, &[position(0, 42)], add_thousand);
+            let record = GroupMove { finals: finals.unwrap(), ..GroupMove::new("views", "ranker", 0) };
+            let committed = record.finals.iter().map(|at| position(at.partition, at.target_offset)).collect();
+            let found =
+                returning_offsets(&record, rule, committed, |_, partition| (partition < 4).then_some(0));
+            [found.copied, found.added, found.withheld]
+                .map(|offsets| offsets.iter().map(|at| at.partition).collect::<Vec<_>>())
+        };
+        assert_eq!(returning(Uncommitted::Earliest), [vec![0, 1, 2], vec![3], vec![]]);
+        assert_eq!(returning(Uncommitted::Latest), [vec![0, 1], vec![3], vec![2]]);
+        assert_eq!(returning(Uncommitted::NoPosition), [vec![0], vec![], vec![]]);
     }
 
     #[test]

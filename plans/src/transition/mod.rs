@@ -18,7 +18,7 @@ mod resume;
 pub use connector::{ConnectorEvent, ConnectorMove, ConnectorPhase, ConnectorTarget};
 pub use effect::{Effect, FenceDuty, effects_of, fence_duty};
 pub use event::Event;
-pub use finals::{PartitionBounds, Untranslated, final_positions};
+pub use finals::{PartitionBounds, ReturningOffsets, Untranslated, final_positions, returning_offsets};
 pub use group::{Next, Refused, transition};
 pub use invariants::{Violation, check_change};
 pub use link::{Halt, LinkEvent, LinkRecord, LinkRefused, LinkState, link_transition};

@@ -463,8 +463,8 @@ impl GroupMove {
         format!("towpath-fence-{}", self.family)
     }
 
-    /// The target offsets that the last cutover set for partitions without a committed offset. If the plan sets
-    /// `uncommitted`, a rollback leaves such a partition without an offset again, unless the group has advanced in it.
+    /// The target offsets that the last cutover set for partitions without a committed offset.
+    /// [`super::returning_offsets`] decides which of them the source gets.
     pub fn given(&self) -> Vec<Position> {
         if self.verb == Some(MoveKind::Rollback) || self.finals.is_empty() {
             return self.given.clone();

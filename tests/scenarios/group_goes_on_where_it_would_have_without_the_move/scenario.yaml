@@ -21,9 +21,9 @@ steps:
   - towpath: { run: "cutover views --dry-run --json", within_s: 60, says: ["views-0: offsets 20 to 49 were deleted before the move, and the group had not consumed them"] }
   - towpath: { run: "cutover views" }
   - expect_offsets: { on: target, group: ranker, topic: views, offsets: [20, 100, 100, 0] }
-  # Where the group had committed nothing, a rollback commits nothing.
+  # A rollback removes the offset that skips old records, and keeps that of the empty partition.
   - towpath: { run: "rollback views" }
-  - expect_offsets: { on: legacy, group: ranker, topic: views, offsets: [20, 100, -1, -1] }
+  - expect_offsets: { on: legacy, group: ranker, topic: views, offsets: [20, 100, -1, 0] }
   - towpath: { run: "cutover views" }
   - consume: { on: target, topics: [views], as: there, group: ranker, from: latest }
   - await_consumer: { name: there, assigned: 4 }
@@ -32,6 +32,6 @@ steps:
   - expect_delivered: { consumers: [there], loads: [new1, new2], repeats: none }
   - stop_consumer: { name: there }
   - towpath: { run: "rollback views" }
-  - expect_offsets: { on: legacy, group: ranker, topic: views, offsets: [20, 110, 110, -1] }
+  - expect_offsets: { on: legacy, group: ranker, topic: views, offsets: [20, 110, 110, 0] }
   - consume: { on: legacy, topics: [views], as: again, group: ranker, from: earliest }
   - await_consumer: { name: again, received: 50 }

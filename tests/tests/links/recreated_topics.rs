@@ -13,8 +13,8 @@ use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{
-    CommitAs, CommittedOffset, NewTopic, OffsetSpec, create_topic, delete_topics, list_offset, offset_commit,
-    offset_fetch_all,
+    CommitAs, CommittedOffset, NewTopic, OffsetSpec, create_topic, delete_topics, describe_topic_configs,
+    list_offset, offset_commit, offset_fetch_all,
 };
 
 use crate::starvation::{Estate, Target, done, ended, partition, raised};
@@ -113,6 +113,7 @@ async fn a_group_gets_no_offset_of_the_old_topic_and_one_command_continues_with_
         done(resume(&estate, Request { dry_run: true, ..accepting.clone() }).await);
         assert_eq!(committed(target).await, Some(7));
         done(resume(&estate, accepting.clone()).await);
+        assert!(estate.service.journal().recorded().families[FAMILY].link.halts.is_empty());
         await_end(target, 25).await;
         assert_eq!(committed(target).await, Some(0));
         assert!(
@@ -176,6 +177,45 @@ async fn records_that_arrive_after_the_command_are_not_deleted() {
     await_end(&estate.target.client, 13).await;
     let blocked = resume(&estate, request()).await;
     assert_eq!(blocked.overrides, [Risk::Loss.of("views-0")], "{blocked:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_target_rejects_writes_before_its_topic_is_deleted() {
+    let estate = Estate::with_moved_group(Target::Kafka).await;
+    let target = &estate.target.client;
+    commit(target, 10).await;
+    recreate(&estate.source.client, 4).await;
+    let late_write = async {
+        let rejecting = wait::until("the topic to reject writes", LIMIT, async || {
+            let described = describe_topic_configs(target, &["views"]).await?.remove("views");
+            let bytes_max = described.and_then(|configs| configs.ok()?.remove("max.message.bytes")?.value);
+            Ok((bytes_max.as_deref() == Some("0")).then_some(()))
+        });
+        rejecting.await.unwrap();
+        produce(target, &partition("views"), 1).await
+    };
+    let (resumed, written) = tokio::join!(resume(&estate, request()), late_write);
+    assert!(written.is_err());
+    done(resumed);
+    await_end(target, 4).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_diff_does_not_pass_while_a_partition_is_halted_or_a_topic_is_not_mirrored() {
+    let estate = Estate::with_moved_group(Target::Bundled).await;
+    let diff = async |estate: &Estate| {
+        estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await.exit_code
+    };
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    let replicator = mirror.partition(&partition("views")).unwrap().replicator;
+    mirror.halt_until_restart(&replicator, "a test has halted it".into(), "restart the service".into());
+    drop(mirror);
+    assert_eq!(diff(&estate).await, Some(exit::GATE_INCONCLUSIVE));
+    delete(&estate.target.client).await;
+    let estate = estate.restarted().await;
+    assert_eq!(diff(&estate).await, Some(exit::GATE_INCONCLUSIVE));
     estate.stop().await;
 }
 

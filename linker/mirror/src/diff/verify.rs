@@ -16,6 +16,7 @@ use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::format_count;
+use towpath_plans::topics::identity::TopicPhase;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
@@ -309,14 +310,32 @@ pub(super) fn doubts(diff: &Diff) -> Vec<String> {
         };
         format!("{id} has direct writes that exist only on the {side}; fix: {fix}")
     });
-    let halts = mirror
-        .partitions()
-        .into_iter()
-        .filter(|placed| mirror.produces() || placed.replicator.halt_kind() == Some(HaltKind::TopicRecreated))
-        .filter_map(|placed| placed.replicator.halted());
+    let halts = mirror.halted_partitions().into_iter().map(|halted| halted.halt);
     let unrepaired = mirror.unchecked_copies().into_iter().filter_map(|(id, side)| {
         let (cause, fix) = mirror.order_problem(&id, side)?;
         Some(format!("{id}: copies of direct writes may have reordered keys: {cause}; fix: {fix}"))
     });
-    strays.chain(unrepaired).chain(halts.map(|halt| format!("{}; fix: {}", halt.reason, halt.fix))).collect()
+    let halts = halts.map(|halt| format!("{}; fix: {}", halt.reason, halt.fix));
+    let unmirrored = unmirrored_topics(diff)
+        .into_iter()
+        .map(|topic| format!("topic {topic} is not mirrored; fix: {}", mirror.fix_in_status()));
+    strays.chain(unrepaired).chain(halts).chain(unmirrored).collect()
+}
+
+/// A topic that was deleted or re-created before the family started has no partitions that could halt.
+fn unmirrored_topics(diff: &Diff) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    diff.link.journal.with(|recorded| {
+        for (name, topic) in recorded.families.get(diff.link.family()).into_iter().flat_map(|it| &it.topics) {
+            if diff.link.plan.mirrors(name)
+                && !matches!(topic.phase, TopicPhase::Retiring | TopicPhase::Retired)
+            {
+                topics.insert(name.clone());
+            }
+        }
+    });
+    for placed in diff.link.mirror.partitions() {
+        topics.remove(&placed.replicator.id.topic);
+    }
+    topics
 }

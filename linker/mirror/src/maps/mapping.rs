@@ -452,26 +452,41 @@ impl OffsetMapping {
         self.write_ahead = self.revision;
     }
 
-    /// Continues the write-back of `earlier`, the map of a source topic that was created again. Produce names the
-    /// topic, so the batches in flight may have reached the new topic. With the same producer ID and skips,
+    /// A map that continues the write-back of `earlier`, the map of a source topic that was created again. Produce
+    /// names the topic, so batches may have reached the new topic. With the same producer ID and skips,
     /// [`OffsetMapping::take_tail`] maps those batches, and neither side gets their records twice.
     ///
-    /// Only a recorded loss shows that `earlier` has mapped no batch of the new topic. Such a batch would have an
-    /// earlier sequence number than the author, and halt the partition. So would the batches of a topic without
-    /// an ID, which may only have been truncated.
-    pub fn continue_write_back(&mut self, earlier: &OffsetMapping) {
-        let (old, new) = (earlier.incarnation(), self.incarnation());
-        let is_recreated =
-            old.source != new.source && ![old.source, new.source].contains(&TopicId::default());
-        if let Some(author) = earlier.author(Side::Source)
-            && earlier.lost(Side::Source).is_some_and(|lost| self.end().source <= lost.start)
-            && is_recreated
-            && old.target == new.target
-            && earlier.end().target == self.end().target
+    /// `first_mapped` is the first batch of the new topic that `earlier` has already mapped. The new map then
+    /// begins at its records. A topic without an ID is not continued, because it may only have been truncated.
+    pub fn continuing_write_back(
+        earlier: &OffsetMapping,
+        new: Incarnation,
+        start: Both<i64>,
+        first_mapped: Option<&TailBatch>,
+    ) -> Option<OffsetMapping> {
+        let (old, end) = (earlier.incarnation(), earlier.end().target);
+        let is_recreated = old.source != new.source && start.target <= end;
+        // An attempt that has crashed may have saved its result.
+        let is_repeated = old.source == new.source && earlier.map.runs().is_empty();
+        if !(is_recreated || is_repeated)
+            || [old.source, new.source].contains(&TopicId::default())
+            || old.target != new.target
+            || earlier.strays(Side::Target).is_some()
         {
-            self.notes.sides[Side::Target].skipped.clone_from(&earlier.notes.sides[Side::Target].skipped);
-            self.set_author(Side::Source, author);
+            return None;
         }
+        let (mut author, mut target) = (earlier.author(Side::Source)?, end);
+        if let Some(batch) = first_mapped {
+            author.sequence = batch.sequence?;
+            target = earlier.record(Side::Source, batch.offsets.start)?;
+        }
+        let mut mapping = OffsetMapping::new(new, Both { source: start.source, target });
+        let skipped = earlier.notes.sides[Side::Target].skipped.iter().cloned();
+        for offsets in earlier.unmapped(Side::Target, target..end).into_iter().chain(skipped) {
+            mapping.skip(Side::Target, offsets);
+        }
+        mapping.set_author(Side::Source, author);
+        Some(mapping)
     }
 
     /// What is on its way.

@@ -47,20 +47,22 @@ fn a_batch_that_was_written_back_to_a_recreated_topic_is_no_direct_write() {
     mirror(&mut earlier, 10, 0);
     earlier.set_author(Source, AUTHOR);
     earlier.skip(Target, 12..13);
-    let continued = |earlier: &OffsetMapping, source| {
+    let continued = |earlier: &OffsetMapping, source, first_mapped: Option<&TailBatch>| {
         let ids = Incarnation { source: TopicId(source), target: TopicId([2; 16]) };
-        let mut new = OffsetMapping::new(ids, Both { source: 0, target: 10 });
-        new.continue_write_back(earlier);
-        new
+        OffsetMapping::continuing_write_back(earlier, ids, Both { source: 0, target: 10 }, first_mapped)
     };
-    assert_eq!(continued(&earlier, [3; 16]).author(Source), None);
-    earlier.set_lost(Source, Some(4..10));
-    assert_eq!(continued(&earlier, [1; 16]).author(Source), None);
+    let direct = |offsets| TailBatch { offsets, sequence: None, is_padding: false };
+    assert!(continued(&earlier, [1; 16], None).is_none());
 
-    let mut new = continued(&earlier, [3; 16]);
-    let direct = TailBatch { offsets: 0..4, sequence: None, is_padding: false };
-    assert_eq!(new.take_tail(Source, &[direct, ours(4..7, 0)], 7), Ok(()));
+    let mut new = continued(&earlier, [3; 16], None).unwrap();
+    assert_eq!(new.take_tail(Source, &[direct(0..4), ours(4..7, 0)], 7), Ok(()));
     assert_eq!((new.strays(Source), new.end()), (Some(0..4), Both { source: 7, target: 14 }));
+
+    // The new topic had outgrown the old one, so the earlier map has accepted the batch.
+    assert_eq!(earlier.take_tail(Source, &[direct(10..12), ours(12..15, 0)], 15), Ok(()));
+    let mut new = continued(&earlier, [3; 16], Some(&ours(12..15, 0))).unwrap();
+    assert_eq!(new.take_tail(Source, &[direct(0..12), ours(12..15, 0)], 15), Ok(()));
+    assert_eq!((new.strays(Source), new.end()), (Some(0..12), Both { source: 15, target: 14 }));
 }
 
 #[test]

@@ -229,6 +229,11 @@ impl Topics {
         self.owning_link_of(id).map(|(_, placed)| placed)
     }
 
+    /// The target's last known log start offset; `None` if the partition is not mirrored.
+    pub fn target_log_start(&self, topic: &str, partition: i32) -> Option<i64> {
+        Some(self.placed(&TopicPartition::new(topic, partition))?.replicator.positions().target_log_start)
+    }
+
     /// Translates a committed offset on `side` to the other side, with the offset map of the owning link.
     ///
     /// # Errors

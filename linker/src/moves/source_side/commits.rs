@@ -17,6 +17,7 @@ use towpath_plans::model::format_count;
 use towpath_plans::topics::identity::TopicChanges;
 use towpath_plans::transition::{
     FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, MoveKind, Origin, Position, Route,
+    returning_offsets,
 };
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
@@ -198,8 +199,7 @@ impl SourceSide {
         }
     }
 
-    /// Translates the target's committed offsets. An offset that the cutover set for a partition without a
-    /// commit is omitted until the group has advanced.
+    /// Translates the target's committed offsets; see [`returning_offsets`].
     fn positions_for_source(
         &self,
         state: &LinkGroupState,
@@ -207,10 +207,12 @@ impl SourceSide {
     ) -> Result<Vec<Position>, LinkerError> {
         let mut positions = positions_of(state);
         positions.retain(|at| record.is_of_target(at.partition));
-        let (given, [journaled, _]) = (record.given(), self.journaled());
-        positions.retain(|at| {
-            !at.is_among(&given) || journaled.iter().any(|own| own.offset >= 0 && own.is_of_same(at))
-        });
+        let log_start = |topic: &str, partition| self.topics.target_log_start(topic, partition);
+        let mut returning = returning_offsets(record, self.group.uncommitted, positions, log_start);
+        // An offset that the source already has must stay current.
+        let [journaled, _] = self.journaled();
+        returning.withheld.retain(|at| journaled.iter().any(|own| own.offset >= 0 && own.is_of_same(at)));
+        let mut positions = [returning.copied, returning.added, returning.withheld].concat();
         for at in &positions {
             // If the offset were omitted, the old one would later look like another client's commit.
             if self.topics.waits_for_owning_link(&TopicPartition::new(at.topic.clone(), at.partition)) {

@@ -7,9 +7,10 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::positions::{committed_bounds, settled, to_positions};
 use towpath_linker_groups::route::positions_of;
-use towpath_plans::model::{Uncommitted, format_count};
+use towpath_plans::model::format_count;
 use towpath_plans::transition::{
-    Event, FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds, Position,
+    Event, FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds, Position, ReturningOffsets,
+    returning_offsets,
 };
 use towpath_wire::client::TopicPartition;
 
@@ -63,18 +64,25 @@ impl LinkedGroup {
             }
             MoveKind::Rollback => self.settled_at_broker(run).await?,
         };
-        // After a rollback, a partition that had no committed offset has none again, unless the group
-        // advanced in it. With `ask`, only empty partitions got an offset. They keep it, because a consumer that
-        // resets to `latest` would otherwise skip their first records.
-        let given = if self.group.uncommitted == Uncommitted::Ask { Vec::new() } else { record.given() };
         let (moving, unmoved): (Vec<_>, _) = committed.into_iter().partition(|at| record.moves(at.partition));
-        let (unread, committed): (Vec<Position>, Vec<Position>) =
-            moving.into_iter().partition(|at| verb == MoveKind::Rollback && at.is_among(&given));
+        let ReturningOffsets { copied, added, withheld } = match verb {
+            MoveKind::Cutover => ReturningOffsets { copied: moving, ..ReturningOffsets::default() },
+            MoveKind::Rollback => {
+                let log_start = |topic: &str, partition| self.topics.target_log_start(topic, partition);
+                returning_offsets(record, self.group.uncommitted, moving, log_start)
+            }
+        };
+        let committed = [copied.as_slice(), added.as_slice()].concat();
         let bounds = [bounds, &self.added_since(bounds, &committed)].concat();
         let event = match self.topics.finals(&self.group, verb, &bounds, &committed) {
             Ok(mut finals) => {
                 if verb == MoveKind::Cutover {
                     self.check_after_start(&finals)?;
+                }
+                for at in &mut finals {
+                    if added.iter().any(|new| new.topic == at.topic && new.partition == at.partition) {
+                        at.origin = Origin::Earliest;
+                    }
                 }
                 let repeated = self.direct_write_alarms(verb, &committed);
                 if is_exactly_once && let Some(first) = repeated.first() {
@@ -87,7 +95,7 @@ impl LinkedGroup {
                 }
                 run.add_alarms(repeated);
                 run.add_alarms(self.checkpoint_warning(verb, &finals));
-                finals.extend(self.placeholder_offsets(&unread).await?);
+                finals.extend(self.placeholder_offsets(&withheld).await?);
                 let positions = format_count(finals.len(), "final offset");
                 run.step(format!("{positions} read and translated"));
                 Event::FinalsRead { finals }

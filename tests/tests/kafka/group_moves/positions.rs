@@ -7,9 +7,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::connect;
 use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{
-    CommitAs, CommittedOffset, OffsetSpec, delete_records, list_offset, offset_commit,
-};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, delete_records, offset_commit};
 
 use crate::estate::{EVICT, Estate, GROUP, Group, LIMIT, TOPIC, committed_at, fill, without_successors};
 
@@ -24,34 +22,13 @@ pub async fn commit(estate: &Estate, offsets: &[(i32, i64)]) {
     assert!(outcomes.into_values().all(|outcome| outcome.is_ok()));
 }
 
-/// The source deletes what lies before these offsets, and the mirror follows.
+/// The source deletes the records before these offsets.
 async fn delete(estate: &Estate, before: &[(i32, i64)]) {
-    let (source, target) =
-        (connect(&estate.legacy()).await.unwrap(), connect(&estate.towpath()).await.unwrap());
+    let source = connect(&estate.legacy()).await.unwrap();
     let starts = before.iter().map(|(partition, offset)| (TopicPartition::new(TOPIC, *partition), *offset));
     let starts: Vec<_> = starts.collect();
-    let is_linked = estate.service().family(crate::estate::FAMILY).is_ok();
-    // Records that are deleted before they are mirrored halt the link.
-    for (id, start) in starts.iter().filter(|_| is_linked) {
-        wait::until("the mirror to have them", LIMIT, async || {
-            Ok((list_offset(&target, id, OffsetSpec::Latest).await?.offset >= *start).then_some(()))
-        })
-        .await
-        .unwrap();
-    }
     let outcomes = delete_records(&source, &starts).await.unwrap();
     assert!(outcomes.into_values().all(|outcome| outcome.is_ok()));
-    if !is_linked {
-        return;
-    }
-    for (id, start) in starts {
-        wait::until("the mirror to follow", LIMIT, async || {
-            let first = list_offset(&target, &id, OffsetSpec::Earliest).await?;
-            Ok((first.offset == start).then_some(()))
-        })
-        .await
-        .unwrap();
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -81,7 +58,6 @@ async fn a_group_below_the_log_start_moves_there_and_back_and_reads_what_it_woul
 
     // It is slow on the target too.
     fill(&legacy, 0, 100);
-    delete(&estate, &[(0, 150)]).await;
     estate.dry_run(MoveKind::Rollback, exit::DONE).await;
     let back = estate.execute(MoveKind::Rollback, without_successors()).await;
     assert_eq!(back.exit_code, exit::DONE, "{back:#?}");
@@ -90,7 +66,7 @@ async fn a_group_below_the_log_start_moves_there_and_back_and_reads_what_it_woul
     fill(&legacy, 1, 1);
     returned.wait_until_committed(&BTreeMap::from([(0, 200), (1, 111)])).await;
     returned.stop();
-    assert_eq!([0, 1].map(|partition| returned.first_delivered(partition)), [Some(150), Some(110)]);
+    assert_eq!([0, 1].map(|partition| returned.first_delivered(partition)), [Some(100), Some(110)]);
     estate.stop().await;
 }
 
@@ -109,10 +85,9 @@ async fn a_partition_without_a_committed_offset_starts_as_planned_and_has_none_a
     }
     assert!(!refused.contains("views-2"), "nothing is there to be read: {refused}");
 
-    let before = BTreeMap::from([(0, 10)]);
     // The empty partition's end is where a member stands there.
-    let given = [("earliest", vec![(1, 0), (2, 0)]), ("latest", vec![(1, 1_000), (2, 0)]), ("none", vec![])];
-    for (rule, positions) in given {
+    let given = [("none", vec![], vec![]), ("latest", vec![(1, 1_000), (2, 0)], vec![(2, 0)])];
+    for (rule, positions, kept) in given {
         estate.link_with(&format!("{EVICT}, uncommitted: {rule}")).await;
         estate.dry_run(MoveKind::Cutover, exit::DONE).await;
         let moved = estate.execute(MoveKind::Cutover, without_successors()).await;
@@ -122,10 +97,12 @@ async fn a_partition_without_a_committed_offset_starts_as_planned_and_has_none_a
         estate.dry_run(MoveKind::Rollback, exit::DONE).await;
         let back = estate.execute(MoveKind::Rollback, without_successors()).await;
         assert_eq!(back.exit_code, exit::DONE, "{back:#?}");
-        assert_eq!(committed_at(&legacy, GROUP).await, before, "{rule}");
+        let expected: BTreeMap<i32, i64> = [(0, 10)].into_iter().chain(kept).collect();
+        assert_eq!(committed_at(&legacy, GROUP).await, expected, "{rule}");
     }
 
     // A consumer whose own rule is `latest` reads none of the old records, and all of the new ones.
+    estate.link_with(&format!("{EVICT}, uncommitted: none")).await;
     estate.dry_run(MoveKind::Cutover, exit::DONE).await;
     estate.execute(MoveKind::Cutover, without_successors()).await;
     let mut there = Group::start_with(&estate.towpath(), 1, &[("auto.offset.reset", "latest")]);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use towpath_api::{FamilyStatus, MigrateBody};
+use towpath_api::{FamilyStatus, MigrateBody, Request};
 use towpath_linker::status;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
@@ -12,7 +12,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{NewTopic, create_topic};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
 use super::member::Member;
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request};
@@ -30,6 +30,10 @@ async fn raised(estate: &Estate, kind: AlarmKind) -> Alarm {
     found.await.unwrap()
 }
 
+fn is_cutover_early(estate: &Estate) -> bool {
+    status_of(estate).next.unwrap().action.contains("cut over the producers early")
+}
+
 async fn migrate(estate: &Estate) -> Arc<Operation> {
     estate.service.migrate(FAMILY, &MigrateBody::default(), &request()).await.unwrap()
 }
@@ -43,7 +47,23 @@ async fn link_consumed_topic(estate: &Estate) {
     estate.assert_equal().await;
 }
 
-/// A service of another family has been redeployed, and has written five records to the target.
+/// Links the family of a service's input, and cuts its group over.
+async fn move_service(estate: &Estate) {
+    let (source, input) = (&estate.source.client, TopicPartition::new("clicks", 0));
+    create_topic(source, NewTopic::new("clicks", 1)).await.unwrap();
+    produce(source, &input, 1).await.unwrap();
+    let offsets = [(input, CommittedOffset { offset: 1, leader_epoch: -1, metadata: None })].into();
+    offset_commit(source, "scorer", &CommitAs::NonMember, &offsets).await.unwrap();
+    let plan = "family: clicks\nsource: legacy\ntarget: cluster\ntopics: [clicks]\n\
+                groups: [{ name: scorer, pause_max: 20s }]\ngates: { lag_max: 10m, uncompared_max: 10m }\n";
+    let (service, request) = (&estate.service, Request { accept_outage: true, ..request() });
+    assert_done(&service.link("clicks.yaml", plan, &request).await.unwrap().ended().await);
+    assert_done(&service.diff("clicks", false, &request).await.unwrap().ended().await);
+    let moved = service.move_groups(MoveKind::Cutover, "clicks", Some("scorer"), &request);
+    assert_done(&moved.await.unwrap().ended().await);
+}
+
+/// A producer has written five records to the target.
 async fn with_early_writes() -> Estate {
     let estate = Estate::checking_topics_every(FREQUENT_CHECK_MS, &[]).await;
     link_consumed_topic(&estate).await;
@@ -63,6 +83,8 @@ async fn await_early_writes_copied(estate: &Estate, migration: &Operation) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_without_duplicates() {
     let estate = with_early_writes().await;
+    assert!(!is_cutover_early(&estate), "no service has moved");
+    move_service(&estate).await;
     let migration = migrate(&estate).await;
     await_early_writes_copied(&estate, &migration).await;
 
@@ -72,6 +94,17 @@ async fn a_migration_cuts_the_producers_over_early_and_then_moves_the_reader_wit
     assert_done(&migration.view());
     reader.await_delivered(5).await;
     assert_eq!(reader.stop().await, [10, 11, 12, 13, 14]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_test_record_is_no_reason_to_cut_the_producers_over_early() {
+    let estate = Estate::checking_topics_every(FREQUENT_CHECK_MS, &[]).await;
+    link_consumed_topic(&estate).await;
+    move_service(&estate).await;
+    produce(&estate.target.client, &partition(), 1).await.unwrap();
+    raised(&estate, AlarmKind::DirectWrites).await;
+    assert!(!is_cutover_early(&estate));
     estate.stop().await;
 }
 
@@ -119,6 +152,7 @@ async fn the_early_cutover_does_not_wait_for_the_soak_of_the_canary() {
     estate.mirrored(Side::Source, 10).await;
     estate.assert_equal().await;
     assert_done(&estate.move_group(MoveKind::Cutover).await);
+    move_service(&estate).await;
     produce(&estate.target.client, &partition(), 5).await.unwrap();
     let migration = migrate(&estate).await;
     await_early_writes_copied(&estate, &migration).await;

@@ -111,6 +111,25 @@ async fn a_group_that_would_begin_at_the_first_record_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_on_the_bundled_broker_waits_for_the_group_on_the_source() {
+    let estate = Estate::start(Target::Bundled).await;
+    let id = first("views");
+    estate.commit("ranker", "views", 10).await;
+    estate.link("").await.unwrap();
+    estate.assert_equal().await;
+    let direct = Direct { accept: true, ..Direct::default() };
+    let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, direct, &request()).await;
+    assert_done(&moved.unwrap().ended().await);
+    assert!(delete_records(&estate.target, &[(id.clone(), 30)]).await.unwrap()[&id].is_ok());
+    for offset in [10, 30] {
+        estate.commit("ranker", "views", offset).await;
+        let has_followed = async || Ok((log_start(&estate.source, &id).await == offset).then_some(()));
+        wait::until("the deletion to follow the group", LIMIT, has_followed).await.unwrap();
+    }
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_on_the_target_spares_the_omitted_records_and_still_blocks_the_completion() {
     for kind in TARGETS {
         let estate = Estate::start(kind).await;

@@ -1,0 +1,300 @@
+//! Delays the copy of a deletion until the planned groups on the copy's side have consumed the records. The
+//! groups' offsets are requested only while a deletion waits.
+//!
+//! Kafka does not report whether DeleteRecords or retention has advanced a log start offset, so both are delayed.
+//! Records still expire: a Kafka cluster applies its own retention to the copy, and the link applies
+//! `retention.ms` to the bundled broker's mirror topics.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::Recorded;
+use towpath_linker_base::state::journal::Journal;
+use towpath_linker_groups::positions::{Committed, committed};
+use towpath_linker_mirror::replicator::Replicator;
+use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::changes::{consumes_on, first_needed};
+use towpath_plans::gates::shell_option;
+use towpath_wire::batch::views;
+use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offset, read_batches};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
+
+use super::alarms::one_for_each_topic;
+use super::follow::Follow;
+use super::settings::value;
+
+/// A delay raises the alarm after this many topic checks, which is a minute by default.
+const TOPIC_CHECKS_UNTIL_ALARM: u32 = 12;
+
+/// All offsets are those of the side in the key, which has the copy.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// `None` for a mirror without a plan, which has no groups.
+    journal: Option<Journal>,
+    /// No group needs the records before these offsets.
+    approved: Mutex<BTreeMap<(Side, TopicPartition), i64>>,
+    delays: Mutex<BTreeMap<(Side, TopicPartition), Delay>>,
+}
+
+#[derive(Clone)]
+struct Delay {
+    /// The end of the oldest deletion that waits.
+    before: i64,
+    /// When the waiting records are next examined, on the monotonic clock.
+    examine_at: Duration,
+    alarm: Option<Alarm>,
+}
+
+/// The group that delays a deletion most.
+struct Obstacle {
+    group: String,
+    /// The first offset that it needs, or why its offsets are unknown.
+    needed: Result<i64, String>,
+}
+
+/// The responses of one comparison, by group.
+type PolledGroups = BTreeMap<String, Result<Committed, String>>;
+
+impl Follow {
+    /// Delays deletions for the groups that `journal` has.
+    pub(crate) fn with_journal(mut self, journal: Journal) -> Follow {
+        self.deletions.journal = Some(journal);
+        self
+    }
+
+    /// MirrorAppend carries the source's log start offset, so a new partition must wait for the first approval.
+    pub(super) fn withhold_deletions(&self, replicator: &Replicator) {
+        if self.mirror.features.has_mirror_topics && self.deletions.journal.is_some() {
+            replicator.withhold_deletions();
+        }
+    }
+
+    /// Lets the mirror delete from the bundled broker what the source has deleted, and no group needs.
+    pub(super) async fn approve_deletions(&self) {
+        let mut due = Vec::new();
+        for placed in self.mirror.partitions() {
+            let (replicator, seen) = (&placed.replicator, placed.replicator.positions());
+            if seen.source_log_start > seen.target_log_start.max(replicator.deletable_to()) {
+                due.push((replicator.id.clone(), seen.source_log_start));
+            }
+        }
+        for (id, before) in self.limit_deletions(Side::Target, due).await {
+            if let Some(placed) = self.mirror.partition(&id) {
+                placed.replicator.allow_deletion(before);
+            }
+        }
+    }
+
+    /// Returns the part of each deletion on `side` that may happen now. `due` has all deletions that wait.
+    pub(super) async fn limit_deletions(
+        &self,
+        side: Side,
+        due: Vec<(TopicPartition, i64)>,
+    ) -> Vec<(TopicPartition, i64)> {
+        let Some(journal) = &self.deletions.journal else { return due };
+        let now = self.mirror.env.elapsed();
+        let examine_at =
+            now + Duration::from_millis(self.mirror.limits.topic_check_ms) * TOPIC_CHECKS_UNTIL_ALARM;
+        let mut polled = PolledGroups::new();
+        let mut delays = BTreeMap::new();
+        let mut allowed = Vec::new();
+        for (id, before) in due {
+            let key = (side, id.clone());
+            let log_start = self.log_start(side, &id).unwrap_or(0);
+            let approved = self.deletions.approved.lock().get(&key).copied().unwrap_or(0);
+            let mut limit = approved.max(log_start).min(before);
+            if limit < before {
+                let groups = journal.with(|recorded| readers(recorded, &self.mirror.link, side, &id));
+                match self.slowest(side, &id, groups, &mut polled).await {
+                    None => limit = before,
+                    Some(obstacle) => {
+                        limit =
+                            obstacle.needed.as_ref().map_or(limit, |needed| (*needed).clamp(limit, before));
+                        let earlier = self.deletions.delays.lock().get(&key).cloned();
+                        let earlier = earlier.filter(|delay| limit < delay.before);
+                        let mut delay = earlier.unwrap_or(Delay { before, examine_at, alarm: None });
+                        if delay.examine_at <= now {
+                            if obstacle.needed.is_ok() {
+                                limit = Box::pin(self.first_kept(side, &id, limit..before)).await;
+                            }
+                            delay.examine_at = examine_at;
+                            delay.alarm = Some(self.delay_alarm(side, &id, limit..before, &obstacle));
+                        }
+                        if limit < delay.before {
+                            delays.insert(key.clone(), delay);
+                        }
+                    }
+                }
+            }
+            if limit > log_start {
+                self.deletions.approved.lock().insert(key, limit);
+                allowed.push((id, limit));
+            }
+        }
+        let mut known = self.deletions.delays.lock();
+        known.retain(|(of, _), _| *of != side);
+        known.extend(delays);
+        allowed
+    }
+
+    pub(super) fn deletion_alarms(&self) -> Vec<Alarm> {
+        let delays = self.deletions.delays.lock().clone();
+        let mut alarms = Vec::new();
+        for ((side, id), Delay { before, alarm, .. }) in delays {
+            if side != self.mirror.origin() {
+                alarms.extend(alarm);
+            } else if self.log_start(side, &id).is_some_and(|start| start < before) {
+                let cause = format!(
+                    "{id}: the {side} keeps records that the {} has deleted, because the producers moved while that \
+                     deletion was delayed",
+                    side.other()
+                );
+                let fix = format!(
+                    "when the groups have consumed them, delete the records before offset {before} on the {side} with \
+                     kafka-delete-records.sh"
+                );
+                alarms.push(Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).of_topic(&id.topic));
+            }
+        }
+        one_for_each_topic(alarms).into_iter().map(|alarm| alarm.named("deleted records")).collect()
+    }
+
+    fn log_start(&self, side: Side, id: &TopicPartition) -> Option<i64> {
+        Some(self.mirror.partition(id)?.replicator.positions().of(side).start)
+    }
+
+    /// `None` if none of `groups` consumes the topic.
+    async fn slowest(
+        &self,
+        side: Side,
+        id: &TopicPartition,
+        groups: Vec<String>,
+        polled: &mut PolledGroups,
+    ) -> Option<Obstacle> {
+        let mut slowest: Option<(i64, String)> = None;
+        for group in groups {
+            if !polled.contains_key(&group) {
+                let mut response = committed(self.mirror.client(side), &group).await;
+                if side == Side::Target {
+                    response = response.map_err(LinkerError::at_target);
+                }
+                polled.insert(group.clone(), response.map_err(|error| error.one_line()));
+            }
+            let offsets = match &polled[&group] {
+                Ok(offsets) => offsets,
+                Err(error) => return Some(Obstacle { needed: Err(error.clone()), group }),
+            };
+            let in_topic = offsets.iter().filter(|(of, at)| of.topic == id.topic && at.offset >= 0);
+            let in_topic: BTreeMap<i32, i64> = in_topic.map(|(of, at)| (of.partition, at.offset)).collect();
+            if let Some(needed) = first_needed(&in_topic, id.partition)
+                && slowest.as_ref().is_none_or(|(lowest, _)| needed < *lowest)
+            {
+                slowest = Some((needed, group));
+            }
+        }
+        slowest.map(|(needed, group)| Obstacle { group, needed: Ok(needed) })
+    }
+
+    /// The first of `offsets` from which a group can still receive a record, or their end. A committed offset may
+    /// stay before a transaction's marker forever. A failed request keeps the records.
+    async fn first_kept(&self, side: Side, id: &TopicPartition, offsets: Range<i64>) -> i64 {
+        let mut start = offsets.start;
+        if side == Side::Target
+            && self.mirror.features.has_mirror_topics
+            && let Some(unexpired) = self.first_unexpired(id).await
+        {
+            start = start.max(unexpired.min(offsets.end));
+        }
+        match has_records(self.mirror.client(side), id, start..offsets.end).await {
+            Ok(false) => offsets.end,
+            Ok(true) | Err(_) => start,
+        }
+    }
+
+    /// The target's first offset within `retention.ms`; `None` if records do not expire, or if a request fails.
+    async fn first_unexpired(&self, id: &TopicPartition) -> Option<i64> {
+        let target = &self.mirror.target;
+        let mut described = describe_topic_configs(target, &[id.topic.as_str()]).await.ok()?;
+        let configs = described.remove(&id.topic)?.ok()?;
+        let retention_ms: i64 = value(&configs, "retention.ms")?.parse().ok()?;
+        let now_ms = self.mirror.env.now_ms();
+        if !(0..now_ms).contains(&retention_ms) || !value(&configs, "cleanup.policy")?.contains("delete") {
+            return None;
+        }
+        let found = list_offset(target, id, OffsetSpec::At(now_ms - retention_ms)).await.ok()?;
+        Some(if found.offset < 0 { i64::MAX } else { found.offset })
+    }
+
+    fn delay_alarm(&self, side: Side, id: &TopicPartition, kept: Range<i64>, obstacle: &Obstacle) -> Alarm {
+        let group = &obstacle.group;
+        let (reason, fix) = match &obstacle.needed {
+            Ok(_) => (
+                format!("group {group} has not consumed them"),
+                format!(
+                    "let the group consume these records; to delete them at once, stop its consumers, and skip them \
+                     in each such partition: `kafka-consumer-groups.sh --bootstrap-server {} {} {} --reset-offsets \
+                     --to-offset {} --execute`",
+                    self.mirror.client(side).config().bootstrap.join(","),
+                    shell_option("--group", group),
+                    shell_option("--topic", &format!("{}:{}", id.topic, id.partition)),
+                    kept.end
+                ),
+            ),
+            Err(error) => (
+                format!("the committed offsets of group {group} are unknown: {error}"),
+                format!(
+                    "check that the {side} responds, and that the service has Describe on the group there"
+                ),
+            ),
+        };
+        let cause = format!(
+            "{id}: the {side} keeps offsets {} to {}, whose records the {} has deleted, because {reason}",
+            kept.start,
+            kept.end - 1,
+            side.other()
+        );
+        Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).of_topic(&id.topic)
+    }
+}
+
+/// The groups and sink connectors that may consume the partition on `side`, in all families that use its topic.
+fn readers(recorded: &Recorded, family: &str, side: Side, id: &TopicPartition) -> Vec<String> {
+    let Some(owner) = recorded.families.get(family).map(|record| &record.linked) else { return Vec::new() };
+    let mut groups = Vec::new();
+    for record in recorded.possible_readers(&owner.plan) {
+        let (linked, plan) = (&record.linked, &record.linked.plan);
+        let is_reader = (plan.family == family || plan.uses.contains(&id.topic))
+            && linked.source_cluster_id == owner.source_cluster_id
+            && linked.target_cluster_id == owner.target_cluster_id;
+        // The groups of a completed family keep consuming on the target.
+        if !is_reader || (record.is_over() && side == Side::Source) {
+            continue;
+        }
+        for group in &plan.groups {
+            if consumes_on(record.groups.get(&group.name), side, id.partition) {
+                groups.push(group.name.clone());
+            }
+        }
+        let connectors = record.connectors.values().filter(|moved| moved.side == side);
+        groups.extend(connectors.filter_map(|moved| moved.group.clone()));
+    }
+    groups
+}
+
+/// Whether `offsets` contain more than markers and aborted records.
+async fn has_records(client: &Client, id: &TopicPartition, offsets: Range<i64>) -> Result<bool, ClientError> {
+    let mut next = offsets.start;
+    while let Some(read) = read_batches(client, id, next..offsets.end, true).await? {
+        let last = views(&read.records).map_while(Result::ok).last();
+        let Some(end) = last.map(|batch| batch.next_offset()) else { return Ok(true) };
+        let mut batches = towpath_linker_mirror::committed(read.records, read.aborted);
+        if batches.any(|batch| batch.base_offset() < offsets.end) {
+            return Ok(true);
+        }
+        next = end;
+    }
+    Ok(false)
+}

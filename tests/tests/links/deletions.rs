@@ -1,0 +1,45 @@
+//! The link copies a deletion only when the groups on the other cluster have consumed the records.
+
+use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_tests::wait;
+use towpath_wire::client::Client;
+use towpath_wire::client::admin::{
+    CommitAs, CommittedOffset, OffsetSpec, delete_records, list_offset, offset_commit,
+};
+
+use crate::LIMIT;
+use crate::starvation::{Estate, Target, ended, partition, raised};
+
+async fn commit(client: &Client, offset: i64) {
+    let offsets = [(partition("views"), CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
+    let results = offset_commit(client, "ranker", &CommitAs::NonMember, &offsets).await.unwrap();
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+}
+
+async fn await_log_start(client: &Client, start: i64) {
+    let reached = wait::until("the log start offset", LIMIT, async || {
+        let listed = list_offset(client, &partition("views"), OffsetSpec::Earliest).await?;
+        Ok((listed.offset == start).then_some(()))
+    });
+    reached.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_on_the_source_waits_for_the_group_on_the_target() {
+    for kind in [Target::Bundled, Target::Kafka] {
+        let estate = Estate::with_moved_group(kind).await;
+        let (target, id) = (&estate.target.client, partition("views"));
+        commit(target, 3).await;
+        assert!(delete_records(&estate.source.client, &[(id.clone(), 8)]).await.unwrap()[&id].is_ok());
+        let is_delay = |alarm: &Alarm| {
+            alarm.kind == AlarmKind::ChangeNotFollowed && alarm.cause.contains("keeps offsets 3 to 7")
+        };
+        let alarm = raised(&estate.service, is_delay).await;
+        assert!(alarm.cause.contains("ranker") && alarm.fix.text.contains("--to-offset 8"), "{alarm}");
+        await_log_start(target, 3).await;
+        commit(target, 8).await;
+        await_log_start(target, 8).await;
+        ended(&estate.service, is_delay).await;
+        estate.stop().await;
+    }
+}
