@@ -49,6 +49,9 @@ pub struct ReportModel {
     pub verdict: Verdict,
     /// The few figures that matter most.
     pub tiles: Vec<Tile>,
+    /// Failed checks and the decisions of people, all of which are on the first page.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Time of the first entry.
     pub from: At,
     /// Time of the last entry.
@@ -71,6 +74,9 @@ pub struct ReportModel {
     pub topics: Vec<Topic>,
     /// The life of the link, and whatever else was noted.
     pub notes: Vec<Note>,
+    /// The counts add up to the entries of the chain.
+    #[serde(default)]
+    pub entry_kinds: Vec<EntryKind>,
     /// The chain of entries that the report is made from.
     pub chain: Chain,
 }
@@ -97,6 +103,54 @@ pub struct Tile {
     pub value: String,
     /// What it rests on.
     pub note: String,
+}
+
+/// A failure or a decision that an auditor must not miss.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    pub kind: FindingKind,
+    pub tone: Tone,
+    pub at: At,
+    pub sentence: String,
+    /// The first entry that records it.
+    pub entry: u64,
+}
+
+/// Findings are listed in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FindingKind {
+    FailedCheck,
+    LoosenedLimit,
+    Override,
+    Attestation,
+    BlockedCommand,
+    Completion,
+}
+
+impl FindingKind {
+    pub fn noun(self) -> &'static str {
+        match self {
+            FindingKind::FailedCheck => "failed check",
+            FindingKind::LoosenedLimit => "loosened limit",
+            FindingKind::Override => "override",
+            FindingKind::Attestation => "attestation",
+            FindingKind::BlockedCommand => "blocked command",
+            FindingKind::Completion => "completion",
+        }
+    }
+}
+
+/// The entries of one kind, and where the report has them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryKind {
+    /// The name in the bundle.
+    pub name: String,
+    pub count: Count,
+    /// Whether the report lacks some or all of the entries.
+    pub is_omitted: bool,
+    /// The section, or the part that is not omitted.
+    pub place: String,
 }
 
 /// One cluster.
@@ -416,6 +470,10 @@ const FIRST_PAGE_ROWS_MAX: usize = 4;
 impl Page<'_> {
     fn fits_first_page(&self, rows: usize) -> bool {
         rows <= FIRST_PAGE_ROWS_MAX
+    }
+
+    fn omitted_entries(&self) -> Count {
+        Count(self.it.entry_kinds.iter().filter(|kind| kind.is_omitted).map(|kind| kind.count.0).sum())
     }
 
     fn is_long(&self, rows: usize) -> bool {

@@ -1,20 +1,26 @@
 //! Runs commands as operations, which continue when no client is watching.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use towpath_api::{Request, exit};
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::operation::{CommandResult, Operation, Operations, Scope};
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::PlanHash;
-use towpath_plans::evidence::Body;
+use towpath_plans::evidence::{Actor, Body};
 
 use crate::family::Running;
 use crate::handles::Handles;
 use crate::tasks::Tasks;
+
+/// A failed store may be what has blocked a command, and must not delay its result for long.
+const RECORD_BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Runner {
     journal: Journal,
@@ -64,7 +70,14 @@ impl Runner {
         if let Some(group) = group {
             operation.limit_to(Scope::Group(group.to_owned()));
         }
-        self.run(&operation, work(operation.clone()));
+        let work = work(operation.clone());
+        // The exit code of an incomplete diff is that of an inconclusive gate.
+        if request.dry_run || verb == "diff" {
+            self.run(&operation, work);
+        } else {
+            let (verb, group) = (verb.to_owned(), group.map(str::to_owned));
+            self.run(&operation, record_if_blocked(work, link.ledger.clone(), request.actor, verb, group));
+        }
         Ok(operation)
     }
 
@@ -87,6 +100,26 @@ impl Runner {
         };
         self.tasks.spawn_or(async move { finished.end(work.await) }, cut_short);
     }
+}
+
+async fn record_if_blocked(
+    work: BoxFuture<'static, CommandResult>,
+    ledger: Ledger,
+    actor: Actor,
+    verb: String,
+    group: Option<String>,
+) -> CommandResult {
+    let result = work.await;
+    if matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+        let checks: BTreeSet<String> =
+            result.overrides.iter().map(|offered| offered.risk.spec().name.to_owned()).collect();
+        let blocked = Body::Blocked { verb, group, checks: Vec::from_iter(checks) };
+        let write = ledger.record_signed(Some(actor), vec![blocked]);
+        if !matches!(tokio::time::timeout(RECORD_BLOCKED_MAX, write).await, Ok(Ok(()))) {
+            tracing::info!("cannot record a blocked command in the evidence");
+        }
+    }
+    result
 }
 
 /// The first evidence entry of every command.

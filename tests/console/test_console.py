@@ -177,7 +177,8 @@ class Migration(ConsoleTest):
         auditor.goto("/console/estate-report")
         expect(auditor.locator(".card", has_text="orders")).to_contain_text("found no difference")
         auditor.goto("/console/evidence/orders/report")
-        self.assertLess(auditor.evaluate("document.body.scrollHeight"), 1500)
+        expect(auditor.locator("table.findings")).to_contain_text("the-approver (approver) approved the completion")
+        self.assertLess(auditor.evaluate("document.body.scrollHeight"), 1700)
         self.assertEqual(faults(auditor), [])
         gates = auditor.locator("table.gates").first
         self.assertFalse(gates.evaluate("it => it.checkVisibility()"))

@@ -28,6 +28,8 @@ pub struct Family {
     pub starting: Option<String>,
     /// What moves next; `None` if everything has moved, or the family does not run.
     pub next_stage: Option<Stage>,
+    /// Whether no required domain of the scorecard is open, and no group exceeds its freshness budget.
+    pub is_ready_to_complete: bool,
     /// Whether direct writes or halted partitions limit what the diff has shown.
     has_doubts: bool,
     /// The groups whose rollback window could not be computed.
@@ -59,6 +61,7 @@ impl Family {
             is_running: false,
             starting,
             next_stage: None,
+            is_ready_to_complete: true,
             has_doubts: false,
             without_window: BTreeSet::new(),
         })
@@ -69,7 +72,17 @@ impl Family {
         let without_window = without_window.map(|(name, _)| name.clone()).collect();
         let (plan, has_doubts) = (running.link.plan.clone(), running.diff.has_doubts());
         let next_stage = running.next_stage(Until::Producers);
-        Family { status, plan, is_running: true, starting: None, next_stage, has_doubts, without_window }
+        let is_ready_to_complete = running.is_ready_to_complete(&status.alarm_details);
+        Family {
+            status,
+            plan,
+            is_running: true,
+            starting: None,
+            next_stage,
+            is_ready_to_complete,
+            has_doubts,
+            without_window,
+        }
     }
 
     pub fn name(&self) -> &str {

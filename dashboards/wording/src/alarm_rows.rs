@@ -1,4 +1,5 @@
-//! The report's list of faults and alarms: one row for each, the most severe first.
+//! The report's list of faults and alarms: one row for each, the most severe first. A row has the cause and the
+//! effect. The fix is for operators, and only the bundle has it.
 //!
 //! A *fault* may have cost or repeated records, so it stays in the verdict. Any other alarm limits the verdict
 //! only while it has no recorded end.
@@ -127,13 +128,13 @@ impl AlarmRows {
             Body::Table(event) if let Some(tone) = table::alarm(event) => (tone, None),
             _ => return,
         };
-        let row = Row { at, tone, sentence: sentence::of(&entry.body), entry: entry.sequence };
+        let row = Row { at, tone, sentence: sentence::without_fixes(&entry.body), entry: entry.sequence };
         self.events.push(Event { row, raises });
     }
 
     /// The entry for the end of an alarm replaces the row of its beginning.
     fn take_sentence(&mut self, entry: &Entry, key: (i64, String), has_ended: bool) {
-        let sentence = sentence::of(&entry.body);
+        let sentence = sentence::without_fixes(&entry.body);
         let row = Row { at: At(key.0), tone: Tone::Caution, sentence, entry: entry.sequence };
         match self.open_sentences.remove(&key) {
             Some(index) => self.events[index].row = row,
@@ -257,9 +258,6 @@ impl Occurrence {
         }
         if let Some(records) = alarm.redelivered_max {
             text.push_str(&format!("; effect: at most {} redelivered", format_count(records, "record")));
-        }
-        if self.is_open() && !has_link_ended {
-            text.push_str(&format!("; fix: {}", alarm.fix));
         }
         text
     }

@@ -5,6 +5,9 @@
 
 mod alarm_rows;
 pub mod alarms;
+mod decisions;
+mod entry_kinds;
+mod failed_checks;
 pub mod handbook;
 mod moves;
 pub mod report;

@@ -12,7 +12,7 @@ use towpath_dashboards::report::{
 use towpath_plans::Side;
 use towpath_plans::diff::{DifferenceCounts, OffsetClasses};
 use towpath_plans::evidence::{
-    Accounts, Actor, Body, ClusterIdentity, DifferenceSample, Entry, Line, PartitionCompared, RangeCompared,
+    Accounts, Body, ClusterIdentity, DifferenceSample, Entry, Line, PartitionCompared, RangeCompared,
     Signatures, UncomparedRange, Verified,
 };
 use towpath_plans::gates::Verdict;
@@ -20,9 +20,12 @@ use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::GroupState;
 
 use super::alarm_rows::{AlarmList, AlarmRows};
+use super::decisions::Decisions;
+use super::entry_kinds::{EntryKinds, Treatment, kind_of};
+use super::failed_checks::FailedChecks;
 use super::moves::Moves;
 use super::sentence;
-use super::summary::Summary;
+use super::summary::{Summary, add_findings};
 use super::table::TableSummary;
 use super::tally::Tally;
 
@@ -55,7 +58,9 @@ pub struct ReportBuilder {
     ended_at: Option<At>,
     producers: Option<(Side, At)>,
     alarms: AlarmRows,
-    accepted: BTreeSet<String>,
+    failed_checks: FailedChecks,
+    decisions: Decisions,
+    entry_kinds: EntryKinds,
     measurements: Measurements,
     tally: Tally,
     accounts: Accounts,
@@ -83,6 +88,9 @@ impl ReportBuilder {
         self.moves.take(entry, at);
         self.measurements.follow(entry);
         self.alarms.take(entry, at);
+        self.failed_checks.take(entry, at, self.measurements.plan());
+        self.decisions.take(entry, at);
+        self.entry_kinds.take(&entry.body);
         self.tally.take(&entry.body);
         self.accounts.follow(&entry.body);
         match &entry.body {
@@ -90,10 +98,7 @@ impl ReportBuilder {
                 self.key(entry, key.to_string(), "the first key of the chain", Tone::Plain);
                 self.clusters(clusters, entry, at);
             }
-            Body::ClustersSeen { clusters } => {
-                self.clusters(clusters, entry, at);
-                self.note(entry, at);
-            }
+            Body::ClustersSeen { clusters } => self.clusters(clusters, entry, at),
             Body::KeyRotated { key, .. } => {
                 self.key(entry, key.to_string(), "the previous key signed the rotation", Tone::Plain);
             }
@@ -111,7 +116,6 @@ impl ReportBuilder {
             Body::TopicLinked { .. } => self.topic(&entry.body),
             Body::HistoryOmitted(omitted) => {
                 self.omitted.insert(omitted.topic.clone(), omitted.offsets());
-                self.note(entry, at);
             }
             Body::RangesCompared { ranges } => self.ranges(ranges),
             Body::DiffVerdict { verdict, partitions, counts, samples } => {
@@ -133,7 +137,6 @@ impl ReportBuilder {
                 self.model.compared.uncompared = uncompared.iter().map(uncompared_row).collect();
             }
             Body::Requested { verb, group, dry_run, reason, accepted, .. } => {
-                self.accepted.extend(accepted.iter().filter(|_| !dry_run).cloned());
                 let what = sentence::request(verb, group.as_deref(), *dry_run, accepted);
                 let request = asked(entry, at, what, reason);
                 self.moves.asked(verb, group.as_deref(), &request);
@@ -145,25 +148,14 @@ impl ReportBuilder {
             Body::Table(event) => {
                 self.model.is_table = true;
                 self.table.take(event);
-                self.note(entry, at);
             }
             Body::ProducersChanged { side, because, .. } if because.is_empty() => {
                 self.producers = Some((*side, at));
-                self.note(entry, at);
             }
-            Body::AccessCopied { .. }
-            | Body::OffsetsFilled { .. }
-            | Body::TopicEnded { .. }
-            | Body::KeysReordered(_)
-            | Body::LinkChanged { .. }
-            | Body::ProducersChanged { .. }
-            | Body::FenceReleased { .. }
-            | Body::Completed { .. }
-            | Body::SecretDestroyed { .. }
-            | Body::HeadPublished { .. }
-            | Body::MembersEvicted { .. }
-            | Body::Noted { .. } => self.note(entry, at),
             _ => {}
+        }
+        if kind_of(&entry.body).1 == Treatment::Noted {
+            self.note(entry, at);
         }
     }
 
@@ -292,14 +284,21 @@ impl ReportBuilder {
             exported_at: header.exported_at.clone(),
             software: header.software.clone(),
         };
+        let exported = OffsetDateTime::parse(&header.exported_at, &Rfc3339).ok();
+        let at_ms = exported.map_or(0, |at| at.unix_timestamp() * 1_000).max(self.model.to.0);
+        let measured_plan = self.measurements.plan().filter(|_| !self.measurements.is_empty());
+        let scorecard = measured_plan.map(|plan| self.measurements.scorecard(plan, at_ms));
+        self.model.findings = std::mem::take(&mut self.failed_checks).finish(scorecard.as_ref());
+        self.model.findings.extend(std::mem::take(&mut self.decisions).finish());
+        self.model.findings.sort_by_key(|finding| (finding.kind, finding.entry));
+        self.model.entry_kinds = self.entry_kinds.rows(self.model.is_table);
         if self.model.is_table {
             (self.model.verdict, self.model.tiles) = (self.table.verdict(&self.model), self.table.tiles());
+            add_findings(&mut self.model.verdict, &self.model.findings, None);
             return self.model;
         }
         self.account_rows();
         self.model.moves = self.moves.finished();
-        let exported = OffsetDateTime::parse(&header.exported_at, &Rfc3339).ok();
-        let at_ms = exported.map_or(0, |at| at.unix_timestamp() * 1_000).max(self.model.to.0);
         // A move compares only the topics of its group.
         let covers_all = self.model.compared.partitions.len() as i64
             >= self.model.topics.iter().map(|topic| topic.partitions.0).sum::<i64>();
@@ -307,9 +306,7 @@ impl ReportBuilder {
             at_ms - result.at.0 <= CURRENT_MS && result.verdict != Verdict::Inconclusive
         };
         let is_current = compared.is_some() && covers_all && self.verdicts.iter().all(is_recent);
-        if let Some(plan) = self.measurements.plan().filter(|_| !self.measurements.is_empty()) {
-            self.model.scorecard = Some(super::scorecard::model(&self.measurements.scorecard(plan, at_ms)));
-        }
+        self.model.scorecard = scorecard.as_ref().map(super::scorecard::model);
         let has_no_topics = self.measurements.plan().is_some_and(|plan| plan.topics.is_empty());
         let summary = Summary {
             has_no_topics,
@@ -322,9 +319,9 @@ impl ReportBuilder {
             ended_at: self.ended_at,
             producers: self.producers,
             alarms: counts,
-            accepted: &self.accepted,
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());
+        add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
         self.model
     }
 }
@@ -354,11 +351,7 @@ fn sample(sample: &DifferenceSample) -> Sample {
 }
 
 fn asked(entry: &Entry, at: At, what: String, reason: &str) -> Request {
-    let actor = match &entry.actor {
-        Some(Actor { name, authenticated: true, role }) => format!("{name} ({role})"),
-        Some(actor) => sentence::actor(actor),
-        None => "the service".into(),
-    };
+    let actor = sentence::requester(entry.actor.as_ref());
     Request { at, actor, what, reason: reason.to_owned(), entry: entry.sequence }
 }
 

@@ -15,6 +15,28 @@ pub fn of(body: &Body) -> String {
     link(body).or_else(|| comparison(body)).or_else(|| group(body)).unwrap_or_else(|| chain(body))
 }
 
+/// As [`of`], without the instructions for operators that entries about faults and alarms contain.
+pub fn without_fixes(body: &Body) -> String {
+    // These entries have an alarm only as text, in which the fix follows the cause.
+    let cut = |text: &mut String| {
+        if let Some(at) = text.find("; fix: ") {
+            text.truncate(at);
+        }
+    };
+    let mut body = body.clone();
+    match &mut body {
+        Body::PartitionHalted { topic, partition, reason, .. } => return halt(topic, *partition, reason),
+        Body::Alarm { sentence, .. } => cut(sentence),
+        Body::Resumed { alarms, .. } => alarms.iter_mut().for_each(cut),
+        _ => {}
+    }
+    of(&body)
+}
+
+fn halt(topic: &str, partition: i32, reason: &str) -> String {
+    format!("the mirror of {topic}-{partition} halted: {reason}")
+}
+
 /// Entries about the link.
 fn link(body: &Body) -> Option<String> {
     Some(match body {
@@ -58,7 +80,7 @@ fn link(body: &Body) -> Option<String> {
             format!("the link changed from {} to {}{}", link_state(from), link_state(to), because(reason))
         }
         Body::PartitionHalted { topic, partition, reason, fix } => {
-            format!("the mirror of {topic}-{partition} halted: {reason}; fix: {fix}")
+            format!("{}; fix: {fix}", halt(topic, *partition, reason))
         }
         Body::Alarm { sentence, since_ms, until_ms, alarm } => {
             let time = match until_ms {
@@ -140,6 +162,10 @@ fn group(body: &Body) -> Option<String> {
         Body::Requested { verb, group, dry_run, reason, accepted, .. } => {
             let request = request(verb, group.as_deref(), *dry_run, accepted);
             format!("requested: {request}{}", because(reason))
+        }
+        Body::Blocked { verb, group, checks } => {
+            let by = if checks.is_empty() { String::new() } else { format!(" by {}", checks.join(", ")) };
+            format!("{} was blocked{by}", request(verb, group.as_deref(), false, &[]))
         }
         Body::GatesEvaluated { group, verb, verdict, gates } => {
             format!(
@@ -290,6 +316,15 @@ pub fn actor(actor: &Actor) -> String {
         // The service records this name for a request without one.
         "unknown" => "anonymous".to_owned(),
         name => format!("{name} (unverified)"),
+    }
+}
+
+/// As [`actor`], with the role of an authenticated requester.
+pub fn requester(who: Option<&Actor>) -> String {
+    match who {
+        Some(Actor { name, authenticated: true, role }) => format!("{name} ({role})"),
+        Some(who) => actor(who),
+        None => "the service".into(),
     }
 }
 

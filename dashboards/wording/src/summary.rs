@@ -1,13 +1,14 @@
 //! The top of the evidence report: the verdict, everything that limits it, and the main figures.
 
-use std::collections::BTreeSet;
-
 use towpath_dashboards::quantity::{At, Count};
-use towpath_dashboards::report::{Move, ReportModel, Tile, Tone, Verdict as ReportVerdict};
+use towpath_dashboards::report::{
+    Finding, FindingKind, Move, ReportModel, Tile, Tone, Verdict as ReportVerdict,
+};
 use towpath_plans::Side;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Accounts;
 use towpath_plans::gates::Verdict;
+use towpath_plans::readiness::{Readiness, Scorecard};
 
 use super::alarm_rows::AlarmCounts;
 use super::sentence::plural;
@@ -32,8 +33,35 @@ pub struct Summary<'a> {
     /// Where the latest successful move of the producers led, and when.
     pub producers: Option<(Side, At)>,
     pub alarms: AlarmCounts,
-    /// The risks that operators accepted.
-    pub accepted: &'a BTreeSet<String>,
+}
+
+/// Adds the number of findings of each kind to the verdict. No verdict is good after a failed check or a loosened
+/// limit, and a required domain that still fails makes it bad. `findings` are sorted by kind.
+pub fn add_findings(verdict: &mut ReportVerdict, findings: &[Finding], scorecard: Option<&Scorecard>) {
+    let mut counts = Vec::new();
+    for of_kind in findings.chunk_by(|one, next| one.kind == next.kind) {
+        // A chunk is never empty.
+        let kind = of_kind[0].kind;
+        match kind {
+            FindingKind::FailedCheck | FindingKind::LoosenedLimit => {
+                verdict.tone = verdict.tone.max(Tone::Caution);
+            }
+            FindingKind::Override | FindingKind::Attestation | FindingKind::BlockedCommand => {}
+            FindingKind::Completion => continue,
+        }
+        counts.push(plural(of_kind.len() as i64, kind.noun()));
+    }
+    let domains = scorecard.into_iter().flat_map(|scorecard| &scorecard.domains);
+    for domain in domains.filter(|domain| domain.is_required && domain.result == Readiness::Fail) {
+        verdict.tone = Tone::Bad;
+        verdict.sentence.push_str(&format!(" The required domain {} fails.", domain.domain));
+    }
+    if !counts.is_empty() {
+        verdict.sentence.push_str(&format!(" The evidence has {}.", counts.join(", ")));
+    }
+    verdict
+        .because
+        .extend(scorecard.map(|scorecard| format!("The last scorecard: {}.", scorecard.summary())));
 }
 
 impl Summary<'_> {
@@ -109,7 +137,6 @@ impl Summary<'_> {
         because.extend(self.producers.map(|(side, at)| {
             format!("The last recorded move of the producers was to the {side}, at {at}.")
         }));
-        because.extend(self.accepted.iter().map(|risk| format!("An operator accepted: {risk}.")));
         if uncompared > 0 || self.alarms.open > 0 {
             tone = tone.max(Tone::Caution);
         }

@@ -52,6 +52,9 @@ pub struct NextStep {
     pub operation: Option<String>,
     /// The command to run now.
     pub command: String,
+    /// What to do meanwhile, although the step does not wait for it; absent if there is nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 /// One thing that a step waits for.

@@ -22,6 +22,7 @@ impl Running {
         raised.extend(self.own_address_alarms());
         raised.extend(self.unplanned_alarm());
         raised.extend(self.migration_alarm());
+        raised.extend(self.scorecard_alarms());
         raised.extend(link.alarms());
         raised.extend(self.diff.alarm());
         raised.extend(self.rights.alarms());

@@ -43,13 +43,25 @@ impl Running {
         if is_early {
             action = format!("cut over the producers early, and {action}");
         }
+        let readiness = self.readiness_steps(&status.alarm_details);
+        let mut advice = readiness.advice(&family);
         if let Some(wait) = self.comparison_wait(status).filter(|_| stage.is_some()) {
             action = format!("mirror and compare the records, then {action}");
             waiting_for.push(wait);
+            // A drill would compete with the backlog, and would replay only a part of the records.
+            if readiness.alarm.is_none() {
+                advice = None;
+            }
         }
         match &stage {
             Some(stage) => {
-                if armed.is_none() && unblock.is_none() {
+                // An armed move reports its own gates, and may have accepted this one.
+                let is_gated = armed.is_none() && matches!(stage, Stage::Producers(_));
+                if is_gated && let Some(gate) = &readiness.gate {
+                    command = readiness.command(&family);
+                    advice = None;
+                    waiting_for.push(gate.clone());
+                } else if armed.is_none() && unblock.is_none() {
                     command = format!("towpath migrate {family}");
                     waiting_for.push(Wait::new(
                         OPERATOR,
@@ -70,12 +82,20 @@ impl Running {
                 waiting_for.extend(self.completion_waits(status));
             }
             None => {
-                command = format!("towpath complete {family} --dry-run");
                 waiting_for.extend(self.completion_waits(status));
-                waiting_for.push(Wait::new("an approver", "`complete` ends the rollback window", &command));
+                if let Some(wait) = readiness.before_completion() {
+                    action = format!("pass the scorecard, then {action}");
+                    command = readiness.command(&family);
+                    advice = None;
+                    waiting_for.push(wait.clone());
+                } else {
+                    command = format!("towpath complete {family} --dry-run");
+                    let reason = "`complete` ends the rollback window";
+                    waiting_for.push(Wait::new("an approver", reason, &command));
+                }
             }
         }
-        NextStep { action, waiting_for, operation: armed, command: unblock.unwrap_or(command) }
+        NextStep { action, waiting_for, operation: armed, command: unblock.unwrap_or(command), advice }
     }
 
     /// The first stage that has not moved yet.

@@ -55,6 +55,11 @@ pub(crate) fn diff(running: &Running) -> Measurement {
 
 pub(crate) async fn unplanned(running: &Running) -> Measurement {
     running.survey.refresh(&running.link.source, Denied::Skip).await;
+    unplanned_as_surveyed(running)
+}
+
+/// As [`unplanned`], from the latest survey and without a request.
+pub(crate) fn unplanned_as_surveyed(running: &Running) -> Measurement {
     let mut found = running.unplanned_groups();
     found.groups.retain(|group| group.activity != Activity::Idle);
     let fix = "add the group to the plan and link it again, or stop its consumers";

@@ -11,6 +11,7 @@ pub(crate) mod outages;
 mod overload;
 pub(crate) mod pins;
 mod sheets;
+mod short_outages;
 mod start;
 mod topics;
 pub(crate) mod watch;

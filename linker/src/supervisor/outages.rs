@@ -13,8 +13,10 @@ use towpath_linker_base::cluster::rejected_logins::RejectedLogins;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::outage::{self, OutageGauges};
 use towpath_linker_base::state::journal::Journal;
+use towpath_plans::evidence::Body;
 use towpath_plans::model::format_rounded;
 
+use super::short_outages::{self, ShortOutages};
 use crate::family::Families;
 use crate::handles::Handles;
 use crate::tasks::Tasks;
@@ -92,6 +94,7 @@ impl ClusterWatch {
     }
 
     async fn watch_cluster(&self, cluster: &str) {
+        let mut short = ShortOutages::default();
         loop {
             super::pins::pin_cluster(&self.config, &self.journal, cluster);
             let change = match self.used_clusters().contains(cluster) {
@@ -117,12 +120,31 @@ impl ClusterWatch {
                         format_rounded(after_ms)
                     );
                 }
+                Some(Change::Interrupted { since_ms, until_ms }) => short.add(since_ms, until_ms),
                 None => {}
+            }
+            if let Some(entry) = short.take_entry(cluster, self.env.elapsed()) {
+                self.record_for_families(cluster, entry);
             }
             self.outage_gauges.observe(self.used_clusters(), &outages);
             self.rejected_logins.publish(&outages, self.env.now_ms());
             tokio::join!(self.env.sleep(ASK_EVERY), self.reachability.describe_brokers(cluster));
         }
+    }
+
+    /// Writes in a task of its own, so that a slow store delays no probe.
+    fn record_for_families(&self, cluster: &str, entry: Body) {
+        let names: Vec<String> = self.journal.with(|recorded| {
+            let linked = recorded.families.values().filter(|family| !family.is_over());
+            let plans = linked.map(|family| &family.linked.plan);
+            let affected = plans.filter(|plan| plan.source == cluster || plan.target == cluster);
+            affected.map(|plan| plan.family.clone()).collect()
+        });
+        let writes = short_outages::record(self.families.clone(), self.env.clone(), names, entry);
+        let stop = self.tasks.stop().clone();
+        self.tasks.spawn(async move {
+            stop.run_until_cancelled(writes).await;
+        });
     }
 
     /// Clusters that a family is mirrored from or to.

@@ -190,6 +190,10 @@ alarm_kinds! {
     "A linked family has not been able to start for five minutes, so nothing mirrors or watches it."
     MigrationPaused "migration_paused" Warning, Migration, Resolved;
     "A migration has paused itself after a failed move."
+    FreshnessExceeded "freshness_exceeded" Warning, Nothing, Resolved;
+    "A group exceeds its `freshness_budget` on the cluster where it consumes."
+    ReadinessFailed "readiness_failed" Warning, Nothing, Resolved;
+    "A required domain of the scorecard fails, so its gate blocks the producer cutover and `complete`."
     GroupWithoutMembers "group_without_members" Warning, Migration, Resolved;
     "Consumers have not arrived after a move or a redeploy."
     ForeignMember "foreign_member" Warning, Migration, Resolved;

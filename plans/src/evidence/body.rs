@@ -344,6 +344,14 @@ pub enum Body {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         accepted: Vec<String>,
     },
+    /// A gate or a check blocked a requested command. The entry omits the error's text, which may contain the
+    /// hosts of clients.
+    Blocked {
+        verb: String,
+        group: Option<String>,
+        /// The failed checks that a person could override, by their names in `--accept`.
+        checks: Vec<String>,
+    },
     /// A group changed its state.
     GroupChanged {
         /// The group.

@@ -10,6 +10,7 @@ mod error;
 mod estimate;
 mod hash;
 mod index;
+mod loosening;
 mod plan;
 mod quantity;
 mod read;

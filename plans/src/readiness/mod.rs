@@ -4,12 +4,14 @@
 //! latest of each, and [`Measurements::scorecard`] compares them with the plan's budgets. The scorecard
 //! therefore follows from the evidence alone, and an auditor's report shows the same result as the service.
 
+mod alarms;
 mod freshness;
 mod measurement;
 mod measurements;
 mod regions;
 mod scorecard;
 
+pub use alarms::FailedChecks;
 pub use freshness::{
     FreshnessStage, GroupFreshness, Milestone, Percentiles, SAMPLES_MIN, StageFreshness, StageTime, Trace,
 };

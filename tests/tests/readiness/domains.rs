@@ -7,6 +7,7 @@ use serde_json::json;
 use towpath_api::{CostBody, Request, exit};
 use towpath_env::Env;
 use towpath_linker::producers::Direct;
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::readiness::{Domain, FreshnessStage, Readiness};
 use towpath_plans::transition::MoveKind;
@@ -24,6 +25,12 @@ async fn assert_fails(world: &World, domain: Domain, reason: &str) {
     );
 }
 
+fn scorecard_alarms(world: &World) -> Vec<AlarmKind> {
+    let alarms = world.service.family(FAMILY).unwrap().alarms();
+    let kinds = alarms.iter().map(|alarm| alarm.kind);
+    kinds.filter(|kind| matches!(kind, AlarmKind::FreshnessExceeded | AlarmKind::ReadinessFailed)).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn freshness_replay_governance_cost_and_migration_fail_for_real_causes() {
     let world = World::linked(json!({ "replay_max": "1m", "monthly_cost_max": 10 })).await;
@@ -32,6 +39,7 @@ async fn freshness_replay_governance_cost_and_migration_fail_for_real_causes() {
     *world.controls.delay.lock() = Some((FreshnessStage::FeatureStore, Duration::from_millis(2_500)));
     world.next_window().await;
     assert_fails(&world, Domain::Freshness, "exceeds groups[features].freshness_budget").await;
+    assert_eq!(scorecard_alarms(&world), [AlarmKind::FreshnessExceeded]);
 
     let wrong = CostBody { prices: Some("broker_per_hour: cheap".into()), ..CostBody::default() };
     let error = world.service.cost(FAMILY, wrong, request()).await.err().unwrap().to_string();
@@ -92,6 +100,14 @@ async fn a_required_domain_blocks_until_it_is_attested_and_a_failure_cannot_be_a
     );
     assert_eq!(obstacles(&dry_run).await, [true; 2]);
     assert_eq!(obstacles(&dry_run.clone().allowing(Risk::Readiness)).await, [false; 2]);
+
+    assert!(scorecard_alarms(&world).contains(&AlarmKind::ReadinessFailed));
+    let running = world.service.family(FAMILY).unwrap();
+    let status = towpath_linker::status::family(&running);
+    assert!(!running.is_ready_to_complete(&status.alarm_details));
+    assert!(status.next.unwrap().advice.unwrap().contains("`towpath scorecard views`"));
+    world.service.complete_family(FAMILY, &request()).await.unwrap().ended().await;
+    assert!(world.evidence().await.contains(r#""blocked":{"verb":"complete""#));
     world.stop().await;
 }
 

@@ -117,6 +117,8 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         FillingFailed | OffsetsDiffer | RetentionChanged | ShortDeleteRetention | EarlyNameSwitch
         | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
         ChangeNotFollowed => None,
+        // The plan has no budgets, and requires no domain.
+        FreshnessExceeded | ReadinessFailed => None,
         // The plan has no connectors, schemas or tables.
         ConnectorFailed | ConnectorOnBothSides | ConnectorMove | ConnectUnreachable | SchemasUnresolved
         | SchemaCopy | SchemaLate | TableDiffers | TableErasureOverdue | TableJobFailed | TableMask

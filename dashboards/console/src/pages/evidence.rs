@@ -313,7 +313,7 @@ fn record(entry: Entry) -> Record {
         Body::DiffVerdict { verdict: Verdict::Fail, .. }
         | Body::GatesEvaluated { verdict: Verdict::Fail, .. } => Tone::Bad,
         Body::Alarm { alarm: Some(alarm), until_ms: None, .. } => Tone::from(alarm.severity),
-        Body::Alarm { .. } | Body::KeyReplaced { .. } => Tone::Caution,
+        Body::Alarm { .. } | Body::KeyReplaced { .. } | Body::Blocked { .. } => Tone::Caution,
         _ if !accepted.is_empty() => Tone::Caution,
         _ if is_request => Tone::Active,
         _ => Tone::Plain,

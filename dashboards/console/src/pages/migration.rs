@@ -20,6 +20,7 @@ pub fn next_in_brief(family: &Family) -> Cell {
         Some(Stage::Connectors(names)) => format!("Move {}", counted(names.len(), "connector")),
         Some(Stage::Producers(_)) => "Move the producers".to_owned(),
         None if family.status.source_writes.is_some() => "Redeploy the producers".to_owned(),
+        None if !family.is_ready_to_complete => "Pass the scorecard".to_owned(),
         None => "Complete".to_owned(),
     };
     let note =
@@ -73,6 +74,8 @@ pub fn waits(family: &Family) -> Vec<Notice> {
         notices
             .push(Notice::new(Tone::Plain, format!("`towpath status {}` lists {more} more.", family.name())));
     }
+    notices
+        .extend(next.advice.iter().map(|advice| Notice::new(Tone::Plain, format!("Meanwhile, {advice}."))));
     notices
 }
 

@@ -68,6 +68,9 @@ pub enum Change {
     Lost,
     /// The cluster responds again, after an outage of this many milliseconds.
     Back(u64),
+    /// The cluster responds again before its silence has counted as an outage. The times are those of the
+    /// responses before and after it, in ms since the epoch.
+    Interrupted { since_ms: i64, until_ms: i64 },
 }
 
 /// What a bundled broker has reported about the brokers of its store.
@@ -122,7 +125,13 @@ impl Reachability {
         let answer = asked.answer(&self.env, self.login_interval).await;
         let mut history = asked.history.lock();
         match answer {
-            Ok(()) => history.answer(self.env.elapsed(), self.env.now_ms()),
+            Ok(()) => {
+                // A frozen broker fails no probe if it resumes while the probe connects again.
+                if self.env.elapsed() >= at + PROBE_TIMEOUT {
+                    history.unanswered.get_or_insert(at);
+                }
+                history.answer(self.env.elapsed(), self.env.now_ms())
+            }
             Err(error) => {
                 let failure = ProbeFailure::of(&error, &asked.config);
                 history.record_failure((at, at_ms), self.env.elapsed(), failure)
@@ -294,9 +303,13 @@ impl Probed {
 
 impl ProbeHistory {
     fn answer(&mut self, now: Duration, now_ms: i64) -> Option<Change> {
-        self.answered_ms = Some(now_ms);
-        self.unanswered = None;
-        let unreachable = self.unreachable.take()?;
+        let answered_ms = self.answered_ms.replace(now_ms);
+        let unanswered = self.unanswered.take();
+        let Some(unreachable) = self.unreachable.take() else {
+            return unanswered
+                .and(answered_ms)
+                .map(|since_ms| Change::Interrupted { since_ms, until_ms: now_ms });
+        };
         self.back_at = Some(now);
         Some(Change::Back(u64::try_from(now_ms - unreachable.since_ms).unwrap_or(0)))
     }
@@ -365,7 +378,8 @@ mod tests {
         let mut history = ProbeHistory::default();
         answered(&mut history, 10);
         assert_eq!([12, 14, 16].map(|at_s| refused(&mut history, at_s)), [None, None, None]);
-        assert_eq!(answered(&mut history, 17), None);
+        let interrupted = Change::Interrupted { since_ms: 10_000, until_ms: 17_000 };
+        assert_eq!((answered(&mut history, 17), answered(&mut history, 19)), (Some(interrupted), None));
         // After an hour without probes, a single failed probe is not an outage.
         assert_eq!(refused(&mut history, 3_600), None);
     }

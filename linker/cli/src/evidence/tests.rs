@@ -1,8 +1,6 @@
 //! What verification reports about a bundle, and what the report shows of its entries.
 
 use towpath_dashboards::report::{ReportModel, Tone};
-use towpath_plans::PlanHash;
-use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Severity, Starvation};
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{
@@ -11,7 +9,10 @@ use towpath_plans::evidence::{
 };
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::{GroupState, LinkState, MoveKind, Origin};
+use towpath_plans::{PlanHash, Side};
 use towpath_wording::report::report;
+
+mod findings;
 
 const BEGAN_MS: i64 = 1_795_438_897_123;
 
@@ -39,7 +40,7 @@ impl Pen {
 
     fn after(&mut self, ms: i64, body: Body) -> &mut Pen {
         self.at_ms += ms;
-        let actor = matches!(body, Body::Requested { .. }).then(|| Actor {
+        let actor = matches!(body, Body::Requested { .. } | Body::Blocked { .. }).then(|| Actor {
             name: "mara".into(),
             authenticated: true,
             role: "operator".into(),

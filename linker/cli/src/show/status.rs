@@ -98,7 +98,8 @@ fn next_step(next: &NextStep) -> String {
             text.push_str(&format!("\n    fix: {}", wait.fix));
         }
     }
-    sanitized(&text) + &more(next.waiting_for.len(), "waits")
+    let advice = next.advice.as_ref().map(|advice| format!("\nmeanwhile: {advice}")).unwrap_or_default();
+    sanitized(&text) + &more(next.waiting_for.len(), "waits") + &sanitized(&advice)
 }
 
 /// The next step of each family, with its most important waits.
@@ -111,6 +112,9 @@ fn next_steps(families: &[FamilyStatus]) -> String {
         next.waiting_for.iter().take(WAITS_MAX).for_each(|wait| text.push_str(&format!("  {wait}\n")));
         if next.waiting_for.len() > WAITS_MAX {
             text.push_str(&format!("  and for {} more\n", next.waiting_for.len() - WAITS_MAX));
+        }
+        if let Some(advice) = &next.advice {
+            text.push_str(&format!("  meanwhile: {advice}\n"));
         }
     }
     if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }

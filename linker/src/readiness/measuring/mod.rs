@@ -1,5 +1,6 @@
 //! The scorecard of each running or completed family, and the commands that measure for it.
 
+mod required;
 mod sampling;
 
 use std::collections::{BTreeMap, BTreeSet};

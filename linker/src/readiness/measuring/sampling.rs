@@ -40,6 +40,10 @@ impl Measuring {
                 })
                 .await;
         });
+        let measuring = self.clone();
+        self.tasks.spawn(async move {
+            measuring.tasks.stop().run_until_cancelled(measuring.keep_checking_required()).await;
+        });
     }
 
     /// Drops the samplers, which retires their metrics.

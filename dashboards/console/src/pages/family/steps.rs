@@ -74,6 +74,14 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
         );
         return card.with(Lead(advice)).maybe(migrate);
     }
+    if verb == Verb::Complete && !family.is_ready_to_complete {
+        let measure = visit.button("Check the scorecard", &Command::new(Verb::Scorecard, family.name()));
+        return card
+            .with(Lead("Next: the scorecard must pass before the rollback window ends.".into()))
+            .with(measure.style(Style::Primary))
+            .with(button(visit, family, verb, "Review the completion"))
+            .maybe(migrate);
+    }
     let next = match family.status.groups.iter().find(|group| moves_alone(family, group) && !has_moved(group))
     {
         // The dry run of all groups cannot pass while one of them must wait for the producers.

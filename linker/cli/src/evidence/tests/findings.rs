@@ -1,0 +1,125 @@
+//! The first page hides no failure and no decision, and the report accounts for every entry.
+
+use towpath_dashboards::report::{FindingKind, ReportModel, Tone};
+use towpath_plans::alarms::AlarmKind;
+use towpath_plans::evidence::{Body, Line, verify};
+use towpath_plans::readiness::{Check, Measurement};
+use towpath_plans::transition::LinkState;
+use towpath_plans::{Plan, Side};
+use towpath_wording::report::report_model;
+
+use super::{BEGAN_MS, Pen, bad, between, good, page, raised, rows};
+
+fn adopted(budget: &str) -> Body {
+    let yaml = format!(
+        "family: product-views\nsource: a\ntarget: b\ntopics: [product-views]\n\
+         groups: [{{ name: ranker, freshness_budget: {budget} }}]\nreadiness: {{ require: [freshness] }}"
+    );
+    let plan = Plan::from_yaml("plan", &yaml).unwrap();
+    Body::PlanAdopted { plan_hash: plan.hash(), plan: plan.canonical() }
+}
+
+fn freshness(p99_ms: u64) -> Body {
+    let measurement = Measurement::new(Check::Freshness, Some(Side::Target), format!("p99 {p99_ms} ms"));
+    Body::Measured(Box::new(measurement.about("ranker").with_value(p99_ms)))
+}
+
+fn complete(reason: &str, accepted: &[&str]) -> Body {
+    Body::Requested {
+        verb: "complete".into(),
+        group: None,
+        dry_run: false,
+        reason: reason.into(),
+        plan_hash: None,
+        accepted: accepted.iter().map(|risk| (*risk).to_owned()).collect(),
+    }
+}
+
+fn model(bundle: &str) -> ReportModel {
+    report_model(bundle, &verify(bundle, None).unwrap())
+}
+
+#[test]
+fn the_first_page_has_failures_that_a_raised_budget_made_pass_and_who_completed() {
+    let mut pen = Pen::new();
+    pen.after(1, adopted("2s"));
+    for p99_ms in [300, 7_100, 5_870] {
+        pen.after(1_000, freshness(p99_ms));
+    }
+    let failing = pen.report_after(9).verdict;
+    assert!(failing.tone == Tone::Bad && failing.sentence.contains("domain freshness fails"), "{failing:?}");
+
+    // Earlier versions recorded only the request of a blocked command.
+    pen.after(1, complete("", &[])).after(1, complete("", &[]));
+    pen.after(1, Body::Blocked { verb: "complete".into(), group: None, checks: vec!["readiness".into()] });
+    pen.after(1, adopted("20s")).after(1, freshness(5_870));
+    let attested = Measurement::new(Check::Attestation, None, "report 1042").about("recovery");
+    pen.after(1, Body::Measured(Box::new(attested)));
+    pen.after(1, complete("ticket 7", &["no deny ACL (--accept no-stop)"]));
+    let (from, to) = (LinkState::Mirroring, LinkState::Completed);
+    let report = pen.after(1, Body::LinkChanged { from, to, reason: String::new() }).report_after(9);
+    assert_eq!(report.verdict.tone, Tone::Caution);
+    let counts = "1 failed check, 1 loosened limit, 1 override, 1 attestation, 2 blocked commands.";
+    assert!(report.verdict.sentence.ends_with(counts), "{:?}", report.verdict);
+
+    let page = page(&pen.bundle(), None);
+    let first_page = between(&page, "<main>", "<div class=\"appendix\">");
+    for text in [
+        "freshness of ranker on the target: p99 7100 ms exceeds groups[ranker].freshness_budget (2.0 s); 2 failures",
+        "; passed at ",
+        "groups[ranker].freshness_budget changed from 2s to 20s",
+        "mara (operator) accepted for complete: no deny ACL (--accept no-stop); reason: ticket 7",
+        "attested recovery without a measurement: report 1042",
+        "complete did not lead to a completion",
+        "complete was blocked by readiness; requested by mara (operator)",
+        "mara (operator) approved the completion of the family",
+    ] {
+        assert!(first_page.contains(text), "{text}: {first_page}");
+    }
+}
+
+#[test]
+fn a_measurement_that_fails_only_under_a_later_plan_is_listed() {
+    let report = Pen::new()
+        .after(1, adopted("20s"))
+        .after(1, freshness(5_870))
+        .after(1, adopted("2s"))
+        .report_after(9);
+    assert_eq!(Vec::from_iter(report.findings.iter().map(|it| it.kind)), [FindingKind::FailedCheck]);
+}
+
+#[test]
+fn a_failed_diff_and_a_gate_that_blocked_a_move_are_failed_checks() {
+    assert!(model(&good()).findings.is_empty());
+    let findings = model(&bad()).findings;
+    assert_eq!(findings.len(), 2, "{findings:#?}");
+    assert!(findings[0].sentence.starts_with("comparison of product-views: 2 differences"));
+    assert!(findings[1].sentence.starts_with("gate mirror-lag in the rollback of session-ranker"));
+}
+
+#[test]
+fn the_counts_of_the_kinds_are_those_of_the_bundle() {
+    let bundle = bad();
+    let report = model(&bundle);
+    assert_eq!(report.entry_kinds.iter().map(|kind| kind.count.0).sum::<i64>(), report.chain.entries.0);
+    for kind in &report.entry_kinds {
+        let bodies = bundle.lines().skip(1).map(|line| Line::parse(line).unwrap().entry().unwrap().body);
+        let named = bodies.filter(|body| serde_json::to_value(body).unwrap().get(&kind.name).is_some());
+        assert_eq!(named.count() as i64, kind.count.0, "{kind:?}");
+    }
+    assert!(report.entry_kinds.iter().any(|kind| kind.name == "checkpoint" && kind.is_omitted));
+}
+
+#[test]
+fn an_auditor_gets_no_instructions_for_operators() {
+    let mut pen = Pen::new();
+    pen.linked().alarm(&raised(AlarmKind::ConnectorFailed, "to-s3 has failed"), None);
+    let (topic, reason) = ("product-views".into(), "re-created".into());
+    pen.after(1, Body::PartitionHalted { topic, partition: 0, reason, fix: "act".into() });
+    let sentence = "legacy is unreachable; fix: start it".to_owned();
+    let report = pen
+        .after(1, Body::Alarm { sentence, since_ms: BEGAN_MS, until_ms: None, alarm: None })
+        .report_after(9);
+    assert_eq!(report.alarms.len(), 3);
+    assert!(rows(&report).iter().all(|row| !row.contains("fix:")), "{:?}", report.alarms);
+}
