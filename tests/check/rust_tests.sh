@@ -20,7 +20,11 @@ part_of() {
 run_links() { run_test_binaries links; }
 run_kafka() { RUST_TEST_THREADS=${TOWPATH_TEST_JVM_JOBS:-$RUST_TEST_THREADS} run_test_binaries kafka; }
 run_stores() { run_test_binaries stores; }
-run_readiness() { run_test_binaries readiness; }
+run_readiness() {
+    run_test_binaries readiness
+    [ ${#filters[@]} -eq 0 ] || grep -qF "${filters[@]/#/-e}" <<<example || return 0
+    step_needing python3-venv redis-server -- "the example pipeline" timed "the example pipeline" tests/example/run
+}
 run_simulation() { artifacts=$simulation_artifacts run_one_test_per_core simulation; }
 run_unit() { run_one_test_per_core unit; }
 

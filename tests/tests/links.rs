@@ -40,6 +40,8 @@ mod permissions;
 mod purges;
 #[path = "links/quotas.rs"]
 mod quotas;
+#[path = "links/record_fields.rs"]
+mod record_fields;
 #[path = "links/recreated_topics.rs"]
 mod recreated_topics;
 #[path = "links/replicators.rs"]

@@ -1,12 +1,13 @@
 //! The checks of `towpath doctor`: a service's configuration against this machine, its clusters and its
 //! store.
 //!
-//! They need no running service and do not disturb one. They only read the clusters, and write only under
-//! `probe/` in the store and the warehouses, and to a scratch table in a REST catalog.
+//! They need no running service and do not disturb one. They only read the clusters and the probes, and write
+//! only under `probe/` in the store and the warehouses, and to a scratch table in a REST catalog.
 
 mod access;
 mod clock;
 mod cluster;
+mod freshness;
 mod lifecycle;
 mod link;
 mod machine;
@@ -31,7 +32,8 @@ pub use self::tables::{examine_for_tables, examine_tables};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 
-/// Runs every check for the configuration file `path`, and checks the permissions that `plans` need.
+/// Runs every check for the configuration file `path`, and checks the permissions, fields and probes that
+/// `plans` need.
 pub async fn examine(path: &Path, plans: &[Plan], env: &Env) -> Vec<Check> {
     examine_config(path, ServiceConfig::read(path), plans, env).await
 }
@@ -101,6 +103,7 @@ pub async fn examine_config(
     }
     for plan in plans {
         checks.extend(permissions::check(plan, &config, &connected).await);
+        checks.extend(Box::pin(freshness::check(plan, &config, connected.get(&plan.source), env)).await);
     }
     checks
 }

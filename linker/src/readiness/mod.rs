@@ -12,8 +12,8 @@ pub(crate) mod freshness;
 pub(crate) mod governance;
 pub(crate) mod measuring;
 pub(crate) mod migration;
-mod probes;
-mod reading;
+pub(crate) mod probes;
+pub(crate) mod reading;
 mod store;
 pub(crate) mod tables;
 

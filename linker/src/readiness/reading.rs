@@ -100,6 +100,27 @@ pub(super) async fn stored(
     Ok(starts.into_iter().zip(ends.into_values()).map(|((id, start), end)| (id, start..end)).collect())
 }
 
+/// Up to `count` of the latest committed records of the topic's largest partition, oldest first, without
+/// tombstones.
+pub(crate) async fn recent_records(
+    client: &Client,
+    side: Side,
+    partitions: &[TopicPartition],
+    count: usize,
+) -> Result<Vec<RecordView>, LinkerError> {
+    let starts = offsets(client, side, partitions, OffsetSpec::Earliest).await?;
+    let ends = offsets(client, side, partitions, OffsetSpec::ReadCommittedLatest).await?;
+    let ranges = starts.into_iter().zip(ends.into_values()).map(|((id, start), end)| (id, start..end));
+    let Some((id, range)) = ranges.max_by_key(|(_, range)| length(range)) else { return Ok(Vec::new()) };
+    let from = range.start.max(range.end - count as i64);
+    let read = read_batches(client, &id, from..range.end, true).await;
+    let Some(read) = read.map_err(LinkerError::cluster(side, format!("read {id}")))? else {
+        return Ok(Vec::new());
+    };
+    let records = committed(read.records, read.aborted).flat_map(|batch| records_of(&batch));
+    Ok(records.filter(|record| record.offset >= from && record.value.is_some()).take(count).collect())
+}
+
 pub(super) fn length(range: &Range<i64>) -> u64 {
     u64::try_from(range.end - range.start).unwrap_or(0)
 }

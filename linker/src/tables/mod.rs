@@ -38,6 +38,7 @@ use towpath_tables::{Error, Finding};
 pub use self::commands::TableCommand;
 pub(crate) use self::connections::Connections;
 pub(crate) use self::metrics::TableMetrics;
+pub(crate) use self::registry::TopicSchemas;
 pub(crate) use self::table::ManagedTable;
 pub use self::topic::grant;
 use towpath_linker_base::error::LinkerError;

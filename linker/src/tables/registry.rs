@@ -17,7 +17,7 @@ const CACHED_MAX: usize = 64;
 /// The schemas that one table has found on its current cluster.
 pub(super) type SchemaCache = Arc<Mutex<BTreeMap<SchemaRef, SchemaText>>>;
 
-pub(super) struct TopicSchemas {
+pub(crate) struct TopicSchemas {
     /// Searched in order.
     pub registries: Vec<Arc<Registry>>,
     subject: String,

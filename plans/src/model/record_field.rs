@@ -12,6 +12,8 @@ pub enum RecordField {
     Timestamp,
     /// `key`.
     Key,
+    /// `key:POINTER`: a JSON pointer into the key.
+    KeyPointer(String),
     /// `header:NAME`: the last header of that name.
     Header(String),
     /// A JSON pointer (RFC 6901) into the value.
@@ -26,9 +28,10 @@ impl FromStr for RecordField {
             ("timestamp", _) => Ok(RecordField::Timestamp),
             ("key", _) => Ok(RecordField::Key),
             (_, Some(name)) if !name.is_empty() => Ok(RecordField::Header(name.to_owned())),
+            _ if text.starts_with("key:/") => Ok(RecordField::KeyPointer(text["key:".len()..].to_owned())),
             _ if text.starts_with('/') => Ok(RecordField::Pointer(text.to_owned())),
             _ => Err(format!(
-                "{text:?} is not timestamp, key, header:NAME, or a JSON pointer such as /user_id"
+                "{text:?} is not timestamp, key, key:/FIELD, header:NAME, or a JSON pointer such as /user_id"
             )),
         }
     }
@@ -39,6 +42,7 @@ impl std::fmt::Display for RecordField {
         match self {
             RecordField::Timestamp => f.write_str("timestamp"),
             RecordField::Key => f.write_str("key"),
+            RecordField::KeyPointer(pointer) => write!(f, "key:{pointer}"),
             RecordField::Header(name) => write!(f, "header:{name}"),
             RecordField::Pointer(pointer) => f.write_str(pointer),
         }

@@ -15,7 +15,8 @@ async fn the_probe_tells_fresh_from_stale_features_of_feast() {
     let (world, mut plan) = (World::start().await, World::plan(json!({})));
     plan["groups"] = json!([{ "name": "features", "freshness_budget": "2s", "feature_store": "feast" }]);
     world.service.link("plan.yaml", &plan.to_string(), &request()).await.unwrap().ended().await;
-    for (seconds_from_now, is_stale) in [("-3600", true), ("3600", false)] {
+    // A probe rejects a time that is more than a minute ahead.
+    for (seconds_from_now, is_stale) in [("-3600", true), ("55", false)] {
         let mut write = Command::new(&python);
         write.current_dir(world.folder.path()).args([
             "-c",

@@ -23,8 +23,8 @@ pub const ENTITY_AS_NUMBER: &str = "{entity:number}";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProbeConfig {
-    /// Where a record has its entity: `key`, `header:NAME`, or a JSON pointer into the value. If unset, this
-    /// is the key.
+    /// Where a record has its entity: `key`, `header:NAME`, a JSON pointer into the value, or `key:` and a
+    /// pointer into the key. If unset, this is the key.
     pub entity: Option<RecordField>,
     /// The topics whose records update the features. If the list is empty, all of the group's topics do.
     #[serde(default)]

@@ -19,7 +19,7 @@ use towpath_plans::{Plan, Side};
 
 pub(crate) use self::metrics::FreshnessMetrics;
 use super::MeasuredFamily;
-use super::probes::Probe;
+use super::probes::{Fields, Probe};
 
 /// The traces that are kept per group, whatever the window is.
 const TRACES_MAX: usize = 10_000;
@@ -31,6 +31,7 @@ const PUBLISH_EVERY_MS: u64 = 1_000;
 /// The freshness of one family under one plan.
 pub(crate) struct Freshness {
     family: MeasuredFamily,
+    fields: Arc<Fields>,
     /// By name.
     probes: BTreeMap<String, Arc<Probe>>,
     metrics: FreshnessMetrics,
@@ -88,13 +89,14 @@ fn why_without_samples(group: &GroupPlan, followed: usize) -> FreshnessProblem {
 
 impl Freshness {
     pub fn new(family: MeasuredFamily, metrics: FreshnessMetrics) -> Arc<Freshness> {
+        let fields = Fields::new(family.config.clone(), &family.plan, family.env());
         let names =
             family.plan.groups.iter().flat_map(|group| group.feature_store.iter().chain(&group.ranker));
         let probe = |name: &String| {
-            Some((name.clone(), Arc::new(Probe::new(name, family.config.probes.get(name)?)?)))
+            Some((name.clone(), Arc::new(Probe::new(name, family.config.probes.get(name)?, fields.clone())?)))
         };
         let probes = names.filter_map(probe).collect();
-        Arc::new(Freshness { family, probes, metrics, state: Mutex::default() })
+        Arc::new(Freshness { family, fields, probes, metrics, state: Mutex::default() })
     }
 
     /// Runs until it is dropped.

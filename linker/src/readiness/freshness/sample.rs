@@ -15,7 +15,7 @@ use towpath_env::Problem;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
-use towpath_plans::model::{GroupPlan, RecordField};
+use towpath_plans::model::GroupPlan;
 use towpath_plans::readiness::FreshnessStage;
 use towpath_wire::batch::{Batch, RecordView};
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, offset_fetch_all};
@@ -23,7 +23,6 @@ use towpath_wire::client::{Client, TopicPartition};
 
 use super::follow::{Query, Sample};
 use super::{Freshness, measured_groups};
-use crate::readiness::probes::event_time_ms;
 use crate::readiness::reading::{Offsets, by_leader, poll, records_of};
 
 /// Leaders and the groups' topics are looked up again after this many sampling intervals, or at most after
@@ -283,20 +282,20 @@ impl Sampler<'_> {
                 batch = polled.into_iter().next();
             }
             if let Some((id, batch)) = batch {
-                self.take(*origin, &id, &batch);
+                self.take(*origin, &id, &batch).await;
             }
         }
         Ok(())
     }
 
     /// Follows one record of the batch for each group whose turn it is.
-    fn take(&self, origin: Side, id: &TopicPartition, batch: &Batch) {
+    async fn take(&self, origin: Side, id: &TopicPartition, batch: &Batch) {
         let (freshness, env) = (self.freshness, self.freshness.family.env());
         let (plan, appended_ms) = (&freshness.family.plan, env.now_ms());
         freshness.state.lock().sampled_ms = Some(appended_ms);
         let first = env.random_u64() as usize % batch.record_count().max(1) as usize;
         let records: Vec<RecordView> = records_of(batch).skip(first).take(CANDIDATES_MAX).collect();
-        let field = plan.freshness.event_time.parse().unwrap_or(RecordField::Timestamp);
+        freshness.fields.learn(origin, &id.topic, &records).await;
         let mut groups: Vec<&GroupPlan> = measured_groups(plan).collect();
         let turn = self.turn.fetch_add(GROUPS_PER_SAMPLE, Ordering::Relaxed) % groups.len().max(1);
         groups.rotate_left(turn);
@@ -312,13 +311,7 @@ impl Sampler<'_> {
             chosen.take(GROUPS_PER_SAMPLE.min(FOLLOWED_MAX.saturating_sub(followed.len())))
         {
             let sample = || {
-                let event_ms = event_time_ms(record, &field).ok_or_else(|| {
-                    let message = format!("a record of {} has no event time in {field}", id.topic);
-                    Problem::new(
-                        message,
-                        "set freshness.event_time in the plan to a field that every record has",
-                    )
-                })?;
+                let event_ms = freshness.fields.event_time_ms(&id.topic, record)?;
                 let query = |name: &Option<String>| {
                     name.as_ref().map(|name| self.query(name, &id.topic, record)).transpose()
                 };

@@ -7,7 +7,8 @@ use towpath_linker_base::config::readiness::{ENTITY, ENTITY_AS_NUMBER, HttpProbe
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 
-use super::fields::{text_at, time_ms};
+use super::fields::text_at;
+use super::times::time_ms;
 use super::{TIMEOUT, not_a_time};
 use crate::rest::Rest;
 

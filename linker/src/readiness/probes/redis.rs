@@ -10,7 +10,8 @@ use redis::{
 use towpath_env::Problem;
 use towpath_linker_base::config::readiness::{ENTITY, FeastConfig, FeastValueType, RedisProbeConfig};
 
-use super::fields::{text_at, time_ms};
+use super::fields::text_at;
+use super::times::time_ms;
 use super::{TIMEOUT, not_a_time};
 
 /// A cluster's MOVED, and then the ASK of a slot that is being migrated.

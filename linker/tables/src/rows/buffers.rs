@@ -212,21 +212,28 @@ impl Buffers {
         buffer.valid.get(at)?.then(|| buffer.words[at])
     }
 
-    /// The value in a column's first slot.
-    pub fn first(&self, column: usize, leaf: Leaf) -> Option<Cell<'_>> {
+    /// The slots that the elements of a list or map have in its child columns.
+    pub fn elements(&self, column: usize, at: usize) -> Option<std::ops::Range<usize>> {
         let buffer = &self.buffers[column];
-        let word = *buffer.words.first().filter(|_| buffer.valid[0])?;
+        buffer.valid.get(at)?.then(|| buffer.range(at))
+    }
+
+    /// The value in a column of single values.
+    pub fn cell(&self, column: usize, leaf: Leaf, at: usize) -> Option<Cell<'_>> {
+        let buffer = &self.buffers[column];
+        let word = self.integer(column, at)?;
         Some(match leaf {
             Leaf::Boolean => Cell::Boolean(word != 0),
             Leaf::Int | Leaf::Long | Leaf::Date | Leaf::Timestamp { .. } | Leaf::Millis { .. } => {
                 Cell::Integer(word)
             }
             Leaf::Float | Leaf::Double => Cell::Float(f64::from_bits(word as u64)),
-            Leaf::Decimal { scale, .. } => {
-                Cell::Decimal { unscaled: i128::from_le_bytes(*buffer.data.first_chunk()?), scale }
-            }
+            Leaf::Decimal { scale, .. } => Cell::Decimal {
+                unscaled: i128::from_le_bytes(*buffer.data[buffer.range(at)].first_chunk()?),
+                scale,
+            },
             Leaf::String | Leaf::Binary | Leaf::Uuid | Leaf::Json | Leaf::Hash => {
-                Cell::Bytes(&buffer.data[buffer.range(0)])
+                Cell::Bytes(&buffer.data[buffer.range(at)])
             }
         })
     }

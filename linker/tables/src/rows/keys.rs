@@ -141,7 +141,7 @@ impl KeyFields {
         match &shape.form {
             Form::Leaf(Leaf::Json) | Form::List(_) | Form::Map(_) => return None,
             Form::Leaf(leaf) => {
-                let Some(text) = out.first(shape.column, *leaf).map(|cell| cell.text()) else {
+                let Some(text) = out.cell(shape.column, *leaf, 0).map(|cell| cell.text()) else {
                     return Some(());
                 };
                 let text =

@@ -1,0 +1,11 @@
+family: views
+source: legacy
+target: towpath
+topics: [views]
+freshness:
+  event_time: /occurred_at
+  # Shorter than the defaults, so that a change shows within seconds.
+  interval: 100ms
+  window: 20s
+groups:
+  - { name: feature-builder, freshness_budget: 2s, feature_store: online-store, ranker: ranker }
