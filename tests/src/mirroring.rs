@@ -23,7 +23,8 @@ use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::metrics::LinkMetrics;
 use towpath_linker_mirror::budget::Budgets;
-use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::idle::SharedCluster;
+use towpath_linker_mirror::maps::{Both, Maps};
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_wire::batch::{Batch, BatchBuilder, split};
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
@@ -81,6 +82,8 @@ pub struct LinkOptions {
     pub bandwidth_bytes_per_s: u64,
     /// Keeps its offset maps.
     pub store: Arc<dyn ObjectStore>,
+    /// What it shares with other links while it is idle.
+    pub shared: Both<SharedCluster>,
 }
 
 impl Default for LinkOptions {
@@ -92,6 +95,7 @@ impl Default for LinkOptions {
             limits,
             bandwidth_bytes_per_s: 0,
             store: Arc::new(InMemory::new()),
+            shared: Both::default(),
         }
     }
 }
@@ -124,6 +128,7 @@ impl Link {
             source: source.clone(),
             source_cluster_id: source.cluster_id(),
             target: target.clone(),
+            shared: options.shared,
             limits: options.limits,
             backoff_fetch_ms: 500,
             bandwidth_bytes_per_s: options.bandwidth_bytes_per_s,

@@ -12,6 +12,8 @@ mod discovery;
 mod distant_move;
 #[path = "links/doctor.rs"]
 mod doctor;
+#[path = "links/idle_families.rs"]
+mod idle_families;
 #[path = "links/invariants.rs"]
 mod invariants;
 #[path = "links/kafka_target/mod.rs"]

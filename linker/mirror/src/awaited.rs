@@ -1,5 +1,5 @@
-//! The offsets that moves are waiting for. The fetchers read up to them regardless of the budget, and from
-//! the leaders.
+//! The offsets that moves are waiting for. The fetchers read up to them regardless of the budget, from the
+//! leaders, and on their own connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,7 +4,8 @@
 //! Each broker has one session and one fetch in flight. The next fetch follows as soon as a response arrives,
 //! and overlaps the target's append of this one; the bytes in flight are limited. The backlog of a distant
 //! broker is read with larger fetches, each of which is spread over several connections, outside the session.
-//! A fetch that the leader may redirect to [`crate::followers`] has no session either.
+//! A fetch that the leader may redirect to [`crate::followers`] has no session either. A fetcher without news
+//! gives up its session and its connection: see [`crate::idle`].
 //!
 //! A topic may be deleted and re-created at any time. Fetches name topics by ID where the source supports it;
 //! elsewhere the ID is looked up before a topic is first read by name, and again after an error.
@@ -32,6 +33,8 @@ use crate::batches::CompleteBatches;
 use crate::chunk::Chunk;
 use crate::follower_turns::{FollowerTurns, POLL_INTERVAL};
 use crate::followers::{Followers, Spliced};
+use crate::idle::parking::{Parked, Parking, QuietPartition};
+use crate::idle::shared_session::{SessionKey, Wake};
 use crate::pace::{Pace, rest};
 use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition, FetchedRange, Replicator};
 use crate::session::{Session, Terms, Wanted};
@@ -39,7 +42,7 @@ use crate::{Mirror, Placed, truncation};
 
 /// From this Fetch version on partitions are named by topic ID, so that a re-created topic cannot be
 /// mistaken.
-const FETCH_BY_TOPIC_ID: i16 = 13;
+pub(crate) const FETCH_BY_TOPIC_ID: i16 = 13;
 /// Highest Fetch version whose partitions carry everything read here and nothing more.
 const FETCH_VERSION_MAX: i16 = 16;
 /// The size of a fetch from a near broker. A larger one would only need more memory.
@@ -137,6 +140,8 @@ struct Fetch {
     /// Otherwise the fetch may be a long poll, whose duration says nothing about the broker's load.
     has_backlog: bool,
     was_redirected: bool,
+    /// Every requested partition if none has news, and otherwise empty.
+    quiet: Vec<QuietPartition>,
 }
 
 /// The common fetches that must precede the next fetch of a single partition. See [`COMMON_FETCHES`].
@@ -163,16 +168,45 @@ impl Fetcher<'_> {
     /// Returns `Ok` when the broker leads no mirrored partition any more.
     async fn read_until_error(&mut self, delays: &mut Delays) -> Result<(), ClientError> {
         let mirror = self.mirror;
-        let connection = mirror.client(mirror.origin()).connection(To::Broker(self.broker)).await?;
+        let client = mirror.client(mirror.origin());
+        let mut wake = Wake::Interrupted;
+        loop {
+            let connection = client.borrow_connection(To::Broker(self.broker)).await?;
+            if wake == Wake::Interrupted {
+                self.identified.clear();
+                self.compared.clear();
+            }
+            let Some(parked) = self.read_until_idle(&connection, delays).await? else { return Ok(()) };
+            client.return_connection(connection);
+            self.followers = Followers::new(mirror.source.config());
+            let partitions = parked.partitions.clone();
+            wake = parked.wait(mirror).await;
+            if mirror.origin() == Side::Source {
+                // Records after a long time without a response would count as a backlog, not as live writes.
+                for QuietPartition { placed, at, log_start, .. } in partitions {
+                    let log = log_start..at.offset;
+                    self.backlog.observe(&placed.replicator.id, at.offset, log, mirror.env.elapsed());
+                }
+            }
+        }
+    }
+
+    /// Returns `None` when the broker leads no mirrored partition any more.
+    async fn read_until_idle(
+        &mut self,
+        connection: &Arc<Connection>,
+        delays: &mut Delays,
+    ) -> Result<Option<Parked>, ClientError> {
+        let mirror = self.mirror;
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let mut connected = Connected {
             connections: FetchConnections::new(connection.clone()),
             size: FetchSize::new(USUAL_BYTES, mirror.limits.fetch_bytes_max),
             follower_turns: FollowerTurns::default(),
         };
+        let has_epochs = connection.versions().offers(Capability::LeaderEpochs);
+        let mut parking = Parking::default();
         self.session.restart();
-        self.identified.clear();
-        self.compared.clear();
         loop {
             let (mut requested, deferred_by) = self.choose_when_admitted().await;
             let chosen_at = mirror.env.elapsed();
@@ -181,11 +215,11 @@ impl Fetcher<'_> {
             let by_id = version >= FETCH_BY_TOPIC_ID
                 && requested.iter().all(|requested| !requested.at.topic_id.is_nil());
             if !by_id {
-                self.identify(&connection, &mut requested).await?;
+                self.identify(connection, &mut requested).await?;
             }
             if requested.is_empty() {
                 if mirror.retire_fetcher(self.broker) {
-                    return Ok(());
+                    return Ok(None);
                 }
                 mirror.env.sleep(NOTHING_TO_READ).await;
                 continue;
@@ -203,9 +237,16 @@ impl Fetcher<'_> {
             if let Some(limit) = deferred_by {
                 self.note_deferral(limit, chosen_at);
             } else if fetch.has_backlog {
-                self.note_transfer(&fetch, &connection);
+                self.note_transfer(&fetch, connection);
             }
             self.wait_after(&fetch).await;
+            let quiet = if deferred_by.is_none() { fetch.quiet } else { Vec::new() };
+            let key =
+                SessionKey { broker: self.broker, version_max: version, reads_committed: mirror.produces() };
+            if let Some(parked) = parking.after_fetch(mirror, key, has_epochs, quiet) {
+                std::mem::take(&mut self.session).close(connection, version).await?;
+                return Ok(Some(parked));
+            }
         }
     }
 
@@ -287,6 +328,7 @@ impl Fetcher<'_> {
         if may_redirect && !was_redirected && throttled.is_zero() && !requested[0].at.alone {
             turns.not_offered(started);
         }
+        let quiet = if was_redirected { None } else { all_quiet(mirror, requested, &responses) };
         let bytes = self.deliver(requested, responses).await;
         turns.fetched(bytes);
         mirror.metrics.fetched_bytes.inc_by(bytes);
@@ -300,6 +342,7 @@ impl Fetcher<'_> {
             partitions: requested.len(),
             has_backlog: backlogs > 0,
             was_redirected,
+            quiet: quiet.unwrap_or_default(),
         }))
     }
 
@@ -551,6 +594,23 @@ impl Fetcher<'_> {
 
 fn backlogs(requested: &[Requested]) -> usize {
     requested.iter().filter(|requested| requested.at.has_more).count()
+}
+
+/// The requested partitions in their order, or `None` if any of them has news or no response.
+fn all_quiet(
+    mirror: &Mirror,
+    requested: &[Requested],
+    responses: &[(usize, PartitionData)],
+) -> Option<Vec<QuietPartition>> {
+    if responses.iter().any(|(_, data)| data.records.as_ref().is_some_and(|records| !records.is_empty())) {
+        return None;
+    }
+    let mut quiet = vec![None; requested.len()];
+    for (index, data) in responses {
+        let Requested { placed, at } = &requested[*index];
+        quiet[*index] = QuietPartition::of(placed, *at, data, readable_end(mirror, data));
+    }
+    quiet.into_iter().collect()
 }
 
 fn request(

@@ -7,7 +7,7 @@
 //! target, and on the source after the producer cutover, when the fetchers read from the target.
 //!
 //! [`maps`] stores the offset maps, [`budget`] limits the bandwidth of backlogs, and [`diff`] compares both
-//! sides independently of the mirror.
+//! sides independently of the mirror. [`idle`] has the fetch sessions and connections that idle families share.
 
 #![forbid(unsafe_code)]
 
@@ -25,6 +25,7 @@ mod follower_turns;
 pub mod followers;
 pub mod halts;
 mod identical;
+pub mod idle;
 pub mod last_record;
 mod late_start;
 mod loss;
@@ -69,6 +70,7 @@ use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::budget::Share;
 use crate::budget::delays::Delays;
+use crate::idle::SharedCluster;
 use crate::maps::{Both, Maps};
 use chunk::Chunk;
 pub use pieces::committed;
@@ -109,6 +111,8 @@ pub struct MirrorSpec {
     /// The source cluster's ID, as it was when the link was made.
     pub source_cluster_id: String,
     pub target: Client,
+    /// What the family shares with the other families of each cluster.
+    pub shared: Both<SharedCluster>,
     pub limits: Limits,
     /// The limit for each source broker; 0 means unlimited.
     pub bandwidth_bytes_per_s: u64,
@@ -143,6 +147,8 @@ pub struct Mirror {
     /// Where the fetchers with a backlog have spent their time since the backlog was last measured.
     pub(crate) delays: Mutex<Delays>,
     awaited: awaited::Awaited,
+    shared: Both<SharedCluster>,
+    idleness: idle::rest::Idleness,
     backoff_fetch_ms: u64,
     pub metrics: LinkMetrics,
     pub features: TargetFeatures,
@@ -188,8 +194,10 @@ struct Running {
 }
 
 impl Mirror {
-    /// Creates a mirror without partitions. [`Mirror::place`] adds them.
+    /// Creates a mirror without partitions. [`Mirror::place`] adds them. Must be called on a tokio runtime.
     pub fn new(spec: MirrorSpec) -> Arc<Mirror> {
+        spec.source.use_spares(&spec.shared.source.spares);
+        spec.target.use_spares(&spec.shared.target.spares);
         Arc::new(Mirror {
             link: spec.link,
             env: spec.env,
@@ -201,6 +209,8 @@ impl Mirror {
             share: spec.share,
             delays: Mutex::default(),
             awaited: awaited::Awaited::default(),
+            shared: spec.shared,
+            idleness: idle::rest::Idleness::default(),
             backoff_fetch_ms: spec.backoff_fetch_ms,
             metrics: spec.metrics,
             features: spec.features,
@@ -354,6 +364,7 @@ impl Mirror {
         let stop = running.stop.child_token();
         running.fetchers.insert(broker, stop.clone());
         running.tasks.spawn(fetcher::run(self.clone(), broker, stop));
+        self.idleness.fetcher_added();
     }
 
     /// Keeps the leaders on the target up to date while a producer move suspends the comparison of topics.
@@ -435,7 +446,7 @@ impl Mirror {
     /// As [`Mirror::behind`].
     pub async fn reached(&self, side: Side, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), LinkerError> {
         let mut progress = self.progress();
-        let _waiting = (side == Side::Source).then(|| self.awaited.add(ends));
+        let _waiting = (side == Side::Source || side == self.origin()).then(|| self.awaited.add(ends));
         while let Some(behind) = self.behind(side, ends)? {
             tracing::debug!(family = self.link, %behind, "waiting for the mirror");
             // The sender lives as long as `self`.

@@ -172,8 +172,9 @@ impl Writer<'_> {
             {
                 let connection = match &connection {
                     Some(open) => open,
-                    None => connection
-                        .insert(self.mirror.client(self.side).connection(To::Broker(self.broker)).await?),
+                    None => connection.insert(
+                        self.mirror.client(self.side).borrow_connection(To::Broker(self.broker)).await?,
+                    ),
                 };
                 self.pad(connection).await?;
                 self.begin_empty_transactions();

@@ -1,7 +1,7 @@
 //! Fetch sessions (KIP-227): the broker remembers a fetcher's partitions, so that a request names only those
 //! whose parameters changed, and a response only those with new data.
 //!
-//! Pure: [`Session::request`] builds a request, [`Session::answered`] completes its response, so that callers
+//! [`Session::request`] builds a request, and [`Session::answered`] completes its response, so that callers
 //! get one entry for each partition that they requested. A broker may evict a session, and grants none while
 //! its cache is full: requests then name all partitions.
 
@@ -12,7 +12,7 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use kafka_protocol::protocol::StrBytes;
-use towpath_wire::client::TopicPartition;
+use towpath_wire::client::{ClientError, Connection, TopicPartition};
 use uuid::Uuid;
 
 /// Epoch of a request that names all partitions and requests a session.
@@ -82,6 +82,16 @@ impl Session {
         self.epoch = FIRST_EPOCH;
         self.known.clear();
         self.names.clear();
+    }
+
+    /// Frees the session's place in the broker's cache.
+    pub(crate) async fn close(self, connection: &Connection, version: i16) -> Result<(), ClientError> {
+        if self.id != NO_SESSION {
+            let request =
+                FetchRequest::default().with_session_id(self.id).with_session_epoch(NO_SESSION_EPOCH);
+            connection.send_version(request, version).await?;
+        }
+        Ok(())
     }
 
     /// The request for `wanted`, without its limits. Partitions are named in the order of `wanted`: a broker

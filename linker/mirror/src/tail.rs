@@ -59,6 +59,7 @@ impl Mirror {
     /// the groups' offsets depend on the maps.
     pub async fn keep_maps(self: &Arc<Self>) {
         let tails = async {
+            let mut rests_from = Duration::ZERO;
             loop {
                 if let Err(error) = self.check_tails().await {
                     tracing::info!(
@@ -71,13 +72,13 @@ impl Mirror {
                 self.env.sleep(CHECK_INTERVAL_MIN).await;
                 tokio::select! {
                     () = self.outcome_unknown.notified() => {}
-                    () = self.env.sleep(CHECK_INTERVAL) => {}
+                    () = self.rest_or_sleep(CHECK_INTERVAL, &mut rests_from) => {}
                 }
             }
         };
         let lag = async {
             loop {
-                self.env.sleep(CHECK_INTERVAL).await;
+                self.next_poll(CHECK_INTERVAL).await;
                 self.update_unfetched_lag().await;
             }
         };
@@ -165,8 +166,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// When [`Mirror::check_tails`] last had the end offset of every idle partition that exists; 0 if it
-    /// never has.
+    /// When [`Mirror::check_tails`] or the shared sessions last had the end offset of every idle partition that
+    /// exists; 0 if they never have.
     pub fn tails_checked_ms(&self) -> i64 {
         self.tails_checked_ms.load(Ordering::Relaxed)
     }

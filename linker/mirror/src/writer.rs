@@ -43,7 +43,7 @@ pub async fn run(
     while !stop.is_cancelled() {
         let connection = tokio::select! {
             () = stop.cancelled() => return,
-            connection = mirror.target.connection(To::Broker(broker)) => connection,
+            connection = mirror.target.borrow_connection(To::Broker(broker)) => connection,
         };
         let result = match connection {
             Ok(connection) => {

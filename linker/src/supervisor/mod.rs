@@ -32,6 +32,7 @@ use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::diff::Readers;
+use towpath_linker_mirror::idle::SharedClusters;
 
 use self::overload::Overload;
 use self::sheets::SheetWriter;
@@ -69,6 +70,7 @@ pub(crate) struct Supervisor {
     pub overload: Overload,
     readers: Readers,
     budgets: Arc<Budgets>,
+    shared_clusters: SharedClusters,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
 }
 
@@ -103,6 +105,7 @@ impl Supervisor {
             capacity: Capacity::new(files),
             overload: Overload::default(),
             budgets,
+            shared_clusters: SharedClusters::default(),
             metrics: Mutex::default(),
         })
     }

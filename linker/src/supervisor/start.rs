@@ -13,7 +13,7 @@ use towpath_linker_base::config::Limits;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_linker_mirror::diff::Diff;
-use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::maps::{Both, Maps};
 use towpath_linker_mirror::translate::Translator;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_plans::evidence::Body;
@@ -299,6 +299,10 @@ impl Supervisor {
             source: source.client.clone(),
             source_cluster_id: source.id.clone(),
             target: target.client.clone(),
+            shared: Both {
+                source: self.shared_clusters.of(&source.name),
+                target: self.shared_clusters.of(&target.name),
+            },
             limits: Limits {
                 fetch_bytes_max: plan.link.fetch_bytes(self.config.limits.fetch_bytes_max),
                 ..self.config.limits

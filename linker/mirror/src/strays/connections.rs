@@ -23,6 +23,12 @@ impl Connections {
         Ok(())
     }
 
+    /// Makes the idle connections spares.
+    pub(super) fn release(&self, client: &Client) {
+        let idle = std::mem::take(&mut *self.0.lock());
+        idle.into_values().flatten().for_each(|connection| client.return_connection(connection));
+    }
+
     /// Appends the batch of an idempotent producer, and returns its base offset.
     pub(super) async fn produce(
         &self,
@@ -64,7 +70,7 @@ impl Connections {
         });
         let connection = match idle {
             Some(connection) => connection,
-            None => client.connection(To::Leader(id.topic.clone(), id.partition)).await?,
+            None => client.borrow_connection(To::Leader(id.topic.clone(), id.partition)).await?,
         };
         Ok((leader, connection))
     }

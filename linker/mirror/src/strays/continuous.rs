@@ -81,6 +81,12 @@ impl Mirror {
                     self.prepare_copies().await;
                 }
                 self.env.sleep(PREPARE_INTERVAL).await;
+                if self.is_resting() {
+                    for side in [Side::Source, Side::Target] {
+                        self.direct_writes.connections[side].release(self.client(side));
+                    }
+                    self.awake().await;
+                }
             }
         };
         tokio::join!(prepare, self.watch_written_side(is_enabled), self.run_rounds(Job::Copy, is_enabled));
@@ -173,6 +179,14 @@ impl Mirror {
         }
     }
 
+    /// A new direct write ends a rest, so the rest needs no retries unless an earlier one is left.
+    async fn next_retry(&self, delay: Duration, has_work: bool) {
+        self.env.sleep(delay).await;
+        if !has_work {
+            self.awake().await;
+        }
+    }
+
     async fn run_rounds(&self, job: Job, is_enabled: IsEnabled<'_>) {
         let rounds = self.rounds(job);
         let permits = Semaphore::new(match job {
@@ -180,15 +194,16 @@ impl Mirror {
             Job::CheckOrder => CHECKED_AT_ONCE,
         });
         let mut running = FuturesUnordered::new();
-        let mut retry = Box::pin(self.env.sleep(Duration::ZERO));
+        let mut retry = Box::pin(self.next_retry(Duration::ZERO, true));
         loop {
             tokio::select! {
                 Some(()) = running.next() => {}
                 () = rounds.requested.notified() => {}
                 () = &mut retry => {
-                    retry = Box::pin(self.env.sleep(RETRY_INTERVAL));
+                    let needed = self.logs_with(|mapping, side| job.is_needed(mapping, side));
+                    retry = Box::pin(self.next_retry(RETRY_INTERVAL, !needed.is_empty()));
                     if is_enabled() {
-                        for log in self.logs_with(|mapping, side| job.is_needed(mapping, side)) {
+                        for log in needed {
                             rounds.request(&log.id, log.side);
                         }
                     }

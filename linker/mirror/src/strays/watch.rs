@@ -1,7 +1,7 @@
 //! Detects direct writes as they are appended, with one long poll for each broker of the written side.
 //!
 //! Only the high watermarks of a response are used. The periodic check of the tails covers whatever fails
-//! here.
+//! here, and a shared session replaces both while the family rests.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -15,14 +15,13 @@ use uuid::Uuid;
 
 use super::continuous::IsEnabled;
 use crate::Mirror;
+use crate::idle::shared_session::ONE_BATCH_BYTES;
 use crate::pace::rest;
 use crate::producer::RESPONSE_TIMEOUT;
 use crate::session::{Session, Terms, Wanted};
 
 /// The last version that names topics.
 const FETCH_VERSION_MAX: i16 = 12;
-/// A broker returns its first batch whatever the limit is.
-const ONE_BATCH_BYTES: i32 = 1;
 const POLL: Duration = Duration::from_millis(500);
 /// The poll while a partition is left out, because the outcome of its batches is being checked.
 const SHORT_POLL: Duration = Duration::from_millis(20);
@@ -42,7 +41,7 @@ impl Mirror {
     pub(super) async fn watch_written_side(&self, is_enabled: IsEnabled<'_>) {
         let leaders = || {
             let side = self.origin().other();
-            let partitions = if is_enabled() { self.partitions() } else { Vec::new() };
+            let partitions = if !self.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
             partitions.iter().map(|placed| (side, placed.broker(side))).collect::<BTreeSet<_>>()
         };
         loop {
@@ -53,7 +52,7 @@ impl Mirror {
                 while leaders() == watched {
                     tokio::select! {
                         () = self.direct_writes.turned.notified() => {}
-                        () = self.env.sleep(POLL) => {}
+                        () = self.next_poll(POLL) => {}
                     }
                 }
             };

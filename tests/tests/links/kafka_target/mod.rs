@@ -19,6 +19,7 @@ mod pipelines;
 mod proof;
 pub mod proxy;
 mod read_ahead;
+mod rest;
 mod topic_claims;
 mod topic_operators;
 mod transactions;

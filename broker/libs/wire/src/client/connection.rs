@@ -152,6 +152,13 @@ impl Connection {
         !self.queue.is_closed() && self.pipe.closed_reason().is_none()
     }
 
+    /// Whether it is usable, and has neither another owner nor a request in flight.
+    pub(super) fn is_unused(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) == 1
+            && self.is_usable()
+            && self.slots.available_permits() == self.in_flight_max
+    }
+
     /// Why the connection ended, once it has.
     pub fn closed_reason(&self) -> Option<Arc<str>> {
         self.pipe.closed_reason()

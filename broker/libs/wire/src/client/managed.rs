@@ -72,8 +72,8 @@ impl Client {
         }
         let advertised = self.brokers().iter().find_map(|broker| ManagedService::of_address(&broker.address));
         let lacks_log_dirs = || {
-            let connections = self.inner.pool.latest();
-            connections.iter().any(|one| one.versions().range(ApiKey::DescribeLogDirs as i16).is_none())
+            let brokers = self.inner.pool.versions();
+            brokers.iter().any(|versions| versions.range(ApiKey::DescribeLogDirs as i16).is_none())
         };
         match advertised.or_else(|| self.config().managed_service())? {
             ManagedService::Msk if lacks_log_dirs() => Some(ManagedService::MskServerless),

@@ -489,16 +489,14 @@ impl Client {
 
     /// Whether every broker connected to so far supports this version of an API.
     pub fn supports(&self, api_key: i16, version: i16) -> bool {
-        let connections = self.inner.pool.latest();
-        !connections.is_empty()
-            && connections.iter().all(|connection| connection.versions().supports(api_key, version))
+        let brokers = self.inner.pool.versions();
+        !brokers.is_empty() && brokers.iter().all(|versions| versions.supports(api_key, version))
     }
 
     /// Whether every broker connected to so far offers a capability.
     pub fn offers(&self, capability: Capability) -> bool {
-        let connections = self.inner.pool.latest();
-        !connections.is_empty()
-            && connections.iter().all(|connection| connection.versions().offers(capability))
+        let brokers = self.inner.pool.versions();
+        !brokers.is_empty() && brokers.iter().all(|versions| versions.offers(capability))
     }
 
     /// Closes all shared connections. Later calls open new ones.

@@ -7,4 +7,5 @@ mod downgrade;
 mod mock;
 mod retries;
 mod security;
+mod spares;
 mod versions;

@@ -1,0 +1,184 @@
+//! Hands the partitions of a fetcher without news to the broker's shared session.
+//!
+//! The fetcher continues its own long polls until the shared session has confirmed the partitions, so no record
+//! waits for the handover. If the shared session does not work, the fetcher never parks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::fetch_response::PartitionData;
+
+use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Wake, Watched};
+use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition};
+use crate::session::Terms;
+use crate::{Mirror, Placed};
+
+/// A partition that is read to its end, with the offsets of its last response.
+#[derive(Clone)]
+pub(crate) struct QuietPartition {
+    pub placed: Placed,
+    pub at: FetchAt,
+    pub log_start: i64,
+    high_watermark: i64,
+    last_stable: i64,
+}
+
+impl QuietPartition {
+    /// `None` if the response leaves the fetcher anything to do.
+    pub fn of(
+        placed: &Placed,
+        at: FetchAt,
+        data: &PartitionData,
+        readable_end: i64,
+    ) -> Option<QuietPartition> {
+        let is_quiet = data.error_code == 0
+            && data.diverging_epoch.epoch < 0
+            && data.records.as_ref().is_none_or(|records| records.is_empty())
+            && readable_end == at.offset
+            && !at.alone;
+        is_quiet.then(|| QuietPartition {
+            placed: placed.clone(),
+            at,
+            log_start: data.log_start_offset,
+            high_watermark: data.high_watermark,
+            last_stable: data.last_stable_offset,
+        })
+    }
+
+    fn is_fetched_as(&self, placed: &Placed, at: FetchAt) -> bool {
+        Arc::ptr_eq(&self.placed.replicator, &placed.replicator)
+            && self.placed.leader_epoch == placed.leader_epoch
+            && self.at == at
+    }
+
+    fn watched(&self, has_epochs: bool) -> Watched {
+        Watched {
+            id: self.placed.replicator.id.clone(),
+            topic_id: self.at.topic_id,
+            terms: Terms {
+                offset: self.at.offset,
+                last_epoch: self.at.last_epoch,
+                leader_epoch: if has_epochs { self.placed.leader_epoch } else { -1 },
+                bytes_max: ONE_BATCH_BYTES,
+            },
+            high_watermark: self.high_watermark,
+            log_start: Some(self.log_start),
+            last_stable: Some(self.last_stable),
+        }
+    }
+}
+
+impl PartialEq for QuietPartition {
+    fn eq(&self, other: &QuietPartition) -> bool {
+        self.is_fetched_as(&other.placed, other.at)
+            && self.log_start == other.log_start
+            && self.high_watermark == other.high_watermark
+            && self.last_stable == other.last_stable
+    }
+}
+
+/// A fetcher's progress towards parking.
+#[derive(Default)]
+pub(crate) struct Parking {
+    partitions: Vec<QuietPartition>,
+    /// Since when the responses have been equal, on the monotonic clock.
+    since: Duration,
+    membership: Option<Membership>,
+}
+
+impl Parking {
+    /// Takes the partitions of a response, in the order of the request. `quiet` is empty if any of them has
+    /// news. Returns `Some` when the fetcher may stop polling.
+    pub fn after_fetch(
+        &mut self,
+        mirror: &Mirror,
+        key: SessionKey,
+        has_epochs: bool,
+        quiet: Vec<QuietPartition>,
+    ) -> Option<Parked> {
+        let now = mirror.env.elapsed();
+        let is_rejected = self.membership.as_ref().is_some_and(Membership::is_woken);
+        if quiet.is_empty() || quiet != self.partitions || is_rejected || !mirror.awaited.is_empty() {
+            *self = Parking { partitions: quiet, since: now, membership: None };
+            return None;
+        }
+        if now < self.since + mirror.idle_after() {
+            return None;
+        }
+        let membership = self.membership.get_or_insert_with(|| {
+            let origin = mirror.origin();
+            let watched = quiet.iter().map(|partition| partition.watched(has_epochs)).collect();
+            mirror.shared[origin].sessions.join(key, mirror.client(origin), mirror.long_poll(), watched)
+        });
+        if !membership.is_confirmed() {
+            return None;
+        }
+        Some(Parked { broker: key.broker, partitions: quiet, membership: self.membership.take()? })
+    }
+}
+
+/// The partitions of a fetcher that the shared session watches.
+pub(crate) struct Parked {
+    broker: i32,
+    pub partitions: Vec<QuietPartition>,
+    membership: Membership,
+}
+
+impl Parked {
+    /// Resolves when the fetcher must poll again. A move does not depend on the shared session.
+    pub async fn wait(self, mirror: &Arc<Mirror>) -> Wake {
+        let Parked { broker, partitions, membership } = self;
+        let observed = mirror.clone();
+        membership.observe(move |latency| {
+            observed.metrics.fetch_seconds.observe(latency.as_secs_f64());
+            record_unchanged(&observed, broker, &partitions)
+        });
+        let _counted = ParkedFetcher::count(mirror);
+        tokio::select! {
+            biased;
+            wake = membership.woken() => wake,
+            () = mirror.awaited.any() => Wake::Interrupted,
+        }
+    }
+}
+
+/// Records the response as the fetcher would. Returns false if the fetcher would send another request by now,
+/// for example after a rewind, a halt, or a change of a leader.
+fn record_unchanged(mirror: &Mirror, broker: i32, partitions: &[QuietPartition]) -> bool {
+    let (now, now_ms) = (mirror.env.elapsed(), mirror.env.now_ms());
+    let mut parked = partitions.iter();
+    for placed in mirror.placed_on(broker) {
+        let Some(at) = placed.replicator.fetch_at(now) else { continue };
+        let Some(quiet) = parked.next().filter(|quiet| quiet.is_fetched_as(&placed, at)) else {
+            return false;
+        };
+        let response = FetchedPartition {
+            log_start: quiet.log_start,
+            high_watermark: quiet.high_watermark,
+            readable_end: at.offset,
+            end: None,
+        };
+        if !matches!(placed.replicator.fetched(at, response, now_ms), FetchOutcome::Nothing) {
+            // Only the fetcher can send a range to the writer.
+            placed.replicator.rewind(at.generation);
+            return false;
+        }
+    }
+    parked.next().is_none()
+}
+
+/// Counts a fetcher as parked until it is dropped.
+struct ParkedFetcher<'a>(&'a Mirror);
+
+impl<'a> ParkedFetcher<'a> {
+    fn count(mirror: &'a Mirror) -> ParkedFetcher<'a> {
+        mirror.idleness.parked_fetchers.send_modify(|count| *count += 1);
+        ParkedFetcher(mirror)
+    }
+}
+
+impl Drop for ParkedFetcher<'_> {
+    fn drop(&mut self) {
+        self.0.idleness.parked_fetchers.send_modify(|count| *count -= 1);
+    }
+}
