@@ -378,6 +378,7 @@ impl HeldRoute {
     }
 
     async fn stop(&self, in_order: bool, removed: &mut Removed) -> Result<FenceHold, LinkerError> {
+        let _own = self.client.use_own_connections();
         loop {
             let mut seen = self.group.describe_group().await?;
             if let Some(partitions) = self.partitions_to_seat(&seen).await? {

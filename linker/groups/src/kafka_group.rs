@@ -8,7 +8,7 @@ use towpath_env::Env;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::{FenceHold, GroupMove, HoldKind};
 use towpath_wire::client::admin::GroupMember;
-use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::client::{Client, TopicPartition, Urgency};
 
 use crate::fence::{Fence, Membership};
 use crate::holder::{Holder, Parking};
@@ -86,7 +86,8 @@ impl KafkaGroup {
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
-            HoldKind::Seats => Box::pin(self.seats.heartbeat(hold)).await,
+            // A heartbeat for each partition would fill a shared connection.
+            HoldKind::Seats => Urgency::Urgent.scope(Box::pin(self.seats.heartbeat(hold))).await,
             HoldKind::Holder => self.holder.heartbeat(hold).await,
             HoldKind::Fence => self.fence.heartbeat(hold).await,
         }

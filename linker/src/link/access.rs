@@ -445,7 +445,7 @@ impl Access {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep(every) => {}
+                () = env.sleep_until_tick(every) => {}
                 _ = grown.changed() => {}
             }
         }

@@ -28,7 +28,7 @@ use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs, create_partitions,
     describe_topic_configs, list_offsets,
 };
-use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
+use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition, Urgency};
 use towpath_wire::private::MIRROR_APPEND;
 use uuid::Uuid;
 
@@ -205,27 +205,31 @@ impl Follow {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         tokio::select! {
             () = self.mirror.keep_maps() => {}
-            () = self.check_awaited_offsets() => {}
+            () = Urgency::Periodic.scope(self.check_awaited_offsets()) => {}
             () = self.sync_until(stop) => {}
         }
     }
 
     async fn sync_until(&self, stop: CancellationToken) {
         let interval = Duration::from_millis(self.mirror.limits.topic_check_ms);
+        let mut urgency = Urgency::Urgent;
         loop {
             // Safe to cancel: the next run starts from what the clusters hold then.
             let polled = tokio::select! {
                 () = stop.cancelled() => return,
-                polled = self.sync_with_listing(interval) => polled,
+                polled = urgency.scope(self.sync_with_listing(interval)) => polled,
             };
             if let Err(error) = polled {
                 tracing::info!(link = %self.mirror.link, %error, "cannot compare the topics of both clusters; retrying");
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.env.sleep(interval) => {}
+                () = self.mirror.env.sleep_until_tick(interval) => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
-                () = self.mirror.placement_wanted() => self.mirror.env.sleep(CHECK_INTERVAL_MIN).await,
+                () = self.mirror.placement_wanted() => {
+                    urgency = Urgency::Urgent;
+                    self.mirror.env.sleep(CHECK_INTERVAL_MIN).await;
+                }
             }
         }
     }

@@ -56,6 +56,7 @@ use towpath_linker_mirror::translate::Translator;
 use towpath_plans::gates::{Gate, Risk, Verdict, evaluate_readiness};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, PlanHash};
+use towpath_wire::client::OwnConnections;
 
 use crate::schemas::FamilySchemas;
 use follow::Follow;
@@ -98,6 +99,11 @@ impl Link {
 
     pub fn family(&self) -> &str {
         &self.plan.family
+    }
+
+    /// While the guards exist, no request of this family waits behind those of another family.
+    pub(crate) fn use_own_connections(&self) -> [OwnConnections; 2] {
+        [self.source.client.use_own_connections(), self.target.client.use_own_connections()]
     }
 
     /// The gate `readiness`, from the recorded measurements; `None` if the plan requires no domain.

@@ -275,7 +275,7 @@ impl Rights {
             let wait = if complete { check * TOPIC_CHECKS_PER_POLL } else { check };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep(wait) => {}
+                () = env.sleep_until_tick(wait) => {}
                 () = self.mirror.refused(), if complete => {}
             }
             // The source denies every request until the permission is granted, so the rate of checks needs a

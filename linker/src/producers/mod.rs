@@ -179,6 +179,7 @@ impl Producers {
         operation: &Operation,
     ) -> Result<CommandResult<ProducersReport>, LinkerError> {
         let _held = self.hold()?;
+        let _own = self.link.use_own_connections();
         let (record, to) = (self.record(), destination(verb));
         let ended = |result| Ended { result, because: String::new(), ends: Vec::new(), pause: None };
         if record.side() == to {

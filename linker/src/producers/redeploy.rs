@@ -8,7 +8,7 @@ use std::time::Duration;
 use towpath_api::{ClientInstance, ProducerRedeploy, ThrottledClient};
 use towpath_linker_base::error::Side;
 use towpath_wire::client::admin::{describe_producers, list_transactions};
-use towpath_wire::client::{Connection, To, TopicPartition};
+use towpath_wire::client::{Connection, TopicPartition};
 use towpath_wire::private::{
     FORWARDED_ID_INFIX, Forwarded, LINK_TOPICS, LinkTopicState, LinkTopicsRequest, LinkTopicsResponse,
     TopicsOp,
@@ -65,7 +65,7 @@ impl Producers {
 
 #[derive(Default)]
 struct Watch {
-    /// During a takeover, a description waits for seconds. On a shared connection, it would delay the
+    /// During a takeover, a description waits for seconds. On the family's connection, it would delay the
     /// requests of a move.
     connection: Option<Arc<Connection>>,
     partitions: BTreeMap<TopicPartition, Writes>,
@@ -82,7 +82,7 @@ impl Watch {
         }
         let connection = match self.connection.take() {
             Some(connection) => connection,
-            None => client.connection(To::Any).await.ok()?,
+            None => client.slow_poll_connection().await.ok()?,
         };
         let request = LinkTopicsRequest {
             link: link.family().into(),

@@ -12,6 +12,7 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::alarms::{Alarm, AlarmKey};
 use towpath_plans::evidence::{Actor, Body, TopicKeyOrder};
 use towpath_plans::model::format_count;
+use towpath_wire::client::Urgency;
 
 use super::Producers;
 
@@ -94,7 +95,7 @@ impl Producers {
             self.keep_reporting(),
             self.keep_recording_moves().boxed(),
             self.watch_redeploy(),
-            self.watch_transactions(),
+            Urgency::Periodic.scope(self.watch_transactions()),
             Box::pin(self.forwarded.keep_saved())
         );
     }
@@ -103,7 +104,7 @@ impl Producers {
         let (env, mirror) = (&self.link.env, &self.link.mirror);
         let mut recorded = 0;
         loop {
-            env.sleep(CHECK_INTERVAL).await;
+            env.sleep_until_tick(CHECK_INTERVAL).await;
             let copied = mirror.continuously_copied();
             // The offset maps are saved first, because a restart would count unsaved copies again.
             if copied > recorded
@@ -120,7 +121,7 @@ impl Producers {
     async fn keep_recording_order(&self) {
         let (link, mut recorded) = (&self.link, BTreeSet::new());
         loop {
-            link.env.sleep(CHECK_INTERVAL).await;
+            link.env.sleep_until_tick(CHECK_INTERVAL).await;
             let totals = BTreeSet::from_iter(self.key_order());
             let mut bodies = Vec::new();
             for order in totals.difference(&recorded) {
@@ -140,7 +141,7 @@ impl Producers {
         let link = &self.link;
         let mut reported: BTreeSet<AlarmKey> = BTreeSet::new();
         loop {
-            link.env.sleep(CHECK_INTERVAL).await;
+            link.env.sleep_until_tick(CHECK_INTERVAL).await;
             let alarms = self.direct_write_alarms();
             link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
             let order_alarms = self.reorder_alarms().len() + self.unchecked_order_alarms().len();

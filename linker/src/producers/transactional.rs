@@ -124,7 +124,9 @@ impl Producers {
         let mut polled_side = link.mirror.origin();
         loop {
             link.env
-                .sleep(Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL)
+                .sleep_until_tick(
+                    Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL,
+                )
                 .await;
             let side = link.mirror.origin();
             if side != polled_side {

@@ -22,7 +22,7 @@ const UNWRITTEN_MAX: usize = 1_000;
 pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let (link, history) = (&running.link, Mutex::new(AlarmHistory::default()));
     let poll = async {
-        while stop.run_until_cancelled(link.env.sleep(POLL_INTERVAL)).await.is_some() {
+        while stop.run_until_cancelled(link.env.sleep_until_tick(POLL_INTERVAL)).await.is_some() {
             // Counting the open files takes too long to do for every family. The service exports that alarm.
             let alarms = running.alarms_with(None);
             link.mirror.metrics.alarms.observe(&alarms);
@@ -33,7 +33,7 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     };
     let write = async {
         loop {
-            let is_last = stop.run_until_cancelled(link.env.sleep(POLL_INTERVAL)).await.is_none();
+            let is_last = stop.run_until_cancelled(link.env.sleep_until_tick(POLL_INTERVAL)).await.is_none();
             if is_last {
                 history.lock().end_absent(i64::MAX);
             }

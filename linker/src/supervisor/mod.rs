@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use prometheus::Registry;
 use towpath_env::Env;
 use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_base::cluster::shared_query::PerCluster;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::files::{FileBudget, api_connections};
@@ -33,6 +34,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::diff::Readers;
 use towpath_linker_mirror::idle::SharedClusters;
+use towpath_wire::client::ClusterObserver;
 
 use self::overload::Overload;
 use self::sheets::SheetWriter;
@@ -61,6 +63,7 @@ pub(crate) struct Supervisor {
     pub claims: Arc<Claims>,
     pub surveys: Arc<Surveys>,
     topic_surveys: TopicSurveys,
+    observers: PerCluster<ClusterObserver>,
     cache: Cache,
     evidence: Arc<Evidence>,
     tables: Arc<Tables>,
@@ -96,6 +99,7 @@ impl Supervisor {
             claims: Claims::new(shared),
             surveys: Surveys::new(shared),
             topic_surveys: TopicSurveys::default(),
+            observers: PerCluster::default(),
             cache,
             evidence,
             tables,

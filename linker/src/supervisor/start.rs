@@ -20,6 +20,7 @@ use towpath_plans::evidence::Body;
 use towpath_plans::model::{Security, TopicSelector};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
+use towpath_wire::client::Urgency;
 
 use super::hold::TargetGroups;
 use super::{Supervisor, adopt, watch};
@@ -144,18 +145,16 @@ impl Supervisor {
         let tasks = self.tasks.child();
         let stop = tasks.stop().clone();
         tasks.spawn(link.follow.clone().run(stop.clone()));
-        tasks.spawn(link.other_topics.clone().run(link.clone(), stop.clone()));
+        tasks.spawn(Urgency::Periodic.scope(link.other_topics.clone().run(link.clone(), stop.clone())));
         tasks.spawn(offsets::run(link.clone(), stop.clone()));
-        tasks.spawn(rights.clone().run(stop.clone()));
+        tasks.spawn(Urgency::Periodic.scope(rights.clone().run(stop.clone())));
         let admission_watch = Arc::new(AdmissionWatch::default());
         if let Some(access) = &access {
-            tasks.spawn(access.clone().run(link.env.clone(), stop.clone()));
+            tasks.spawn(Urgency::Periodic.scope(access.clone().run(link.env.clone(), stop.clone())));
         } else {
-            tasks.spawn(admission_watch.clone().run(
-                link.clone(),
-                self.surveys.accounts.clone(),
-                stop.clone(),
-            ));
+            let watch =
+                admission_watch.clone().run(link.clone(), self.surveys.accounts.clone(), stop.clone());
+            tasks.spawn(Urgency::Periodic.scope(watch));
         }
         tasks.spawn(diff.clone().run(stop.clone()));
         tasks.spawn(connectors.clone().run(stop.clone()));
@@ -239,6 +238,9 @@ impl Supervisor {
         let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         check_identity(linked, &source, &target)?;
+        for cluster in [&source, &target] {
+            self.observers.of(cluster).add(&cluster.client);
+        }
         Box::pin(self.claims.claim(linked, &target)).await?;
         let resources = self.capacity.reserve(&plan.family, &source, &target)?;
         let ledger = self.evidence.ledger_of(linked).await?;

@@ -25,7 +25,7 @@ pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = env.sleep(POLL_INTERVAL) => {}
+            () = env.sleep_until_tick(POLL_INTERVAL) => {}
         }
     }
 }

@@ -22,6 +22,7 @@ mod expired_holds;
 mod faults;
 mod fixes;
 mod history;
+mod idle;
 mod ledger;
 mod mishaps;
 mod network;

@@ -19,6 +19,7 @@ use towpath_wire::versions::is_private;
 use crate::estate::{ESTATE, Target};
 use crate::faults;
 use crate::history;
+use crate::idle;
 use crate::seed::noise;
 use crate::world::{self, Host, NEVER, now};
 
@@ -132,6 +133,10 @@ pub fn disconnect(host: Host) {
     }
 }
 
+pub fn open_connections(host: Host) -> usize {
+    NETWORK.lock().ends.iter().filter(|end| end.host == host && !end.is_closed).count()
+}
+
 pub fn next_arrivals() -> [u64; 5] {
     let mut arrivals = [NEVER; 5];
     for (host, queue) in NETWORK.lock().in_flight.iter().enumerate() {
@@ -232,6 +237,7 @@ impl AsyncWrite for Socket {
                 NETWORK.lock().ends[self.end].is_fetching = api == Ok(ApiKey::Fetch);
                 let to = NETWORK.lock().ends[self.end ^ 1].host;
                 tracing::debug!(connection = self.end / 2, ?to, ?api, ?frame);
+                idle::count_request(self.end / 2, api.ok());
                 faults::reach_request(api.ok());
             } else {
                 tracing::trace!(connection = self.end / 2, ?frame);

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::history::{self, COVERED, PASSED, VIOLATION};
 use crate::seed::{ONLY_VARIABLE, SEED_VARIABLE, WITHOUT_VARIABLE};
-use crate::{agenda, operator, weeks, world};
+use crate::{agenda, idle, operator, weeks, world};
 
 const ENTRY_POINT: &str = "a_seed_replays_every_packet_and_object";
 const GETRANDOM: &str = include_str!("../../../broker/src/broker/tests/cluster/getrandom.c");
@@ -112,7 +112,14 @@ pub fn run_in_this_process() -> ! {
     history::begin();
     // A new thread has created no hash map yet, however the test harness was configured.
     let thread = std::thread::Builder::new().stack_size(64 << 20).spawn(|| {
-        world::run(if agenda::is_active() { weeks::run().boxed() } else { operator::run().boxed() });
+        let course = if idle::is_selected() {
+            idle::run().boxed()
+        } else if agenda::is_active() {
+            weeks::run().boxed()
+        } else {
+            operator::run().boxed()
+        };
+        world::run(course);
         history::end();
     });
     thread.unwrap().join().unwrap();

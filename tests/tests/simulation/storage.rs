@@ -18,6 +18,7 @@ use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use crate::faults::{self, Point};
 use crate::history;
+use crate::idle;
 use crate::world::{self, Host, now};
 
 const HEALTHY: Faults = Faults { round_trip: Duration::from_millis(4), ..Faults::NONE };
@@ -78,6 +79,7 @@ impl ObjectStore for ServiceStore {
             world::sleep(10).await;
         }
         payload.iter().for_each(|chunk| history::add_to_checksum(chunk));
+        idle::count_store_write();
         tracing::debug!(%path, ?payload);
         let result = limited(self.with_current_faults().put_opts(path, payload, options)).await;
         reach("after");

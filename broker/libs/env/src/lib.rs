@@ -97,6 +97,18 @@ impl Env {
         tokio::time::sleep(duration).await;
     }
 
+    /// The next multiple of `period` on the monotonic clock.
+    pub fn next_tick(&self, period: Duration) -> Duration {
+        let now = self.elapsed();
+        let passed = now.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+        now + period - Duration::from_nanos(passed as u64)
+    }
+
+    /// Waits for [`Env::next_tick`]. Loops that use this wake together, so that their requests can be batched.
+    pub async fn sleep_until_tick(&self, period: Duration) {
+        self.sleep(self.next_tick(period).saturating_sub(self.elapsed())).await;
+    }
+
     /// Fills `bytes` with random values.
     pub fn fill(&self, bytes: &mut [u8]) {
         match &self.inner.seeded {

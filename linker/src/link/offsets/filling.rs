@@ -48,8 +48,11 @@ pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
         turns: Semaphore::new(TOPICS_AT_ONCE),
     };
     let padding = async {
-        while stop.run_until_cancelled(link.env.sleep(POLL)).await.is_some() {
-            if link.mirror.identical_offsets && link.mirrors_both_ways() && !link.is_paused() {
+        if !link.mirror.identical_offsets {
+            stop.cancelled().await;
+        }
+        while stop.run_until_cancelled(link.env.sleep_until_tick(POLL)).await.is_some() {
+            if link.mirrors_both_ways() && !link.is_paused() {
                 stop.run_until_cancelled(Box::pin(link.mirror.pad_origin())).await;
             }
         }
@@ -103,7 +106,7 @@ impl Filling<'_> {
             tokio::select! {
                 () = finishing => {}
                 _ = grown.changed() => {}
-                () = self.link.env.sleep(5 * POLL) => {}
+                () = self.link.env.sleep_until_tick(5 * POLL) => {}
                 () = self.stop.cancelled() => {}
             }
         }

@@ -8,6 +8,7 @@ use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{FenceDuty, GroupMove, HoldKind};
+use towpath_wire::client::Urgency;
 
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
@@ -54,7 +55,8 @@ impl<'a> Heartbeats<'a> {
             }
             let Some(hold) = &record.fence else { continue };
             failpoint::wait(&self.link.env, "before:heartbeat").await;
-            match self.source.keep_alive(&record, hold).await {
+            let urgency = if is_shared { Urgency::Urgent } else { Urgency::Periodic };
+            match urgency.scope(self.source.keep_alive(&record, hold)).await {
                 Ok(Membership::Present) => {}
                 // A command in progress detects the expiry itself: before it relies on the fence, and while
                 // the group consumes on the target (`steps::commit_back`).
@@ -74,7 +76,7 @@ impl<'a> Heartbeats<'a> {
     /// Heartbeats of the holder on the target, if the target needs one.
     pub async fn on_target(self) {
         loop {
-            self.link.env.sleep(HEARTBEAT).await;
+            self.link.env.sleep_until_tick(HEARTBEAT).await;
             if self.link.journal.check_ownership().is_err() {
                 continue;
             }
@@ -82,7 +84,8 @@ impl<'a> Heartbeats<'a> {
                 self.target.keep_session().await;
                 continue;
             }
-            if let Err(error) = self.target.keep(self.journal.record().state.is_at_rest()).await {
+            let is_at_rest = self.journal.record().state.is_at_rest();
+            if let Err(error) = Urgency::Periodic.scope(self.target.keep(is_at_rest)).await {
                 let error = error.one_line();
                 tracing::info!(
                     group = self.group.name,

@@ -68,6 +68,7 @@ impl LinkedGroup {
 
     /// Restores the fence after it has expired, and reports the expiry.
     pub async fn restore_fence(&self) {
+        let _own = self.link.use_own_connections();
         let mut run = self.run();
         if let Err(error) = self.adopt_fence(&mut run).await {
             tracing::info!(group = self.group.name, error = error.one_line(), "cannot restore the fence yet");

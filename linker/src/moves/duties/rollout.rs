@@ -82,7 +82,7 @@ impl RolloutWatch {
         let (mut raised, mut has_warned, mut tried) = (None, false, env.elapsed());
         loop {
             // All groups wake up together, so that their requests to the source are batched.
-            env.sleep(TICK - Duration::from_nanos((env.elapsed().as_nanos() % TICK.as_nanos()) as u64)).await;
+            env.sleep_until_tick(TICK).await;
             if self.is_poll_due(tried) {
                 tried = env.elapsed();
                 let polled = tokio::join!(source.describe_with_offsets_batched(), target.describe());

@@ -23,6 +23,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
+use towpath_wire::client::Urgency;
 
 use super::duties::heartbeats::Heartbeats;
 use super::duties::round::Rounds;
@@ -176,7 +177,7 @@ impl Work<'_> {
                 Heartbeats::of(group).on_source(fence_gone),
                 Heartbeats::of(group).on_target(),
                 Box::pin(group.report_target_expiries(consumed_at_target)),
-                Box::pin(group.rollout.run(&group.source, &group.target)),
+                Urgency::Periodic.scope(Box::pin(group.rollout.run(&group.source, &group.target))),
                 group.confirm_identical_offsets()
             )
         };
@@ -222,7 +223,11 @@ impl Work<'_> {
                 }
                 Some(()) = notices.consumed_at_target.recv() => self.rounds.forget_synced(),
                 () = self.schedule.due() => {
-                    stop.run_until_cancelled(Box::pin(self.rounds.run(&mut self.status))).await;
+                    // After a partial cutover, the members on the source may wait for the round's heartbeat.
+                    let is_shared = group.record().share.is_some();
+                    let urgency = if is_shared { Urgency::Urgent } else { Urgency::Periodic };
+                    let round = Box::pin(self.rounds.run(&mut self.status));
+                    stop.run_until_cancelled(urgency.scope(round)).await;
                     self.schedule.advance();
                 }
             }
@@ -234,6 +239,7 @@ impl Work<'_> {
             return;
         }
         let group = self.group;
+        let _own = group.link.use_own_connections();
         match command {
             Command::Move { verb, joint, operation, reply } => {
                 let outcome = self.observed(group.move_group(verb, joint, &request, &operation)).await;
@@ -291,6 +297,6 @@ impl Schedule<'_> {
     }
 
     fn advance(&mut self) {
-        self.due = self.group.link.env.elapsed() + self.group.sync_interval();
+        self.due = self.group.link.env.next_tick(self.group.sync_interval());
     }
 }

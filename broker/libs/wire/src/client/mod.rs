@@ -25,6 +25,7 @@ mod error;
 mod fetch_size;
 mod learned;
 mod managed;
+mod observer;
 mod pace;
 mod parallel_fetch;
 mod pin;
@@ -54,6 +55,7 @@ pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, R
 pub use error::{ClientError, code_name};
 pub use fetch_size::FetchSize;
 pub use managed::ManagedService;
+pub use observer::{ClusterObserver, OwnConnections, Urgency};
 pub use parallel_fetch::FetchConnections;
 pub use pin::{ClusterPin, SavedPin, cluster_id_at};
 pub use produce::Records;

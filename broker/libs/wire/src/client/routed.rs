@@ -4,7 +4,7 @@
 //! future of every caller, and every crate that awaits it would compile it again.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_ok};
@@ -19,14 +19,16 @@ use super::cluster::{Broker, ClusterMetadata, TopicMetadata};
 use super::config::ClientConfig;
 use super::connection::Connection;
 use super::error::ClientError;
+use super::observer::Member;
 use super::pool::Pool;
 use super::route::fetch_metadata;
 use super::versions::{client_versions, encodable};
 use super::{dial, retriable};
 use crate::private::{
-    DESCRIBE_BROKERS, DescribeBrokersResponse, INSPECT_STORE, InspectStoreRequest, InspectStoreResponse,
-    LINK_GROUP, LINK_TOPICS, LinkGroupRequest, LinkGroupResponse, LinkTopicsRequest, LinkTopicsResponse,
-    MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse, TOPIC_USE, TopicUseRequest, TopicUseResponse,
+    DESCRIBE_BROKERS, DescribeBrokersResponse, GroupOp, INSPECT_STORE, InspectStoreRequest,
+    InspectStoreResponse, LINK_GROUP, LINK_TOPICS, LinkGroupRequest, LinkGroupResponse, LinkTopicsRequest,
+    LinkTopicsResponse, MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse, TOPIC_USE, TopicUseRequest,
+    TopicUseResponse, TopicsOp,
 };
 
 /// How long to retry for an unknown topic: it may be new, and brokers learn of it one after the other.
@@ -60,6 +62,7 @@ pub(super) struct Inner {
     pub(super) env: Env,
     pub(super) pool: Pool,
     pub(super) cache: Cache,
+    pub(super) observer: OnceLock<Member>,
     /// By group. Any hanging transaction makes the unstable part of the log grow, which a move must not read
     /// again while it pauses a group.
     pub(super) logged_commits: parking_lot::Mutex<HashMap<String, Arc<tokio::sync::Mutex<LoggedCommits>>>>,
@@ -105,19 +108,24 @@ impl Client {
         env: Env,
     ) -> BoxFuture<'static, Result<Client, ClientError>> {
         Box::pin(async move {
-            let client = Client {
-                inner: Arc::new(Inner {
-                    config,
-                    env,
-                    pool: Pool::default(),
-                    cache: Cache::default(),
-                    logged_commits: Default::default(),
-                }),
-            };
+            let client = Client::unconnected(config, env);
             client.bootstrap_from(&address).await?;
             client.config().security.adapt_to(client.managed_service());
             Ok(client)
         })
+    }
+
+    pub(super) fn unconnected(config: ClientConfig, env: Env) -> Client {
+        Client {
+            inner: Arc::new(Inner {
+                config,
+                env,
+                pool: Pool::default(),
+                cache: Cache::default(),
+                observer: OnceLock::new(),
+                logged_commits: Default::default(),
+            }),
+        }
     }
 
     async fn bootstrap_from(&self, address: &str) -> Result<(), ClientError> {
@@ -175,8 +183,9 @@ impl Client {
     /// the others in its cache.
     pub fn metadata_all_uncached(&self) -> BoxFuture<'_, Result<ClusterMetadata, ClientError>> {
         Box::pin(async move {
+            let client = self.for_slow_request();
             self.retrying(|| async {
-                self.fetch_uncached(None).await.map_err(|error| self.failure(error, true))
+                client.fetch_uncached(None).await.map_err(|error| self.failure(error, true))
             })
             .await
         })
@@ -187,6 +196,12 @@ impl Client {
         topics: Option<&'a [&'a str]>,
     ) -> BoxFuture<'a, Result<ClusterMetadata, ClientError>> {
         Box::pin(async move {
+            if let Some(observer) = self.observer()
+                && let Some(batched) = observer.metadata(topics).await
+            {
+                self.learn(&batched);
+                return Ok(batched);
+            }
             self.retrying(|| async { self.refresh(topics).await.map_err(|error| self.failure(error, true)) })
                 .await
         })
@@ -248,7 +263,8 @@ impl Client {
         versions: VersionRange,
     ) -> Result<R::Response, ClientError> {
         let started = self.inner.env.elapsed();
-        let outcome = self.retrying(|| self.attempt(&to, request, versions, started)).await;
+        let client = self.for_api(R::KEY);
+        let outcome = self.retrying(|| client.attempt(&to, request, versions, started)).await;
         match outcome {
             Ok(response) | Err(Attempt::Answered(response)) => Ok(response),
             Err(Attempt::Failed(error)) => Err(error),
@@ -386,9 +402,10 @@ impl Client {
     ) -> BoxFuture<'a, Result<LinkGroupResponse, ClientError>> {
         Box::pin(async move {
             let to = To::Coordinator(request.group.clone());
+            let client = if request.op == GroupOp::Describe { self.for_short_request() } else { self };
             self.retrying(|| async {
                 let body = vec![request.encode()];
-                let answer = self.send_private(&to, "LinkGroup", LINK_GROUP, body).await;
+                let answer = client.send_private(&to, "LinkGroup", LINK_GROUP, body).await;
                 let answer = answer.map_err(Failure::Permanent)?;
                 let answer = LinkGroupResponse::decode(&answer)
                     .map_err(|error| Failure::Permanent(self.malformed("LinkGroup", &error)))?;
@@ -398,7 +415,7 @@ impl Client {
                     .and_then(|error| kafka_protocol::ResponseError::try_from_code(error.code));
                 match code {
                     Some(code) if code.is_retriable() => {
-                        self.forget(&to, false, retriable::is_coordinator_stale(code));
+                        client.forget(&to, false, retriable::is_coordinator_stale(code));
                         let message = answer.error.map(|error| error.message);
                         let subject = format!("group {}", request.group);
                         Err(Failure::Transient(ClientError::Kafka {
@@ -422,7 +439,9 @@ impl Client {
     /// Never for an error inside the response.
     pub async fn link_topics(&self, request: &LinkTopicsRequest) -> Result<LinkTopicsResponse, ClientError> {
         let body = vec![request.encode()];
-        let answer = self.send_private(&To::Any, "LinkTopics", LINK_TOPICS, body).await?;
+        let is_short = matches!(request.op, TopicsOp::CheckAwaited { .. });
+        let client = if is_short { self.for_short_request() } else { self };
+        let answer = client.send_private(&To::Any, "LinkTopics", LINK_TOPICS, body).await?;
         LinkTopicsResponse::decode(&answer).map_err(|error| self.malformed("LinkTopics", &error))
     }
 
@@ -453,7 +472,8 @@ impl Client {
     /// # Errors
     /// Never for an error inside the response.
     pub async fn topic_use(&self, request: &TopicUseRequest) -> Result<TopicUseResponse, ClientError> {
-        let response = self.send_private(&To::Any, "TopicUse", TOPIC_USE, vec![request.encode()]).await?;
+        let client = self.for_slow_request();
+        let response = client.send_private(&To::Any, "TopicUse", TOPIC_USE, vec![request.encode()]).await?;
         TopicUseResponse::decode(&response).map_err(|error| self.malformed("TopicUse", &error))
     }
 

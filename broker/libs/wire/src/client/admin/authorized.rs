@@ -31,6 +31,12 @@ pub async fn topic_operations(
     client: &Client,
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, TopicOperations>, ClientError> {
+    let topics = Vec::from_iter(topics);
+    if let Some(observer) = client.observer()
+        && let Some(batched) = observer.topic_operations(&topics).await
+    {
+        return batched.into_iter().map(|(topic, outcome)| outcome.map(|found| (topic, found))).collect();
+    }
     let topics = topics.into_iter().map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
     let topics: Vec<_> = topics.collect();
     if topics.is_empty() {

@@ -67,6 +67,11 @@ pub async fn describe_topic_configs<T: AsRef<str>>(
     client: &Client,
     topics: &[T],
 ) -> Result<Each<String, BTreeMap<String, ConfigValue>>, ClientError> {
+    if let Some(observer) = client.observer()
+        && let Some(batched) = observer.topic_configs(topics).await
+    {
+        return Ok(batched);
+    }
     let resources: Vec<_> =
         topics.iter().map(|topic| ConfigResource::Topic(topic.as_ref().to_owned())).collect();
     let described = describe_configs(client, &resources).await?;

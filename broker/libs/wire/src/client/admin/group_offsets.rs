@@ -59,6 +59,13 @@ pub async fn offset_fetch_all(
     group: &str,
     require_stable: bool,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
+    if !require_stable
+        && let Some(observer) = client.observer()
+        && let Some(mut batched) = observer.committed(&[group]).await
+        && let Some(outcome) = batched.remove(group)
+    {
+        return outcome;
+    }
     fetch(client, group, None, require_stable).await
 }
 
@@ -246,6 +253,11 @@ pub async fn offset_fetch_groups<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, BTreeMap<TopicPartition, CommittedOffset>>, ClientError> {
+    if let Some(observer) = client.observer()
+        && let Some(batched) = observer.committed(groups).await
+    {
+        return Ok(batched);
+    }
     let items = groups.iter().map(|group| (group.as_ref().to_owned(), ())).collect();
     each(client, OffsetFetchRequest::KEY, items, to_coordinator, |connection, groups| async move {
         if connection.versions().supports(OffsetFetchRequest::KEY, MANY_GROUPS_SINCE) {

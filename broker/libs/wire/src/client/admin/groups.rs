@@ -127,6 +127,11 @@ pub async fn describe_groups<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, GroupDescription>, ClientError> {
+    if let Some(observer) = client.observer()
+        && let Some(batched) = observer.groups(groups).await
+    {
+        return Ok(batched);
+    }
     let mut described = describe_classic(client, items(groups)).await?;
     let missing = |outcome: &Result<GroupDescription, ClientError>| match outcome {
         Err(error) => error.code() == Some(ResponseError::GroupIdNotFound),
@@ -177,6 +182,11 @@ pub async fn group_operations<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, i32>, ClientError> {
+    if let Some(observer) = client.observer()
+        && let Some(batched) = observer.group_operations(groups).await
+    {
+        return Ok(batched);
+    }
     let key = DescribeGroupsRequest::KEY;
     each(client, key, items(groups), to_coordinator, |connection, groups| async move {
         let request = DescribeGroupsRequest::default()

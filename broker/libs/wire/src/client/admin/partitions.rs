@@ -63,6 +63,11 @@ pub fn list_offsets<'a>(
     spec: OffsetSpec,
 ) -> BoxFuture<'a, Result<Each<TopicPartition, ListedOffset>, ClientError>> {
     Box::pin(async move {
+        if let Some(observer) = client.observer()
+            && let Some(batched) = observer.offsets(partitions, spec).await
+        {
+            return Ok(batched);
+        }
         let items = partitions.iter().map(|id| (id.clone(), ())).collect();
         each(client, ListOffsetsRequest::KEY, items, to_leader, |connection, items| async move {
             list_offsets_at(&connection, items, spec).await

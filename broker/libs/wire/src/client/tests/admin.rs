@@ -22,7 +22,7 @@ use crate::client::TopicPartition;
 use crate::client::admin::{OffsetSpec, empty_tails, list_offsets, offset_fetch_all, offset_fetch_groups};
 
 /// Answers each partition with its index as the offset; `code` may fail some.
-fn offsets(call: &Call, code: impl Fn(i32) -> i16) -> Reply {
+pub(super) fn offsets(call: &Call, code: impl Fn(i32) -> i16) -> Reply {
     let request = call.read::<ListOffsetsRequest>();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {

@@ -5,6 +5,7 @@ mod admin;
 mod connection;
 mod downgrade;
 mod mock;
+mod observer;
 mod retries;
 mod security;
 mod spares;

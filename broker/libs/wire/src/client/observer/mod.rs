@@ -1,0 +1,196 @@
+//! Lets many clients of one cluster and one login share their periodic requests.
+//!
+//! A caller marks its polls as [`Urgency::Periodic`]. The observer merges their queries into batches
+//! (`queries`), and sends the short requests that have no batched form on a few shared connections. Every
+//! result comes from a request that was sent after the call, so the urgency changes only how long a call takes.
+//!
+//! Writes, retries and all urgent requests use the client's own connections.
+
+mod batcher;
+mod queries;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::futures::TaskLocalFuture;
+
+use self::queries::Batchers;
+use super::{Client, ClientConfig, ClientError, ClusterMetadata, Connection, To};
+
+/// A broker handles the requests of one connection in turn, so a lane serves a limited number of clients.
+const CLIENTS_PER_LANE: usize = 64;
+const LANES_MAX: usize = 8;
+/// Clients that wake on the same tick need about this long each to submit their queries.
+const LINGER_PER_CLIENT: Duration = Duration::from_micros(100);
+const LINGER_MIN: Duration = Duration::from_millis(2);
+const LINGER_MAX: Duration = Duration::from_millis(50);
+/// A broker responds to these requests from its memory, so they do not block a shared connection.
+const SHORT_APIS: [ApiKey; 6] = [
+    ApiKey::Heartbeat,
+    ApiKey::Metadata,
+    ApiKey::DescribeCluster,
+    ApiKey::DescribeAcls,
+    ApiKey::DescribeClientQuotas,
+    ApiKey::DescribeUserScramCredentials,
+];
+
+tokio::task_local! {
+    static URGENCY: Urgency;
+}
+
+/// Whether a request may wait for those of other clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// The default, also in a task that periodic work spawns.
+    Urgent,
+    Periodic,
+}
+
+impl Urgency {
+    /// Gives this urgency to all requests that `work` sends.
+    pub fn scope<F: Future>(self, work: F) -> TaskLocalFuture<Urgency, F> {
+        URGENCY.scope(self, work)
+    }
+}
+
+/// The observer of one cluster. Its connections close when its last client is dropped.
+#[derive(Default)]
+pub struct ClusterObserver(Mutex<Weak<Shared>>);
+
+/// Only members refer to it, so its reference count is their number.
+struct Shared {
+    batchers: Batchers,
+    lanes: Vec<Lane>,
+}
+
+struct Lane {
+    short: Client,
+    /// For listings of all topics, and for polls that a Towpath broker passes on to its peers. The latter take
+    /// seconds during a takeover.
+    slow: Client,
+}
+
+/// A client's part of the observer.
+pub(super) struct Member {
+    shared: Arc<Shared>,
+    lane: usize,
+    /// The number of [`OwnConnections`] guards.
+    guards: watch::Sender<usize>,
+}
+
+impl ClusterObserver {
+    /// All clients of an observer must have the same configuration.
+    pub fn add(&self, client: &Client) {
+        let mut current = self.0.lock();
+        let shared = current.upgrade().unwrap_or_else(|| Arc::new(Shared::new(client)));
+        *current = Arc::downgrade(&shared);
+        let lane = Arc::strong_count(&shared) / CLIENTS_PER_LANE % LANES_MAX;
+        client.inner.observer.get_or_init(|| Member { shared, lane, guards: watch::Sender::new(0) });
+    }
+}
+
+impl Shared {
+    fn new(first: &Client) -> Shared {
+        let known = ClusterMetadata {
+            cluster_id: first.cluster_id(),
+            brokers: first.brokers().into_iter().map(|broker| (broker.id, broker)).collect(),
+            controller: first.controller(),
+            ..ClusterMetadata::default()
+        };
+        let new_client = |config: ClientConfig| {
+            let client = Client::unconnected(config, first.env().clone());
+            client.learn(&known);
+            client
+        };
+        let config = first.config();
+        let mut lanes = Vec::new();
+        for _ in 0..LANES_MAX {
+            lanes.push(Lane { short: new_client(config.clone()), slow: new_client(config.clone()) });
+        }
+        // The retries for one client's partition would delay the whole batch.
+        let without_retries = ClientConfig { request_timeout: Duration::ZERO, ..config.clone() };
+        Shared { batchers: Batchers::new(new_client(without_retries)), lanes }
+    }
+}
+
+impl Member {
+    fn clients(&self) -> usize {
+        Arc::strong_count(&self.shared)
+    }
+
+    fn is_sharing(&self) -> bool {
+        self.clients() > 1 && *self.guards.borrow() == 0
+    }
+
+    fn linger(&self) -> Duration {
+        (LINGER_PER_CLIENT * self.clients() as u32).clamp(LINGER_MIN, LINGER_MAX)
+    }
+
+    fn lane(&self) -> &Lane {
+        &self.shared.lanes[self.lane]
+    }
+
+    /// Resolves when an [`OwnConnections`] guard exists.
+    async fn guarded(&self) {
+        let mut guards = self.guards.subscribe();
+        // The sender lives in self, so waiting cannot fail.
+        let _ = guards.wait_for(|count| *count > 0).await;
+    }
+}
+
+/// While this guard exists, all requests of a client are urgent. A periodic query stops waiting for its
+/// batch, because its caller may have a lock that the guard's owner needs.
+#[must_use]
+pub struct OwnConnections(Option<watch::Sender<usize>>);
+
+impl Drop for OwnConnections {
+    fn drop(&mut self) {
+        if let Some(guards) = &self.0 {
+            guards.send_modify(|count| *count -= 1);
+        }
+    }
+}
+
+impl Client {
+    pub fn use_own_connections(&self) -> OwnConnections {
+        let guards = self.inner.observer.get().map(|member| member.guards.clone());
+        if let Some(guards) = &guards {
+            guards.send_modify(|count| *count += 1);
+        }
+        OwnConnections(guards)
+    }
+
+    /// A connection for polls that may take seconds. No urgent request uses it.
+    ///
+    /// # Errors
+    /// As [`Client::connection`].
+    pub async fn slow_poll_connection(&self) -> Result<Arc<Connection>, ClientError> {
+        match self.inner.observer.get().filter(|member| member.clients() > 1) {
+            Some(member) => member.lane().slow.shared_connection(&To::Any).await,
+            None => self.connection(To::Any).await,
+        }
+    }
+
+    /// `None` if the current request must use the client's own connections.
+    pub(super) fn observer(&self) -> Option<&Member> {
+        let member = self.inner.observer.get()?;
+        let is_periodic = URGENCY.try_with(|urgency| *urgency == Urgency::Periodic).unwrap_or(false);
+        (is_periodic && member.is_sharing()).then_some(member)
+    }
+
+    /// The client that sends a request of this API.
+    pub(super) fn for_api(&self, api_key: i16) -> &Client {
+        if SHORT_APIS.iter().any(|api| *api as i16 == api_key) { self.for_short_request() } else { self }
+    }
+
+    pub(super) fn for_short_request(&self) -> &Client {
+        self.observer().map_or(self, |member| &member.lane().short)
+    }
+
+    pub(super) fn for_slow_request(&self) -> &Client {
+        self.observer().map_or(self, |member| &member.lane().slow)
+    }
+}
