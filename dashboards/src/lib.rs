@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod estate_report;
+pub mod freshness;
 pub mod quantity;
 pub mod report;
 pub mod scorecard;

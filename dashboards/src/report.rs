@@ -4,6 +4,7 @@
 use askama::Template;
 use serde::{Deserialize, Serialize};
 
+use crate::freshness::FreshnessChart;
 use crate::quantity::{At, Count, Millis};
 use crate::scorecard::ScorecardModel;
 
@@ -62,6 +63,9 @@ pub struct ReportModel {
     pub plans: Vec<PlanInForce>,
     /// Where the groups stand.
     pub groups: Vec<Group>,
+    /// Each measured group's freshness before and after its move.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub freshness: Vec<FreshnessChart>,
     /// What was compared.
     pub compared: Compared,
     /// Every move, in the order in which they began.

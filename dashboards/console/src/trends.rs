@@ -14,12 +14,12 @@ pub const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 const SAMPLES_MAX: usize = 720;
 
 /// A value is `None` if it was not observed, which leaves a gap in its chart.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Sample {
     pub at_ms: i64,
     pub lag_ms: Option<u64>,
-    /// The highest 99th percentile of any group.
-    pub freshness_ms: Option<u64>,
+    /// The 99th percentile of each group that has one. The names are shared with the previous sample.
+    freshness_ms: Vec<(Arc<str>, u64)>,
     pub bytes_per_s: Option<u64>,
     /// The mirror's counter.
     bytes: u64,
@@ -49,7 +49,28 @@ impl Trends {
     }
 
     pub fn of(&self, family: &str) -> Vec<Sample> {
-        self.0.lock().get(family).map(|samples| samples.iter().copied().collect()).unwrap_or_default()
+        let without_groups = |sample: &Sample| Sample { freshness_ms: Vec::new(), ..*sample };
+        self.0.lock().get(family).into_iter().flatten().map(without_groups).collect()
+    }
+
+    /// The highest p99 of each group.
+    pub fn highest_freshness(&self, family: &str) -> BTreeMap<String, u64> {
+        let all = self.0.lock();
+        let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
+        for (group, p99_ms) in all.get(family).into_iter().flatten().flat_map(|it| &it.freshness_ms) {
+            let known_ms = highest.entry(&**group).or_default();
+            *known_ms = (*known_ms).max(*p99_ms);
+        }
+        highest.into_iter().map(|(group, p99_ms)| (group.to_owned(), p99_ms)).collect()
+    }
+
+    /// One group's p99 at the time of each sample.
+    pub fn freshness(&self, family: &str, group: &str) -> Vec<(i64, Option<u64>)> {
+        let of_group = |sample: &Sample| {
+            let sides = sample.freshness_ms.iter().filter(|(name, _)| **name == *group);
+            (sample.at_ms, sides.map(|(_, p99_ms)| *p99_ms).max())
+        };
+        self.0.lock().get(family).into_iter().flatten().map(of_group).collect()
     }
 
     fn add(&self, family: &str, mut sample: Sample) {
@@ -59,6 +80,12 @@ impl Trends {
             (sample.bytes.checked_sub(last.bytes)? * 1_000)
                 .checked_div(u64::try_from(sample.at_ms - last.at_ms).ok()?)
         });
+        let earlier = samples.back().into_iter().flat_map(|last| &last.freshness_ms);
+        for ((name, _), (earlier_name, _)) in sample.freshness_ms.iter_mut().zip(earlier) {
+            if *name == *earlier_name {
+                *name = earlier_name.clone();
+            }
+        }
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
@@ -76,7 +103,11 @@ fn sample(service: &Service, running: &Running) -> Sample {
     Sample {
         at_ms: service.env().now_ms(),
         lag_ms: status::lag_ms(running).filter(|_| is_reachable).map(|ms| ms.max(0).unsigned_abs()),
-        freshness_ms: groups.into_iter().flatten().filter_map(|group| Some(group.total?.p99_ms)).max(),
+        freshness_ms: groups
+            .into_iter()
+            .flatten()
+            .filter_map(|seen| Some((Arc::from(seen.group.as_str()), seen.total?.p99_ms)))
+            .collect(),
         bytes_per_s: None,
         bytes: status::mirrored_bytes(running),
     }

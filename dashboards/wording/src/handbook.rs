@@ -109,13 +109,17 @@ impl Library {
 pub fn page(facts: &Handbook, named: Option<Library>) -> String {
     let page = Page { facts, library: named.or_else(|| Library::of(facts)) };
     let Handbook { group, source, target, .. } = facts;
-    let parts = [
+    let mut parts = vec![
         format!("# Moving consumer group {} from {} to {}", printable(group), source.name, target.name),
         wrapped("", &page.summary(named.is_some())),
         format!("## What to change, and when\n\n{}", numbered(&page.steps())),
         format!("## What your application will see\n\n{}", bullets(&page.effects())),
         format!("## How to check\n\n{}", page.checks()),
     ];
+    if !facts.freshness.is_empty() {
+        let sides = Vec::from_iter(facts.freshness.iter().map(crate::freshness::sentence));
+        parts.push(format!("## Freshness before and after the move\n\n{}", bullets(&sides)));
+    }
     sanitized(&parts.join("\n\n"))
 }
 
@@ -482,8 +486,21 @@ mod tests {
         });
         facts.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let page = page(&serde_json::from_value(facts).unwrap(), named);
-        assert!(page.lines().count() <= 40 && page.lines().all(|line| line.len() <= 100), "{page}");
+        let advice = page.split("\n\n## Freshness").next().unwrap();
+        assert!(advice.lines().count() <= 40 && page.lines().all(|line| line.len() <= 100), "{page}");
         page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_page_states_the_freshness_on_each_side() {
+        let target = json!({
+            "side": "target", "worst_p99_ms": 7_100, "is_lower_bound": true, "records": 12_000,
+            "measured_ms": 7_200_000, "over_budget_ms": 300_000, "idle_ms": 0, "unmeasured_ms": 60_000,
+        });
+        let says = "On the target: worst p99 at least 7.1 s in 2 h with about 12,000 records; over the budget for \
+                    5 min; not measured for 1 min.";
+        let page = text(json!({ "freshness": [target] }), None);
+        assert!(page.contains(says), "{page}");
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod alarms;
 mod decisions;
 mod entry_kinds;
 mod failed_checks;
+pub mod freshness;
 pub mod handbook;
 mod moves;
 pub mod report;

@@ -298,6 +298,7 @@ impl ReportBuilder {
             return self.model;
         }
         self.account_rows();
+        self.model.freshness = super::freshness::charts(&self.measurements, self.model.to.0);
         self.model.moves = self.moves.finished();
         // A move compares only the topics of its group.
         let covers_all = self.model.compared.partitions.len() as i64

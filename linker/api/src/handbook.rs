@@ -1,6 +1,7 @@
 //! What the owners of a consumer group, or of producers, need to know about their move.
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::readiness::history::FreshnessSummary;
 use towpath_plans::transition::GroupState;
 use utoipa::{IntoParams, ToSchema};
 
@@ -69,6 +70,9 @@ pub struct Handbook {
     /// Which of the family's producers connect through the bundled broker, if any does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producer_redeploy: Option<ProducerRedeploy>,
+    /// The group's freshness on each side since the family was linked; absent if it was never observed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub freshness: Vec<FreshnessSummary>,
 }
 
 /// The addresses of one cluster, as the linking service uses them.

@@ -35,6 +35,8 @@ impl Service {
         }
         let exists = members.exists();
         let mut handbook = self.handbook_of(&running, group, members, seats)?;
+        let history = self.measuring().freshness_history(family, group);
+        handbook.freshness = history.map(|history| history.summaries()).unwrap_or_default();
         // Only ListGroups shows a group of another type.
         if !exists {
             let listed =
@@ -139,6 +141,7 @@ impl Service {
             is_rolling: planned.is_rolling(),
             redeploy: mover_of(running, group)?.status().and_then(|status| status.redeploy),
             producer_redeploy: running.producers.redeploy(),
+            freshness: Vec::new(),
             writes: planned.writes,
             copies_security: link.plan.security == Security::Copy,
         })

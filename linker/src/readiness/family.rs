@@ -192,15 +192,20 @@ impl MeasuredFamily {
         })
     }
 
-    /// Records the measurements that say something new. Figures that change all the time count as new only
-    /// after `drift_ms`, so that polling the scorecard does not fill the evidence.
+    /// Records the [news](MeasuredFamily::news) among the measurements.
     pub async fn record_news(
         &self,
-        mut measurements: Vec<Measurement>,
+        measurements: Vec<Measurement>,
         drift_ms: u64,
     ) -> Result<(), LinkerError> {
+        self.record(self.news(measurements, drift_ms)).await
+    }
+
+    /// The measurements that say something new. Figures that change all the time count as new only after
+    /// `drift_ms`, so that polling the scorecard does not fill the evidence.
+    pub fn news(&self, mut measurements: Vec<Measurement>, drift_ms: u64) -> Vec<Measurement> {
         let (plan, now_ms) = (&self.plan, self.env().now_ms());
-        let again_ms = RECORD_AGAIN_MS.min(plan.readiness.age_ms_max / 2);
+        let again_ms = self.record_again_ms();
         self.ledger.with_measurements(|recorded| {
             measurements.retain(|new| {
                 let Some(old) = recorded.get(new.check, &new.subject, new.side) else { return true };
@@ -208,13 +213,34 @@ impl MeasuredFamily {
                 let drifts = matches!(new.check, Check::Freshness | Check::Diff | Check::Unplanned);
                 let verdict = |one| {
                     let score = CheckScore::of(plan, one);
-                    (score.result, score.fix)
+                    (score.result, score.fix, score.value.is_some())
                 };
                 age_ms >= again_ms
                     || verdict(new) != verdict(&old.measurement)
                     || (*new != old.measurement && (!drifts || age_ms >= drift_ms))
             });
         });
+        measurements
+    }
+
+    /// The age at which an unchanged measurement is recorded again, well before it expires.
+    pub fn record_again_ms(&self) -> u64 {
+        RECORD_AGAIN_MS.min(self.plan.readiness.age_ms_max / 2)
+    }
+
+    /// The measurement's result, if the evidence has another one, or if this is the check's first figure.
+    pub fn changed_result(&self, new: &Measurement) -> Option<Readiness> {
+        let result = CheckScore::of(&self.plan, new).result;
+        let recorded = self.ledger.with_measurements(|recorded| {
+            let old = &recorded.get(new.check, &new.subject, new.side)?.measurement;
+            Some((CheckScore::of(&self.plan, old).result, old.value.is_some()))
+        });
+        let (recorded_result, has_figure) = recorded.unwrap_or((Readiness::Unknown, false));
+        (result != recorded_result || (new.value.is_some() && !has_figure)).then_some(result)
+    }
+
+    /// Records and signs the measurements, if there are any.
+    pub async fn record(&self, measurements: Vec<Measurement>) -> Result<(), LinkerError> {
         if measurements.is_empty() {
             return Ok(());
         }

@@ -36,6 +36,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
 use towpath_plans::alarms::StartTimes;
 use towpath_plans::evidence::{Line, PublicKey};
+use towpath_plans::readiness::history::EXPORT_LAG_MS;
 
 use self::history::History;
 use self::scans::Scans;
@@ -289,11 +290,13 @@ impl Service {
 
     /// The family's evidence as one bundle for an auditor.
     pub async fn evidence_bundle(&self, family: &str) -> Result<String, LinkerError> {
+        self.measuring.flush_history(family, EXPORT_LAG_MS).await;
         self.evidence.evidence_bundle(family).await
     }
 
     /// The same bundle, without holding the chain in memory.
     pub async fn stream_evidence_bundle(&self, family: &str) -> Result<BundleStream, LinkerError> {
+        self.measuring.flush_history(family, EXPORT_LAG_MS).await;
         self.evidence.stream_bundle(family).await
     }
 

@@ -143,6 +143,7 @@ impl Prepared {
         }
         service.tables.start_recorded();
         service.measuring.keep_measuring();
+        service.measuring.keep_recording();
         service.history.keep_history();
         service
     }

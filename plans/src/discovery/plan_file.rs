@@ -78,7 +78,10 @@ pub fn plan_file(inventory: &Inventory, target: &TargetFacts, family: &ProposedF
         file.comment("", &format!("Group {} is omitted because of the blocker above.", group.name));
     }
     file.line(if moved.is_empty() { "groups: []" } else { "groups:" });
-    moved.into_iter().for_each(|facts| group(&mut file, inventory, target, family, facts));
+    moved.iter().for_each(|facts| group(&mut file, inventory, target, family, facts));
+    if moved.iter().any(|facts| is_measurable(family, facts)) {
+        file.line("freshness: { enabled: true } # measures each group before and after its move");
+    }
     for sink in shared_sinks {
         let text = format!(
             "Connector {} consumes other families' topics, so it moves as a group: also run it on the target.",
@@ -158,6 +161,11 @@ fn summary(topic: &TopicFacts) -> String {
     parts.join(", ")
 }
 
+/// Freshness is measured only on the family's own topics, not on those under `uses`.
+fn is_measurable(family: &ProposedFamily, group: &GroupFacts) -> bool {
+    group.topics.iter().flatten().any(|topic| family.topics.contains(topic))
+}
+
 fn pause_max(file: &mut File, group: &GroupFacts) {
     if group.must_stop {
         file.line("    pause_max: 2m # includes the time in which its owner stops the members");
@@ -221,6 +229,11 @@ fn group(
         if selects_topics { ("streams", &[][..]) } else { ("name", group.internal_topics()) };
     file.line(&format!("  - {key}: {}", scalar(&group.name)));
     pause_max(file, group);
+    if is_measurable(family, group) {
+        file.line("    freshness_budget: undecided # its owner sets the longest delay, such as 10s; 0 exempts a batch job");
+    } else if !family.topics.is_empty() {
+        file.line("    freshness_budget: 0 # the scan found no topic of this family that the group consumes");
+    }
     redeploy(file, inventory, target, group);
     let sinks = inventory.connectors().filter(|sink| sink.group.as_ref() == Some(&group.name));
     let dead_letters = sinks.flat_map(|sink| &sink.writes).filter(|topic| !group.writes.contains(topic));

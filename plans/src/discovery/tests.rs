@@ -120,6 +120,18 @@ fn groups_that_read_everything_use_the_topics_of_the_other_families() {
 }
 
 #[test]
+fn plans_measure_the_groups_of_their_own_topics_and_leave_the_budgets_undecided() {
+    let all = "a1 a2 b1 c1";
+    let inventory =
+        estate(all, &[("a", "a1 a2"), ("b", "b1"), ("c", "c1"), ("archiver", all), ("monitor", all)]);
+    for file in plans(&inventory, &proposed(&inventory)) {
+        let has_topics = !file.plan.topics.is_empty();
+        assert_eq!(file.plan.measures_freshness(), has_topics, "{}", file.plan.family);
+        assert_eq!(file.plan.groups[0].is_budget_undecided, has_topics, "{}", file.plan.family);
+    }
+}
+
+#[test]
 fn the_proposed_pause_max_follows_the_commit_interval() {
     for (interval_ms, expected_ms) in
         [(None, 30_000), (Some(5_000), 30_000), (Some(40_000), 80_000), (Some(3_600_000), 30_000)]

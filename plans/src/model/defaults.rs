@@ -147,10 +147,11 @@ impl Plan {
                 OVERLAP_WAIT_MS,
                 "an evicted consumer stops at its next heartbeat; waiting lengthens the pause",
             );
-            list.duration(
+            let budget = format_duration(group.freshness_budget_ms);
+            list.add(
                 at("freshness_budget"),
-                group.freshness_budget_ms,
-                FRESHNESS_BUDGET_MS,
+                if group.is_budget_undecided { "undecided" } else { budget.as_str() },
+                &format_duration(FRESHNESS_BUDGET_MS),
                 "twice Kafka's auto.commit.interval.ms",
             );
             for (key, probe) in [("feature_store", &group.feature_store), ("ranker", &group.ranker)] {

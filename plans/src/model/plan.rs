@@ -327,10 +327,16 @@ pub struct GroupPlan {
     #[doc(alias = "overlap_wait")]
     pub overlap_wait_ms: u64,
     /// The limit for the 99th percentile of the time from an event to the group's last stage: its ranker, or
-    /// else its feature store, or else its commit. 0 exempts the group, for example a batch job.
+    /// else its feature store, or else its commit. 0 exempts the group, for example a batch job. With
+    /// `undecided`, the group is measured, but it neither passes nor fails.
     #[doc(alias = "freshness_budget")]
     #[serde(default = "default_budget", skip_serializing_if = "is_default_budget")]
     pub freshness_budget_ms: u64,
+    /// Not a key: the file says `freshness_budget: undecided`. `freshness_budget_ms` is then the default, and
+    /// only limits how long the service waits for a record.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_budget_undecided: bool,
     /// The probe of the store that the group writes features to: a name under `probes` in the service
     /// configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -370,9 +376,24 @@ impl GroupPlan {
             transactional_ids: Vec::new(),
             overlap_wait_ms: defaults::OVERLAP_WAIT_MS,
             freshness_budget_ms: default_budget(),
+            is_budget_undecided: false,
             feature_store: None,
             ranker: None,
         }
+    }
+
+    /// The limit of the group's p99, in milliseconds; `None` if the group is exempt or its budget is undecided.
+    pub fn freshness_budget(&self) -> Option<u64> {
+        (self.freshness_budget_ms > 0 && !self.is_budget_undecided).then_some(self.freshness_budget_ms)
+    }
+
+    /// The fix for an undecided freshness budget.
+    pub(crate) fn how_to_decide(&self) -> String {
+        format!(
+            "write the longest delay that {} tolerates into its group in the plan, as in `freshness_budget: 10s`, \
+             and link the plan again",
+            self.name
+        )
     }
 
     /// Whether the target forwards the group's members to the source while the group's route is `source`.
@@ -729,6 +750,7 @@ impl Plan {
         let asks = |group: &GroupPlan| {
             group.feature_store.is_some()
                 || group.ranker.is_some()
+                || group.is_budget_undecided
                 || (group.freshness_budget_ms > 0 && !is_default_budget(&group.freshness_budget_ms))
         };
         self.freshness.enabled
@@ -742,8 +764,7 @@ impl Plan {
 
     /// The smallest freshness budget of any group: the cluster alone must not use it up in a burst.
     pub fn burst_budget_ms(&self) -> u64 {
-        let budgets = self.groups.iter().map(|group| group.freshness_budget_ms);
-        budgets.filter(|budget_ms| *budget_ms > 0).min().unwrap_or(default_budget())
+        self.groups.iter().filter_map(GroupPlan::freshness_budget).min().unwrap_or(default_budget())
     }
 
     /// The failures that need a recovery drill.

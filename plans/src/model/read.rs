@@ -179,6 +179,7 @@ impl Reading {
         let words = [("translated", Offsets::Translated), ("identical", Offsets::Identical)];
         let offsets = fields.word("offsets", &words, Offsets::default(), &mut self.problems);
         let connectors = self.connectors(&fields, &groups);
+        let readiness = read_readiness::readiness(&fields, &groups, &mut self.problems);
         let omit_history_of = fields.names("omit_history_of", &mut self.problems);
         Some(Plan {
             family: family.value,
@@ -205,7 +206,7 @@ impl Reading {
                 .map(|region| region.value)
                 .collect(),
             freshness: read_readiness::freshness(&fields, &mut self.problems),
-            readiness: read_readiness::readiness(&fields, &mut self.problems),
+            readiness,
         })
     }
 
@@ -336,7 +337,7 @@ impl Reading {
         group.pins_pause_max = fields.get("pause_max").is_some() && group.has_default_pause_max();
         group.freshness_max_ms = fields.duration("freshness_max", group.freshness_max_ms, problems);
         group.overlap_wait_ms = fields.duration("overlap_wait", group.overlap_wait_ms, problems);
-        group.freshness_budget_ms = fields.duration("freshness_budget", group.freshness_budget_ms, problems);
+        read_readiness::budget(&fields, &mut group, problems);
         let mut probe =
             |key: &str| fields.get(key).map(|node| text(node, &format!("{path}.{key}"), problems).value);
         (group.feature_store, group.ranker) = (probe("feature_store"), probe("ranker"));

@@ -1,9 +1,10 @@
-//! Reads the keys `freshness` and `readiness`.
+//! Reads the keys `freshness` and `readiness`, and a group's `freshness_budget`.
 
-use super::plan::{FreshnessOptions, ReadinessOptions};
-use super::reader::{Fields, Problems, near_miss, text};
+use super::plan::{FreshnessOptions, GroupPlan, ReadinessOptions};
+use super::reader::{At, Fields, Problems, near_miss, text};
 use super::record_field::RecordField;
 use super::rules;
+use super::tree::Value;
 use crate::readiness::{Domain, FailureKind};
 
 /// Each sample costs several requests to the clusters and the probes.
@@ -42,7 +43,19 @@ pub(super) fn freshness(plan: &Fields<'_>, problems: &mut Problems) -> Freshness
     options
 }
 
-pub(super) fn readiness(plan: &Fields<'_>, problems: &mut Problems) -> ReadinessOptions {
+pub(super) fn budget(fields: &Fields<'_>, group: &mut GroupPlan, problems: &mut Problems) {
+    let written = fields.get("freshness_budget").map(|node| &node.value);
+    group.is_budget_undecided = matches!(written, Some(Value::Text(word)) if word == "undecided");
+    if !group.is_budget_undecided {
+        group.freshness_budget_ms = fields.duration("freshness_budget", group.freshness_budget_ms, problems);
+    }
+}
+
+pub(super) fn readiness(
+    plan: &Fields<'_>,
+    groups: &[At<GroupPlan>],
+    problems: &mut Problems,
+) -> ReadinessOptions {
     let mut options = ReadinessOptions::default();
     let known =
         ["require", "age_max", "replay_max", "recovery_max", "failures", "retention_max", "monthly_cost_max"];
@@ -59,6 +72,15 @@ pub(super) fn readiness(plan: &Fields<'_>, problems: &mut Problems) -> Readiness
     options.retention_ms_max = fields.duration("retention_max", options.retention_ms_max, problems);
     options.monthly_cost_max = fields.number("monthly_cost_max", options.monthly_cost_max, problems);
     rules::at_least_one(&fields, "age_max", options.age_ms_max, problems);
+    // The gate would have to block on an undecided budget, or to open without evaluating the group.
+    let needs_budgets = |domain: &&Domain| matches!(domain, Domain::Freshness | Domain::Recovery);
+    if let Some(domain) = options.require.iter().find(needs_budgets) {
+        for At { value: group, position } in groups.iter().filter(|group| group.value.is_budget_undecided) {
+            let message =
+                format!("readiness.require lists {domain}, but the budget of {} is undecided", group.name);
+            problems.add(*position, message, group.how_to_decide());
+        }
+    }
     options
 }
 

@@ -209,7 +209,7 @@ pub struct GroupFreshness {
     pub group: String,
     /// Where the group consumed the sampled records.
     pub side: Side,
-    /// The plan's limit for the p99 of `total`, in milliseconds.
+    /// The plan's limit for the p99 of `total`, in milliseconds; 0 if the budget is undecided.
     pub budget_ms: u64,
     /// The number of sampled records that have reached the last stage or exceeded the budget.
     pub samples: u64,

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::history::Periods;
 use crate::Side;
 
 /// One of the six questions about a family.
@@ -102,6 +103,7 @@ impl Check {
     /// The name in tables and sentences, such as `freshness of ranker`.
     pub fn title(self, subject: &str) -> String {
         match self {
+            Check::Freshness if subject.is_empty() => "freshness".into(),
             Check::Freshness => format!("freshness of {subject}"),
             Check::Burst => "burst drill".into(),
             Check::Replay => "replay drill".into(),
@@ -182,6 +184,9 @@ pub struct Measurement {
     pub figures: BTreeMap<String, u64>,
     /// Further findings, one sentence each.
     pub details: Vec<String>,
+    /// Only in the entries of the [freshness history](super::history), which are no results of a check.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub periods: Periods,
 }
 
 impl Measurement {
@@ -196,6 +201,7 @@ impl Measurement {
             shortfall: None,
             figures: BTreeMap::new(),
             details: Vec::new(),
+            periods: Periods::new(),
         }
     }
 

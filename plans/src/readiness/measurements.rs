@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::history::History;
 use super::{Check, Measurement};
 use crate::evidence::{Actor, Body, Entry};
 use crate::transition::LinkState;
@@ -25,6 +26,8 @@ pub struct Measurements {
     latest: Latest,
     plan: Option<Plan>,
     pub(super) is_completed: bool,
+    #[serde(default)]
+    history: History,
 }
 
 type Latest = BTreeMap<(Check, String, Option<Side>), RecordedMeasurement>;
@@ -41,7 +44,9 @@ fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Latest, D::E
 impl Measurements {
     /// Takes in the next entry. Measurements of other topics, or of an earlier link, no longer count.
     pub fn follow(&mut self, entry: &Entry) {
+        self.history.follow(entry);
         match &entry.body {
+            Body::Measured(measurement) if !measurement.periods.is_empty() => {}
             Body::Measured(measurement) => {
                 // Any number of keys may be checked; the evidence keeps them all.
                 self.latest.retain(|(check, subject, _), _| {
@@ -88,6 +93,17 @@ impl Measurements {
     /// The latest plan, unless its link was cancelled.
     pub fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref()
+    }
+
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Whether the only measurements are the freshness of groups whose budget is undecided.
+    pub fn has_only_undecided(&self, plan: &Plan) -> bool {
+        self.latest.keys().all(|(check, group, _)| {
+            *check == Check::Freshness && plan.group(group).is_some_and(|group| group.is_budget_undecided)
+        })
     }
 
     pub fn is_empty(&self) -> bool {

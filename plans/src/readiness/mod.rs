@@ -6,6 +6,7 @@
 
 mod alarms;
 mod freshness;
+pub mod history;
 mod measurement;
 mod measurements;
 mod regions;

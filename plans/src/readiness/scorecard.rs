@@ -11,7 +11,7 @@ use super::{
 };
 use crate::cost::format_amount;
 use crate::gates::quoted;
-use crate::model::{format_duration, format_rounded};
+use crate::model::{GroupPlan, format_duration, format_rounded};
 use crate::{Plan, Side};
 
 /// The readiness of a family.
@@ -147,7 +147,12 @@ impl CheckScore {
             (*limit, budget.text) = (*applied_ms, format_rounded(*applied_ms));
         }
         let exceeded = value.and_then(|value| budget.exceeded_by(value, plan, measurement));
-        let own = measurement.shortfall.clone();
+        let mut own = measurement.shortfall.clone();
+        // Without a budget, a group can neither pass nor fail. What kept it from being measured still shows.
+        if !subject.is_empty() && budget.undecided.is_some() {
+            own = own.filter(|own| own.result == Readiness::Unknown);
+        }
+        let own = own.or(budget.undecided);
         let shortfall = match (own, exceeded) {
             (Some(own), Some(exceeded)) if exceeded.result > own.result => Some(exceeded),
             (own, exceeded) => own.or(exceeded),
@@ -196,14 +201,23 @@ struct Budget {
     text: String,
     /// The limit of the measurement's value, and the plan's key that sets it.
     limit: Option<(u64, String)>,
+    /// Why the check cannot pass, if its limit depends on a budget that the plan leaves undecided.
+    undecided: Option<Shortfall>,
 }
 
 impl Budget {
     fn of(plan: &Plan, check: Check, subject: &str) -> Budget {
         let options = &plan.readiness;
+        let condition = |text: &str| Budget { text: text.into(), limit: None, undecided: None };
         let duration =
-            |ms: u64, key: &str| Budget { text: format_rounded(ms), limit: Some((ms, key.into())) };
-        let condition = |text: &str| Budget { text: text.into(), limit: None };
+            |ms: u64, key: &str| Budget { limit: Some((ms, key.into())), ..condition(&format_rounded(ms)) };
+        if let Some(group) = undecided_group(plan, check, subject) {
+            let shortfall = Shortfall::unknown(
+                format!("the budget of {} is undecided", group.name),
+                group.how_to_decide(),
+            );
+            return Budget { undecided: Some(shortfall), ..condition("undecided") };
+        }
         match (check, plan.group(subject)) {
             (Check::Freshness, Some(group)) => {
                 duration(group.freshness_budget_ms, &format!("groups[{subject}].freshness_budget"))
@@ -222,7 +236,7 @@ impl Budget {
             (Check::Cost, _) => {
                 let hundredths = options.monthly_cost_max.saturating_mul(100);
                 let text = if hundredths == 0 { "not set".into() } else { format_amount(hundredths) };
-                Budget { text, limit: Some((hundredths, "readiness.monthly_cost_max".into())) }
+                Budget { limit: Some((hundredths, "readiness.monthly_cost_max".into())), ..condition(&text) }
             }
             (Check::Location, _) if plan.regions.is_empty() => condition("known"),
             (Check::Location, _) => condition(&plan.regions.join(", ")),
@@ -262,6 +276,19 @@ impl Budget {
             _ => format!("lower the consumers' heartbeat.interval.ms, then run `{again}`"),
         };
         Some(Shortfall::fail(reason, format!("{remedy}; or raise {key}")))
+    }
+}
+
+/// The group whose undecided budget leaves a check without a limit.
+fn undecided_group<'a>(plan: &'a Plan, check: Check, subject: &str) -> Option<&'a GroupPlan> {
+    match check {
+        Check::Freshness | Check::Burst if !subject.is_empty() => {
+            plan.group(subject).filter(|group| group.is_budget_undecided)
+        }
+        Check::Burst if plan.groups.iter().all(|group| group.freshness_budget().is_none()) => {
+            plan.groups.iter().find(|group| group.is_budget_undecided)
+        }
+        _ => None,
     }
 }
 
@@ -386,9 +413,9 @@ impl Scoring<'_> {
 
     fn score(&self, check: Check, subject: &str, side: Option<Side>) -> CheckScore {
         let Some(recorded) = self.measurements.get(check, subject, side) else {
-            let budget = Budget::of(self.plan, check, subject).text;
-            return CheckScore::passing(check, subject.to_owned(), side, budget)
-                .lacking(self.unmeasured(check, subject));
+            let budget = Budget::of(self.plan, check, subject);
+            let shortfall = budget.undecided.unwrap_or_else(|| self.unmeasured(check, subject));
+            return CheckScore::passing(check, subject.to_owned(), side, budget.text).lacking(shortfall);
         };
         let (age_ms, entry) = (Some(self.age_ms(recorded)), Some(recorded.entry));
         let score = CheckScore { age_ms, entry, ..CheckScore::of(self.plan, &recorded.measurement) };

@@ -115,6 +115,32 @@ fn a_cost_without_a_budget_is_unknown() {
 }
 
 #[test]
+fn an_undecided_budget_is_neither_a_pass_nor_a_failure_and_cannot_be_required() {
+    let yaml = "family: views\nsource: a\ntarget: b\ntopics: [views]\n\
+                groups: [{ name: ranker, freshness_budget: undecided }]\n";
+    let plan = Plan::from_yaml("plan", yaml).unwrap();
+    assert!(plan.measures_freshness());
+    assert_eq!(serde_json::from_str::<Plan>(&plan.canonical()).unwrap(), plan);
+    assert!(!self::plan("").canonical().contains("undecided"), "earlier plans must keep their hash");
+    for ms in [1, 60_000] {
+        let bodies = [
+            valued(Check::Freshness, "ranker", Some(Side::Source), ms),
+            valued(Check::Burst, "", TARGET, ms),
+        ];
+        let scorecard = scorecard(&plan, &bodies, 0);
+        assert_eq!(evaluate_readiness(&scorecard), None);
+        let checks = &scorecard.domains[Domain::Freshness as usize].checks;
+        assert_eq!(checks[0].value, Some(ms));
+        for check in checks {
+            assert_eq!((check.result, check.budget.as_str()), (Readiness::Unknown, "undecided"));
+            assert!(check.fix.contains("`freshness_budget: 10s`"), "{check:?}");
+        }
+    }
+    let required = Plan::from_yaml("plan", &format!("{yaml}readiness: {{ require: [freshness] }}"));
+    assert!(required.unwrap_err().to_string().contains("the budget of ranker is undecided"));
+}
+
+#[test]
 fn measurements_of_other_topics_or_of_a_cancelled_link_do_not_count() {
     let (plan, replay) = (plan(""), valued(Check::Replay, "", TARGET, 10));
     let cancelled =

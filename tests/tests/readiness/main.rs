@@ -4,5 +4,6 @@ mod domains;
 mod drills;
 mod feast;
 mod freshness;
+mod history;
 mod pipeline;
 mod world;

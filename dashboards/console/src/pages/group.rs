@@ -9,7 +9,7 @@ use towpath_plans::transition::{GroupState, Route};
 use towpath_wording::handbook::Advice;
 
 use super::family::recovery;
-use super::{ROWS, alarms, not_linked};
+use super::{ROWS, alarms, freshness, not_linked};
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::paths;
@@ -94,6 +94,7 @@ pub async fn page(visit: Visit) -> Response {
             .maybe(facts.filter(|_| !is_over).map(|facts| {
                 advice(towpath_wording::handbook::advice(&facts), group.record.route() == Route::Target)
             }))
+            .maybe(freshness::of_group(&visit, &family, name))
             .maybe(members.map(|members| members_card(&visit, &family, group, &members)))
             .maybe((!group.positions.is_empty()).then(|| offsets(&visit, group)))
             .maybe((!is_over && !family.has_ended()).then(|| commands(&visit, &family, group)))

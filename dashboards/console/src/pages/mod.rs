@@ -7,6 +7,7 @@ pub mod downloads;
 pub mod estate;
 pub mod evidence;
 pub mod family;
+mod freshness;
 mod gates;
 pub mod group;
 pub mod history;

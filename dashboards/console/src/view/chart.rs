@@ -14,7 +14,7 @@ const SPAN_MS_MIN: i64 = 120_000;
 #[derive(Template)]
 #[template(path = "chart.html")]
 pub struct Chart {
-    title: &'static str,
+    title: String,
     latest: Cell,
     /// The value at the top edge.
     top: String,
@@ -29,11 +29,12 @@ pub struct Chart {
 impl Chart {
     /// `samples` are oldest first, and `None` leaves a gap.
     pub fn new(
-        title: &'static str,
+        title: impl Into<String>,
         samples: &[(i64, Option<u64>)],
         limit: Option<u64>,
         format: fn(u64) -> String,
     ) -> Chart {
+        let title: String = title.into();
         let end_ms = samples.last().map_or(0, |(at_ms, _)| *at_ms);
         let span_ms = samples.first().map_or(0, |(at_ms, _)| end_ms - at_ms).max(SPAN_MS_MIN);
         let highest = samples.iter().filter_map(|(_, value)| *value).max();
@@ -56,7 +57,6 @@ impl Chart {
         }
         let span = duration(span_ms / 1_000 * 1_000);
         Chart {
-            title,
             latest: samples
                 .last()
                 .and_then(|(_, value)| *value)
@@ -67,6 +67,7 @@ impl Chart {
                 "{title} in the last {span}: {}",
                 highest.map_or("no data".to_owned(), |it| format!("at most {}", format(it)))
             ),
+            title,
             span,
             line,
             area,

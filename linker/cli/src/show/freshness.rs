@@ -9,15 +9,21 @@ use super::scorecard::paragraphs;
 use super::{NOTHING, Tone, cell, count, numbers, table};
 use crate::rendered::sanitized;
 
+fn is_undecided(group: &GroupFreshness) -> bool {
+    group.budget_ms == 0
+}
+
 fn is_late(group: &GroupFreshness) -> bool {
-    group.total.is_some_and(|total| total.p99_ms > group.budget_ms)
+    !is_undecided(group) && group.total.is_some_and(|total| total.p99_ms > group.budget_ms)
 }
 
 /// The verdict as the exit code of `--check`.
 pub fn exit_code(seen: &FamilyFreshness) -> u8 {
     if seen.groups.iter().any(is_late) {
         exit::GATE_FAILED
-    } else if seen.problems.is_empty() && seen.groups.iter().all(|group| group.samples > 0) {
+    } else if seen.problems.is_empty()
+        && seen.groups.iter().all(|group| group.samples > 0 && !is_undecided(group))
+    {
         exit::DONE
     } else {
         exit::GATE_INCONCLUSIVE
@@ -33,6 +39,7 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     let verdict = match groups.iter().filter(|group| is_late(group)).count() {
         0 if !problems.is_empty() => "not fully measured".to_owned(),
         0 if seen.is_idle => "idle: no record was sampled, so nothing is stale".to_owned(),
+        0 if groups.iter().any(is_undecided) => "some budgets are undecided".to_owned(),
         0 if groups.iter().all(|group| group.samples > 0) => "within the budgets".to_owned(),
         0 => "some groups have no samples yet".to_owned(),
         late => format!("{} over the budget", format_count(late, "group")),
@@ -49,9 +56,8 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
         let p99 = if is_late(group) { cell(p99, Tone::Bad) } else { Cell::new(p99) };
         let first =
             [sanitized(&group.group), group.side.to_string(), "total".into(), p50, p95].map(Cell::new);
-        rows.add_row(
-            first.into_iter().chain([p99]).chain([group.budget_ms, group.samples].map(count).map(Cell::new)),
-        );
+        let budget = if is_undecided(group) { "undecided".to_owned() } else { count(group.budget_ms) };
+        rows.add_row(first.into_iter().chain([p99]).chain([budget, count(group.samples)].map(Cell::new)));
         for stage in &group.stages {
             let name = format!("  {}", stage.stage.as_str().replace('_', " "));
             rows.add_row([String::new(), String::new(), name].into_iter().chain(cells(Some(stage.added))));

@@ -83,7 +83,9 @@ impl Drill {
             for trace in freshness.traces(&group.name) {
                 totals[usize::from(trace.appended_ms >= began_ms)].extend(trace.total_ms(budget_ms, now_ms));
             }
-            if totals.each_ref().map(|totals| totals.iter().any(|total| *total > budget_ms)) == [false, true]
+            if !group.is_budget_undecided
+                && totals.each_ref().map(|totals| totals.iter().any(|total| *total > budget_ms))
+                    == [false, true]
             {
                 let reason = format!("group {} exceeded its freshness budget during the drill", group.name);
                 measurement = measurement

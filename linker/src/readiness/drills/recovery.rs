@@ -56,12 +56,12 @@ impl Drill {
         let (kind, failure) = self.failure()?;
         let freshness = self.freshness.as_deref().ok_or_else(|| family.without_freshness())?;
         let mut groups: Vec<&GroupPlan> =
-            plan.groups.iter().filter(|group| group.freshness_budget_ms > 0).collect();
+            plan.groups.iter().filter(|group| group.freshness_budget().is_some()).collect();
         let side = groups.iter().map(|group| family.side_of(&group.name, 0)).max();
         let side = side.ok_or_else(|| {
             LinkerError::refused(
                 "no group has a freshness budget",
-                "add a group with a freshness_budget to the plan",
+                "set a group's freshness_budget in the plan, as in `freshness_budget: 10s`",
             )
         })?;
         groups.retain(|group| family.side_of(&group.name, 0) == side);

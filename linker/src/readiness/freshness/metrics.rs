@@ -71,12 +71,14 @@ impl FreshnessMetrics {
         }
     }
 
-    pub(super) fn publish(&self, report: &FamilyFreshness) {
+    pub(super) fn publish(&self, plan: &Plan, report: &FamilyFreshness) {
         for sides in report.groups.chunk_by(|one, next| one.group == next.group) {
             let labels = [&report.family, &sides[0].group];
             let p99_ms = sides.iter().filter_map(|side| Some(side.total?.p99_ms)).max();
             self.p99.with_label_values(&labels).set(seconds(p99_ms.unwrap_or(0)));
-            self.budget.with_label_values(&labels).set(seconds(sides[0].budget_ms));
+            if let Some(budget_ms) = plan.group(&sides[0].group).and_then(GroupPlan::freshness_budget) {
+                self.budget.with_label_values(&labels).set(seconds(budget_ms));
+            }
         }
         self.problems.with_label_values(&[&report.family]).set(report.problems.len() as i64);
     }

@@ -23,10 +23,9 @@ use super::probes::{Fields, Probe};
 
 /// The traces that are kept per group, whatever the window is.
 const TRACES_MAX: usize = 10_000;
-/// The shortest time between two entries in the evidence that no request has caused.
-const RECORD_EVERY: Duration = Duration::from_secs(60);
 /// The shortest time between two updates of the gauges.
 const PUBLISH_EVERY_MS: u64 = 1_000;
+const PUBLISH_EVERY_MS_MAX: u64 = 60_000;
 
 /// The freshness of one family under one plan.
 pub(crate) struct Freshness {
@@ -111,24 +110,10 @@ impl Freshness {
 
     async fn publish(&self) {
         let (family, env) = (&self.family, self.family.env());
-        let mut recorded_at = env.elapsed();
         loop {
-            self.metrics.publish(&self.report());
-            if env.elapsed() - recorded_at >= RECORD_EVERY {
-                recorded_at = env.elapsed();
-                if let Err(error) = Box::pin(family.record_news(self.measurements(), u64::MAX)).await {
-                    tracing::info!(
-                        family = family.name(),
-                        error = error.one_line(),
-                        "cannot record the freshness; retrying"
-                    );
-                }
-            }
-            env.sleep(
-                Duration::from_millis(family.plan.freshness.interval_ms.max(PUBLISH_EVERY_MS))
-                    .min(RECORD_EVERY),
-            )
-            .await;
+            self.metrics.publish(&family.plan, &self.report());
+            let pause_ms = family.plan.freshness.interval_ms.clamp(PUBLISH_EVERY_MS, PUBLISH_EVERY_MS_MAX);
+            env.sleep(Duration::from_millis(pause_ms)).await;
         }
     }
 

@@ -1,5 +1,6 @@
 //! The scorecard of each running or completed family, and the commands that measure for it.
 
+mod history;
 mod required;
 mod sampling;
 
@@ -35,7 +36,7 @@ const MEASURE_AGAIN: Duration = Duration::from_secs(300);
 /// The time limit of the checks that a request for the scorecard repeats.
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Owns the freshness samplers, and allows one drill per family.
+/// Owns the freshness samplers and their unwritten history, and allows one drill per family.
 pub struct Measuring {
     config: Arc<ServiceConfig>,
     env: Env,
@@ -48,8 +49,11 @@ pub struct Measuring {
     tables: Arc<Tables>,
     metrics: FreshnessMetrics,
     samplers: Mutex<BTreeMap<String, sampling::Sampler>>,
+    recordings: Mutex<BTreeMap<String, Arc<history::Recording>>>,
     /// The families with a drill or an erasure check in progress.
     busy: Mutex<BTreeSet<String>>,
+    /// The families whose drill causes an outage.
+    drilled_outages: Mutex<BTreeSet<String>>,
 }
 
 /// While this lives, the family accepts no other drill or erasure check: their loads would distort each
@@ -70,10 +74,17 @@ impl Exclusive {
             "wait until it ends (`towpath watch`), or abort it (`towpath abort`)",
         ))
     }
+
+    /// Until the drill ends, late records are recorded only in the history. The drill decides whether they
+    /// count for the scorecard.
+    pub fn expect_outage(&self) {
+        self.measuring.drilled_outages.lock().insert(self.family.clone());
+    }
 }
 
 impl Drop for Exclusive {
     fn drop(&mut self) {
+        self.measuring.drilled_outages.lock().remove(&self.family);
         self.measuring.busy.lock().remove(&self.family);
     }
 }
@@ -98,7 +109,9 @@ impl Measuring {
             tables,
             metrics,
             samplers: Default::default(),
+            recordings: Default::default(),
             busy: Default::default(),
+            drilled_outages: Default::default(),
         })
     }
 
@@ -155,8 +168,10 @@ impl Measuring {
     /// is final.
     pub(crate) async fn update_scorecard(self: &Arc<Self>, name: &str) -> Result<(), LinkerError> {
         let family = self.measured(name).await?;
+        self.flush_history(name, 0).await;
+        // The plans of `discover` measure freshness, which alone does not mean that anybody uses the scorecard.
         if family.plan.readiness.require.is_empty()
-            && family.ledger.with_measurements(|recorded| recorded.is_empty())
+            && family.ledger.with_measurements(|recorded| recorded.has_only_undecided(&family.plan))
         {
             return Ok(());
         }
@@ -185,7 +200,14 @@ impl Measuring {
     /// The family is neither running nor completed, or its freshness is not measured.
     pub async fn freshness(self: &Arc<Self>, name: &str) -> Result<FamilyFreshness, LinkerError> {
         let family = self.measured(name).await?;
-        Ok(self.sampler(&family).ok_or_else(|| family.without_freshness())?.report())
+        let mut report = self.sampler(&family).ok_or_else(|| family.without_freshness())?.report();
+        for seen in &mut report.groups {
+            if family.plan.group(&seen.group).is_some_and(|group| group.is_budget_undecided) {
+                seen.budget_ms = 0;
+                seen.over_budget = 0;
+            }
+        }
+        Ok(report)
     }
 
     pub(crate) async fn measured(self: &Arc<Self>, name: &str) -> Result<MeasuredFamily, LinkerError> {

@@ -17,7 +17,7 @@ const CLEAN_EVERY: Duration = Duration::from_secs(30);
 
 /// Sampling ends when this is dropped.
 pub(super) struct Sampler {
-    family: MeasuredFamily,
+    pub family: MeasuredFamily,
     pub freshness: Arc<Freshness>,
     _stop: DropGuard,
 }

@@ -6,7 +6,7 @@ use towpath_plans::transition::{GroupState, Route};
 use super::steps::{self, button};
 use crate::command::{Command, Verb};
 use crate::family::Family;
-use crate::pages::history;
+use crate::pages::{freshness, history};
 use crate::paths;
 use crate::trends::Sample;
 use crate::view::{
@@ -128,20 +128,9 @@ fn charts(visit: &Visit, family: &Family) -> Columns {
     let series = |value: fn(&Sample) -> Option<u64>| {
         samples.iter().map(|sample| (sample.at_ms, value(sample))).collect::<Vec<_>>()
     };
-    let budget_ms =
-        plan.groups.iter().map(|group| group.freshness_budget_ms).max().filter(|_| plan.measures_freshness());
-    let sampled = visit.service().measuring().sampled_freshness(family.name());
-    let mut totals = sampled.iter().flat_map(|it| &it.groups).filter_map(|group| group.total);
-    let freshness = if totals.any(|total| total.is_lower_bound(total.p99_ms)) {
-        "Freshness: records are overdue, so the p99 is at least"
-    } else if budget_ms.is_some() {
-        "Freshness, p99 of the slowest group"
-    } else {
-        "Freshness (the plan does not measure it)"
-    };
     Columns::of([
         Chart::new("Mirror lag", &series(|it| it.lag_ms), Some(plan.gates.lag_ms_max), duration),
-        Chart::new(freshness, &series(|it| it.freshness_ms), budget_ms, duration),
+        freshness::last_hour(visit, family),
         Chart::new("Throughput", &series(|it| it.bytes_per_s), None, |bytes| format!("{}/s", size(bytes))),
     ])
 }

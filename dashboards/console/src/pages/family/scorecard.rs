@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Verb};
 use crate::family::Family;
-use crate::pages::capitalized;
+use crate::pages::{capitalized, freshness};
 use crate::view::{Card, Cell, Columns, Facts, Html, Notice, Table, Tone};
 use crate::visit::Visit;
 
@@ -77,7 +77,8 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
             .with(list)
             .into()
     });
-    [tiles.into(), measure.into()].into_iter().chain(domains).collect()
+    let history = freshness::of_family(visit, family).map(Html::from);
+    [tiles.into(), measure.into()].into_iter().chain(history).chain(domains).collect()
 }
 
 /// Only freshness has a check per group, and so a list that can be long.
