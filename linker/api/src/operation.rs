@@ -40,6 +40,10 @@ pub struct Request {
     /// Set by the service for the dry run of a group whose command moves all groups of the family.
     #[serde(skip)]
     pub with_family: bool,
+    /// Set by the service for a drill: the move stops the group for this many milliseconds, and is then
+    /// undone.
+    #[serde(skip)]
+    pub hold_ms: Option<u64>,
     /// The arguments of `--accept`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
@@ -62,6 +66,7 @@ impl Request {
             when_ready_ms: None,
             with_producers: false,
             with_family: false,
+            hold_ms: None,
             accept: Vec::new(),
             accepts: Vec::new(),
         }
@@ -172,6 +177,9 @@ pub struct OperationView<O = Outcome> {
     /// Number of steps that were dropped after the first 100.
     #[serde(default)]
     pub steps_dropped: u64,
+    /// Whether an abort was requested before the operation ended; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_aborted: bool,
     /// The progress of the current step.
     #[schema(required)]
     pub progress: Option<Progress>,

@@ -76,8 +76,12 @@ pub struct DrillBody {
     /// In milliseconds: the limit per side for `replay` (5 minutes by default), the length of a `burst` (30
     /// seconds), or how long `recovery` waits for a manual failure (10 minutes).
     pub duration_ms: Option<u64>,
-    /// `rollback`: the group to move. Required.
+    /// `rollback`: the group to move; required. `burst`: the only group to hold.
     pub group: Option<String>,
+    /// `burst`: pauses each group with a freshness budget for this many milliseconds, one after the other, to
+    /// measure its capacity from the backlog. By default, no group is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold_ms: Option<u64>,
     /// `recovery`: the component that fails. Required without `run`.
     pub failure: Option<FailureKind>,
     /// `recovery`: the name of a command under `failures` in the service configuration. Without it, the
@@ -97,6 +101,7 @@ impl DrillBody {
             factor: None,
             duration_ms: None,
             group: None,
+            hold_ms: None,
             failure: None,
             run: None,
         }

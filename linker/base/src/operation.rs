@@ -209,6 +209,7 @@ impl Operation {
             }
             view.state = OperationState::Ended;
             view.ended_ms = Some(now_ms);
+            view.is_aborted = self.abort.borrow().is_some();
             view.exit_code = Some(ending.exit_code);
             view.problem = ending.problem.as_ref().map(|problem| format!("{problem:#}"));
             view.error = ending.problem.map(|problem| {
@@ -327,6 +328,7 @@ impl Operations {
             state: OperationState::Running,
             steps: Vec::new(),
             steps_dropped: 0,
+            is_aborted: false,
             progress: None,
             exit_code: None,
             problem: None,

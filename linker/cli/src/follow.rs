@@ -56,6 +56,10 @@ impl Left {
         self.detached
     }
 
+    pub fn is_aborted(&self) -> bool {
+        self.view.is_aborted
+    }
+
     /// What the verb exits with.
     pub fn exit_code(&self) -> u8 {
         if self.detached { exit::RUNNING } else { self.view.exit_code.unwrap_or(exit::UNKNOWN) }

@@ -198,6 +198,13 @@ it adds to the previous one.
 
   towpath freshness product-views";
 
+pub const DRILL: &str = "\
+Without a command, this estimates the cost, runs the burst and the replay, and lists what is left to
+do. The exit code is that of the scorecard, or 1 if a drill has ended without a result.
+
+  towpath drill product-views
+  towpath drill product-views --hold 10s --dry-run";
+
 pub const DRILL_REPLAY: &str = "\
 The drill joins no group and commits no offset. Exit code 0: pass; 3: fail; 4: unknown.
 
@@ -206,8 +213,9 @@ The drill joins no group and commits no offset. Exit code 0: pass; 3: fail; 4: u
 
 pub const DRILL_BURST: &str = "\
 The drill creates one topic whose name begins with towpath-drill-, and deletes it afterwards.
+Only --hold pauses consumers; its dry run states each pause.
 
-  towpath drill burst product-views --dry-run
+  towpath drill burst product-views --hold 10s --dry-run
   towpath drill burst product-views --factor 10 --duration 2m";
 
 pub const DRILL_ROLLBACK: &str = "\

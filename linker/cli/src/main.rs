@@ -113,9 +113,9 @@ enum Command {
     /// Show the time from an event to each group's commit, feature store and ranker
     #[command(after_help = help::FRESHNESS)]
     Freshness(commands::scorecard::FreshnessArguments),
-    /// Rehearse a replay, a burst, a rollback or a failure
-    #[command(subcommand)]
-    Drill(commands::drill::Command),
+    /// Run the drills that disturb no application and show the scorecard, or run one drill
+    #[command(after_help = help::DRILL)]
+    Drill(commands::drill::Arguments),
     /// Check that the values of a key are gone
     #[command(subcommand)]
     Erasure(commands::erasure::Command),
@@ -267,7 +267,7 @@ fn run(verb: Command) -> (Output, ExitResult) {
             talk("freshness", arguments.talk.clone(), |out| commands::scorecard::freshness(arguments, out))
         }
         Command::Table(command) => commands::table::run(command),
-        Command::Drill(command) => commands::drill::run(command),
+        Command::Drill(arguments) => commands::drill::run(arguments),
         Command::Erasure(commands::erasure::Command::Check(arguments)) => {
             talk("erasure-check", arguments.talk.clone(), |out| commands::erasure::check(arguments, out))
         }

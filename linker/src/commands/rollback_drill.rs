@@ -10,7 +10,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::{Entry, Part};
 use towpath_plans::gates::quoted;
-use towpath_plans::model::format_rounded;
+use towpath_plans::model::{GroupPlan, format_rounded};
 use towpath_plans::readiness::{Check, Measurement, Shortfall};
 use towpath_plans::transition::{GroupState, MoveKind};
 
@@ -35,7 +35,9 @@ impl RollbackDrill {
             self.drill.options.group.as_deref().ok_or_else(|| {
                 LinkerError::refused("the drill moves only a named group", "add --group GROUP")
             })?;
-        let record = mover_of(&*self.service.family(family.name())?, group)?.record();
+        let mover = mover_of(&*self.service.family(family.name())?, group)?;
+        let record = mover.record();
+        let mut status_on_source = mover.status();
         let has_default_pause_max = self
             .service
             .family(family.name())?
@@ -73,6 +75,9 @@ impl RollbackDrill {
         self.drill
             .operation
             .step(Some(group), format!("{there} finished; the {back} follows, even if the drill is aborted"));
+        if there == MoveKind::Rollback {
+            status_on_source = mover.status();
+        }
         let until = env.elapsed() + RETURN_WITHIN;
         let second = loop {
             let ended = self.start_move(back, group).await?.ended().await;
@@ -95,6 +100,11 @@ impl RollbackDrill {
                 }
                 family.interruptible(&self.drill.operation, async { Ok(()) }).await?;
                 let mut measurement = round_trip([out, home]);
+                if family.plan.group(group).is_some_and(GroupPlan::is_rolling) {
+                    let members =
+                        status_on_source.map(|status| (status.source_members, status.forwarded_members()));
+                    measurement = noting_forwarding(measurement, members);
+                }
                 if has_default_pause_max {
                     measurement
                         .figures
@@ -172,4 +182,36 @@ fn round_trip(moves: [&ExecutedMove; 2]) -> Measurement {
         ));
     }
     measurement
+}
+
+/// A forwarded consumer reaches the source's coordinator with the broker's credentials, and fetches from the
+/// target. `members`: all of the group's members on the source, and the forwarded ones, if they were
+/// observed.
+fn noting_forwarding(mut measurement: Measurement, members: Option<(u32, u32)>) -> Measurement {
+    if let Some((1.., 0)) = members {
+        return measurement;
+    }
+    measurement.observed.push_str("; own access to the source not tested");
+    measurement.with_details([
+        "consumers that the target forwards stay connected to the target, so the drill has not tested their own \
+         network access, login or ACLs on the source, which they need if the target is lost"
+            .to_owned(),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consumers_that_connect_to_the_source_have_tested_their_access() {
+        let is_untested = |members| {
+            let measurement = noting_forwarding(Measurement::new(Check::Rollback, None, "1 s"), members);
+            measurement.observed.ends_with("not tested")
+        };
+        assert_eq!(
+            [Some((2, 0)), Some((2, 1)), Some((0, 0)), None].map(is_untested),
+            [false, true, true, true]
+        );
+    }
 }

@@ -35,6 +35,7 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
     let hooks = ScanHooks { on_progress: &on_progress, ..ScanHooks::default() };
     let inventory = Box::pin(scan(name, scan_client(config, name)?, family.env(), options, hooks)).await?;
     let mut inputs = Inputs::default();
+    inputs.is_family = true;
     inputs.measure_topics(&inventory, |topic| family.plan.mirrors(topic));
     if is_completed {
         inputs.assume_usual_cluster();

@@ -175,6 +175,7 @@ impl MeasuredFamily {
         // The source is measured for comparison, except that a key must be gone from both sides.
         let has_target = scores.iter().any(|score| score.side == Some(Side::Target));
         let counted = scores.iter().filter(|score| match score.check {
+            _ if !score.counts => false,
             Check::Erasure => true,
             Check::Cost | Check::Attestation => false,
             _ => !has_target || score.side != Some(Side::Source),

@@ -4,6 +4,7 @@
 //! Measurements use connections of their own, so that they never delay the mirror or a move, and so that they
 //! continue after the family is completed.
 
+mod capacity;
 pub(crate) mod cost;
 pub(crate) mod drills;
 pub(crate) mod erasure;

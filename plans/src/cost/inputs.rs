@@ -140,6 +140,8 @@ pub struct Inputs {
     pub(super) is_kafka_target: bool,
     /// Whether the bundled broker keeps its write-ahead log on a disk, and not in the store.
     pub(super) has_disk_wal: bool,
+    /// Whether the workload is one family, which shares its clusters with others or could do so.
+    pub is_family: bool,
     /// The clusters whose provider does not charge for replication.
     pub free_replication: Vec<Side>,
     /// The measured write rate, even if the user has replaced it.
@@ -165,6 +167,7 @@ impl Default for Inputs {
             values: values.into(),
             is_kafka_target: false,
             has_disk_wal: false,
+            is_family: false,
             free_replication: Vec::new(),
             measured_rate: None,
             lowered: Vec::new(),
@@ -197,6 +200,10 @@ impl Inputs {
             |topic: &TopicFacts| if rate > 0.0 { rate_of(topic) / rate } else { 1.0 / topics.len() as f64 };
         if rate > 0.0 {
             self.measure(Input::Share, rate / all().map(rate_of).sum::<f64>(), "of the cluster's write rate");
+        } else {
+            let own: f64 = topics.iter().map(|topic| topic.partitions as f64).sum();
+            let of_cluster: f64 = all().map(|topic| topic.partitions as f64).sum();
+            self.measure(Input::Share, own.max(1.0) / of_cluster.max(1.0), "of the cluster's partitions");
         }
         if inventory.groups.iter().all(|group| group.topics.is_some() || !group.is_consumer()) {
             let mut readers: BTreeMap<&str, f64> = BTreeMap::new();
@@ -254,6 +261,10 @@ impl Inputs {
         let number = 250.0 * self[Input::TargetBrokers] * self[Input::Share];
         let note = "share of one put every 4 ms by each broker".into();
         self.values.insert(Input::WalPutsPerSecond, Value { number, origin: InputOrigin::Assumed, note });
+    }
+
+    pub(super) fn is_measured(&self, input: Input) -> bool {
+        self.values[&input].origin == InputOrigin::Measured
     }
 
     /// Whether an input was neither measured nor set.

@@ -71,6 +71,9 @@ pub struct CostEstimate {
     pub prices: String,
     /// The items.
     pub lines: Vec<CostLine>,
+    /// The items whose quantities were measured for the target. The others depend on an assumed input.
+    #[serde(default)]
+    pub measured_items: Vec<CostItem>,
     /// The sum of the items.
     pub total: CostLine,
     /// The one-time cost of the target and the linking service beside today's cluster, in hundredths of the
@@ -183,10 +186,35 @@ impl Model<'_> {
             (CostItem::Operations, _) => {
                 let hours =
                     inputs[if is_target { Input::TargetOperationsHours } else { Input::OperationsHours }];
-                hours * share * prices.engineer_per_hour
+                hours * self.share_of_operations() * prices.engineer_per_hour
             }
             (CostItem::Total, _) => ITEMS.iter().map(|item| self.monthly(*item, design, is_target)).sum(),
         }
+    }
+
+    /// A small family can have all the traffic of an idle cluster. It does not cause that cluster's upkeep,
+    /// so it is charged at most the part of the brokers' bandwidth that it uses.
+    fn share_of_operations(&self) -> f64 {
+        let (inputs, share) = (self.inputs, self.inputs[Input::Share]);
+        if !inputs.is_family || !inputs.is_measured(Input::Share) {
+            return share;
+        }
+        share.min(self.instances_needed(Design::Kafka) / inputs[Input::Brokers])
+    }
+
+    /// Whether the quantity that the target is charged for was measured. Prices are never measured.
+    fn is_measured(&self, item: CostItem) -> bool {
+        let inputs: &[Input] = match (item, self.target()) {
+            (CostItem::Compute, _) | (CostItem::Disks, Design::Bundled) => {
+                &[Input::TargetBrokers, Input::Share]
+            }
+            (CostItem::Disks | CostItem::ObjectStorage, _) => &[Input::WriteRate, Input::Retention],
+            (CostItem::BetweenZones, _) => &[Input::WriteRate, Input::FanOut, Input::CrossZone],
+            (CostItem::Requests, Design::Bundled) => &[Input::PutsPerSecond, Input::GetsPerSecond],
+            (CostItem::Requests, _) => &[Input::WriteRate],
+            (CostItem::Replays | CostItem::Operations | CostItem::Total, _) => return false,
+        };
+        inputs.iter().all(|input| self.inputs.is_measured(*input))
     }
 
     /// How often the bundled broker uploads each byte: in a segment, and before that in the object WAL.
@@ -278,6 +306,7 @@ pub fn estimate(inputs: &Inputs, prices: &Prices, now_ms: i64) -> CostEstimate {
         currency: prices.currency.clone(),
         prices: format!("{}, {}", prices.date, prices.source),
         lines: ITEMS.map(|item| model.line(item)).into(),
+        measured_items: ITEMS.into_iter().filter(|item| model.is_measured(*item)).collect(),
         total,
         dual_run_cents,
         conclusions: conclusions(total, dual_run_cents, &prices.currency),
@@ -308,6 +337,23 @@ fn conclusions(total: CostLine, dual_run_cents: u64, currency: &str) -> Vec<Stri
 }
 
 impl CostEstimate {
+    /// The items that were measured, or those that are assumed.
+    pub fn lines_of(&self, origin: InputOrigin) -> impl Iterator<Item = &CostLine> {
+        let is_measured = origin == InputOrigin::Measured;
+        self.lines.iter().filter(move |line| self.measured_items.contains(&line.item) == is_measured)
+    }
+
+    /// The sum of [`CostEstimate::lines_of`].
+    pub fn subtotal(&self, origin: InputOrigin) -> CostLine {
+        let sum = |cents_of: fn(&CostLine) -> u64| self.lines_of(origin).map(cents_of).sum::<u64>();
+        CostLine {
+            item: CostItem::Total,
+            today_cents: sum(|line| line.today_cents),
+            tuned_cents: sum(|line| line.tuned_cents),
+            target_cents: sum(|line| line.target_cents),
+        }
+    }
+
     /// For the evidence: today's cluster as the source, and the target. `doubt` is that of the inputs.
     pub fn measurements(&self, doubt: Option<(String, String)>) -> [Measurement; 2] {
         let replaced = match self.inputs.iter().filter(|input| input.note == SET_BY_USER).count() {
@@ -315,10 +361,18 @@ impl CostEstimate {
             count => format!(" ({} {SET_BY_USER})", format_count(count, "input")),
         };
         let of = |side, cents_of: fn(&CostLine) -> u64| {
-            let observed =
-                format!("{} {} a month{replaced}", format_amount(cents_of(&self.total)), self.currency);
-            let mut measurement =
-                Measurement::new(Check::Cost, Some(side), observed).with_value(cents_of(&self.total));
+            let total = cents_of(&self.total);
+            let [measured, assumed] =
+                [InputOrigin::Measured, InputOrigin::Assumed].map(|origin| cents_of(&self.subtotal(origin)));
+            let observed = format!(
+                "{} {} a month, {} of it assumed{replaced}",
+                format_amount(total),
+                self.currency,
+                format_amount(assumed)
+            );
+            let mut measurement = Measurement::new(Check::Cost, Some(side), observed)
+                .with_value(total)
+                .with_figures([("measured_cents", measured), ("assumed_cents", assumed)]);
             let named = |line: &CostLine| format!("{}_cents", line.item.as_str().replace(' ', "_"));
             measurement.figures.extend(self.lines.iter().map(|line| (named(line), cents_of(line))));
             measurement.lacking(doubt.clone().map(|(reason, fix)| Shortfall::unknown(reason, fix)))

@@ -149,3 +149,31 @@ fn a_separate_wal_store_adds_its_puts_and_its_uploaded_bytes() {
     // 262.8 million puts at 0.00113 per 1,000, and 26,280 GB at 0.0032.
     assert_eq!(format_amount(total(100) - total(0)), "381");
 }
+
+#[test]
+fn a_small_family_pays_for_little_labor_and_sees_what_is_assumed() {
+    let topic = TopicFacts {
+        name: "views".into(),
+        replication_factor: 1,
+        bytes_per_s: Some(5_600),
+        configs: Some(TopicConfigFacts { retention_ms: Some(86_400_000), ..TopicConfigFacts::default() }),
+        ..TopicFacts::default()
+    };
+    let groups = vec![GroupFacts { topics: Some(vec!["views".into()]), ..GroupFacts::default() }];
+    let inventory = Inventory { brokers: 1, topics: vec![topic], groups, ..Inventory::default() };
+    let mut inputs = Inputs::default();
+    inputs.measure_topics(&inventory, |_| true);
+    inputs.measure_target_brokers(1);
+    let assumed = |inputs: &Inputs, item| {
+        let estimate = estimate(inputs, &prices(), 0);
+        let lines: Vec<CostLine> = estimate.lines_of(InputOrigin::Assumed).copied().collect();
+        lines.into_iter().find(|line| line.item == item).map(|line| line.target_cents)
+    };
+    assert_eq!(assumed(&inputs, CostItem::Operations), Some(200_000));
+    inputs.is_family = true;
+    assert!(assumed(&inputs, CostItem::Operations).unwrap() < 100);
+    assert_eq!(assumed(&inputs, CostItem::Compute), None);
+    let [_, target] = estimate(&inputs, &prices(), 0).measurements(None);
+    let parts = target.figures["measured_cents"] + target.figures["assumed_cents"];
+    assert!(parts.abs_diff(target.value.unwrap()) <= 4, "{target:?}");
+}

@@ -71,9 +71,11 @@ impl fmt::Display for FailureKind {
 pub enum Check {
     /// The p99 of a group's freshness, in milliseconds. The subject is the group.
     Freshness,
-    /// The p99 of the latency in a burst drill, in milliseconds.
+    /// The p99 of the latency in a burst drill, in milliseconds. With a group as the subject, it is that
+    /// group's predicted freshness.
     Burst,
-    /// The projected time to replay the full retention, in milliseconds.
+    /// The projected time to replay the full retention, in milliseconds. With a group as the subject, it is
+    /// the predicted time of that group's rebuild.
     Replay,
     /// The time to recover from a failure, in milliseconds. The subject is the kind of failure.
     Recovery,
@@ -97,6 +99,8 @@ pub enum Check {
     Attestation,
     /// The masks, the retention and the overdue erasures of the tables of the family's topics.
     Tables,
+    /// The records per minute that a group can process at least. The subject is the group.
+    Capacity,
 }
 
 impl Check {
@@ -105,8 +109,11 @@ impl Check {
         match self {
             Check::Freshness if subject.is_empty() => "freshness".into(),
             Check::Freshness => format!("freshness of {subject}"),
-            Check::Burst => "burst drill".into(),
-            Check::Replay => "replay drill".into(),
+            Check::Burst if subject.is_empty() => "burst drill".into(),
+            Check::Burst => format!("burst of {subject}"),
+            Check::Replay if subject.is_empty() => "replay drill".into(),
+            Check::Replay => format!("rebuild of {subject}"),
+            Check::Capacity => format!("capacity of {subject}"),
             Check::Recovery => format!("{subject} failure"),
             Check::Location => "location".into(),
             Check::Access => "access".into(),

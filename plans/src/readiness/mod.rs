@@ -5,6 +5,7 @@
 //! therefore follows from the evidence alone, and an auditor's report shows the same result as the service.
 
 mod alarms;
+mod capacity;
 mod freshness;
 pub mod history;
 mod measurement;
@@ -13,6 +14,7 @@ mod regions;
 mod scorecard;
 
 pub use alarms::FailedChecks;
+pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets};
 pub use freshness::{
     FreshnessStage, GroupFreshness, Milestone, Percentiles, SAMPLES_MIN, StageFreshness, StageTime, Trace,
 };

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::capacity::{counts_while_unknown, over_budget};
 use super::{
     Check, Domain, FailureKind, Measurement, Measurements, Readiness, RecordedMeasurement, SAMPLES_MIN,
     Shortfall,
@@ -165,7 +166,10 @@ impl CheckScore {
             details,
             ..CheckScore::passing(check, subject, side, budget.text)
         };
-        shortfall.into_iter().fold(score, CheckScore::lacking)
+        let mut score = shortfall.into_iter().fold(score, CheckScore::lacking);
+        score.counts &=
+            score.result != Readiness::Unknown || counts_while_unknown(plan, check, &score.subject);
+        score
     }
 
     fn passing(check: Check, subject: String, side: Option<Side>, budget: String) -> CheckScore {
@@ -219,7 +223,7 @@ impl Budget {
             return Budget { undecided: Some(shortfall), ..condition("undecided") };
         }
         match (check, plan.group(subject)) {
-            (Check::Freshness, Some(group)) => {
+            (Check::Freshness | Check::Burst, Some(group)) => {
                 duration(group.freshness_budget_ms, &format!("groups[{subject}].freshness_budget"))
             }
             (Check::Rollback, Some(group)) => {
@@ -243,6 +247,7 @@ impl Budget {
             (Check::Access, _) => condition("named users"),
             (Check::Tables, _) => condition("erased in time"),
             (Check::Diff, _) => condition("equal"),
+            (Check::Capacity, _) => condition("no limit"),
             (Check::Erasure | Check::Unplanned | Check::Attestation, _) => condition("none"),
         }
     }
@@ -257,6 +262,9 @@ impl Budget {
         }
         if value <= *limit {
             return None;
+        }
+        if matches!(measurement.check, Check::Burst | Check::Replay) && !measurement.subject.is_empty() {
+            return Some(over_budget(plan, measurement, *limit, key));
         }
         let reason = format!("{} exceeds {key} ({})", measurement.observed, self.text);
         let again = command(plan, measurement.check, &measurement.subject);
@@ -297,7 +305,7 @@ fn command(plan: &Plan, check: Check, subject: &str) -> String {
     let family = &plan.family;
     match check {
         Check::Freshness => format!("towpath freshness {family}"),
-        Check::Burst => format!("towpath drill burst {family}"),
+        Check::Burst | Check::Capacity => format!("towpath drill burst {family}"),
         Check::Replay => format!("towpath drill replay {family}"),
         Check::Recovery => format!("towpath drill recovery {family} --failure {subject}"),
         Check::Rollback if subject.is_empty() => format!("towpath drill rollback {family} --group GROUP"),
@@ -345,9 +353,9 @@ impl Scoring<'_> {
             Domain::Freshness => {
                 let groups = plan.groups.iter().filter(|group| group.freshness_budget_ms > 0);
                 let groups = groups.flat_map(|group| self.both_sides(Check::Freshness, &group.name));
-                groups.chain(self.both_sides(Check::Burst, "")).collect()
+                groups.chain(self.with_predictions(Check::Burst)).collect()
             }
-            Domain::Replay => self.both_sides(Check::Replay, ""),
+            Domain::Replay => self.with_predictions(Check::Replay),
             Domain::Recovery => {
                 let mut kinds: BTreeSet<String> =
                     plan.failures().iter().map(FailureKind::to_string).collect();
@@ -398,6 +406,17 @@ impl Scoring<'_> {
                 rollbacks
             }
         }
+    }
+
+    /// A drill's result for the broker, and its prediction for each group. The drills of earlier versions
+    /// have recorded no predictions.
+    fn with_predictions(&self, check: Check) -> Vec<CheckScore> {
+        let mut checks = self.both_sides(check, "");
+        if self.measurements.subjects(check).any(|subject| !subject.is_empty()) {
+            let groups = self.plan.groups.iter().filter(|group| group.freshness_budget_ms > 0);
+            checks.extend(groups.flat_map(|group| self.both_sides(check, &group.name)));
+        }
+        checks
     }
 
     /// The target decides. The source is listed for comparison; it counts only if it fails where the family's

@@ -40,8 +40,10 @@ async fn a_burst_deletes_its_topic_also_after_an_abort() {
     assert!(limited.problem.unwrap().contains("its rate limit is 10 B/s"));
     let burst = measured(
         world.drill(json!({ "kind": "burst", "factor": 10, "duration_ms": 2_000 })).await.ended().await,
-        exit::DONE,
+        // The group has had no backlog, so the drill covers only the broker.
+        exit::GATE_INCONCLUSIVE,
     );
+    assert!(burst.result == Readiness::Pass && burst.observed.as_ref().unwrap().starts_with("broker only"));
     // The producer writes between 6 and 7 records a second.
     assert!((80..200).contains(&burst.figures["records"]), "{burst:#?}");
     assert_eq!(scratch_topics(&world).await, 0);

@@ -1,5 +1,6 @@
 //! The readiness scorecard of a live pipeline: two brokers, the linking service, a real Redis, and a ranker.
 
+mod capacity;
 mod domains;
 mod drills;
 mod feast;

@@ -1,4 +1,4 @@
-//! `towpath drill`: replay, burst, rollback and recovery.
+//! `towpath drill`: replay, burst, rollback and recovery, or all that need no input.
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
@@ -7,8 +7,8 @@ use towpath_plans::Side;
 use towpath_plans::model::{parse_bytes, parse_duration};
 use towpath_plans::readiness::FailureKind;
 
-use super::completion;
 use super::scorecard::one_of;
+use super::{all_drills, completion};
 use crate::failure::ExitResult;
 use crate::output::Output;
 use crate::service::{Asked, Talk, of_family};
@@ -16,13 +16,31 @@ use crate::{follow, help};
 
 const SIDES: [(&str, Side); 2] = [("source", Side::Source), ("target", Side::Target)];
 
+/// Arguments of `towpath drill`.
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct Arguments {
+    #[command(subcommand)]
+    drill: Option<Command>,
+    /// Family name
+    #[arg(required = true, add = ArgValueCandidates::new(completion::families))]
+    family: Option<String>,
+    /// Also pause each group for this time, such as 10s, to measure its capacity
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    hold: Option<u64>,
+    #[command(flatten)]
+    asked: Asked,
+    #[command(flatten)]
+    talk: Talk,
+}
+
 /// The drills.
 #[derive(Subcommand)]
 pub enum Command {
     /// Read the topics as a rebuild would, and project the time to their full retention
     #[command(after_help = help::DRILL_REPLAY)]
     Replay(ReplayArguments),
-    /// Write the family's traffic at a multiple of its rate to a scratch topic
+    /// Write a multiple of the family's traffic to a scratch topic, and predict each group's freshness
     #[command(after_help = help::DRILL_BURST)]
     Burst(BurstArguments),
     /// Move one consumer group to the other cluster and back
@@ -79,6 +97,12 @@ pub struct BurstArguments {
     /// Reject a burst of more bytes per second [default: the plan's link.bandwidth_max]
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     rate: Option<u64>,
+    /// Also pause each group for this time, such as 10s, to measure its capacity
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    hold: Option<u64>,
+    /// Pause only this group
+    #[arg(long, value_name = "GROUP", requires = "hold", add = ArgValueCandidates::new(completion::groups))]
+    group: Option<String>,
     #[command(flatten)]
     common: Common,
 }
@@ -114,7 +138,19 @@ pub fn parse_rate(text: &str) -> Result<u64, String> {
     parse_bytes(text.trim_end_matches("/s"))
 }
 
-pub fn run(command: Command) -> (Output, ExitResult) {
+pub fn run(arguments: Arguments) -> (Output, ExitResult) {
+    let Arguments { drill, family, hold, asked, talk } = arguments;
+    if let Some(command) = drill {
+        return run_one(command);
+    }
+    // Without a subcommand, clap requires the family.
+    let family = family.unwrap_or_default();
+    crate::talk("drill", talk.clone(), async |output| {
+        all_drills::run(&talk.api()?, &family, hold, asked.request(), &output).await
+    })
+}
+
+fn run_one(command: Command) -> (Output, ExitResult) {
     let new = |kind, common: &Common| DrillBody::new(kind, common.asked.request());
     let (name, body, common) = match command {
         Command::Replay(ReplayArguments { side, since, duration, rate, common }) => {
@@ -125,11 +161,19 @@ pub fn run(command: Command) -> (Output, ExitResult) {
                 common,
             )
         }
-        Command::Burst(BurstArguments { side, factor, duration, rate, common }) => {
+        Command::Burst(BurstArguments { side, factor, duration, rate, hold, group, common }) => {
             let body = new(DrillKind::Burst, &common);
             (
                 "drill-burst",
-                DrillBody { side, factor, duration_ms: duration, rate_bytes_per_s: rate, ..body },
+                DrillBody {
+                    side,
+                    factor,
+                    duration_ms: duration,
+                    rate_bytes_per_s: rate,
+                    hold_ms: hold,
+                    group,
+                    ..body
+                },
                 common,
             )
         }

@@ -1,6 +1,7 @@
 //! One file per command, or per set of commands that take the same arguments.
 
 mod accept;
+mod all_drills;
 pub mod complete;
 pub mod completion;
 pub mod connectors;

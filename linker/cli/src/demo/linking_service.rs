@@ -18,7 +18,7 @@ use towpath_linker::service::Service;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::Plan;
 use towpath_plans::evidence::{self, PublicKey, Signer};
-use towpath_plans::readiness::Scorecard;
+use towpath_plans::readiness::{Check, Scorecard};
 
 use super::clusters::{Clusters, GROUPS, RANKER, TOPICS};
 use super::features::{BUILDER, OnlineStore, RANKER_PROBE, STORE_PROBE, Serving};
@@ -305,7 +305,10 @@ impl LinkingService {
         let Some(Outcome::Measured(measured)) = &view.outcome else { return Err(ended_badly(id, view)) };
         let each = measured.measurements.iter().map(|score| {
             let side = score.side.map(|side| format!(" on the {side}")).unwrap_or_default();
-            format!("{}{side}", towpath_wording::scorecard::observed(score))
+            let is_prediction =
+                matches!(score.check, Check::Burst | Check::Replay) && !score.subject.is_empty();
+            let group = if is_prediction { format!("{}: ", score.subject) } else { String::new() };
+            format!("{group}{}{side}", towpath_wording::scorecard::observed(score))
         });
         Ok(each.collect::<Vec<_>>().join(", "))
     }

@@ -1,6 +1,6 @@
 //! A cost estimate: the conclusions, the items, and where each input comes from.
 
-use towpath_plans::cost::{CostEstimate, InputOrigin, format_amount};
+use towpath_plans::cost::{CostEstimate, CostLine, InputOrigin, format_amount};
 
 use super::scorecard::paragraphs;
 use super::{numbers, table};
@@ -9,10 +9,15 @@ use crate::rendered::sanitized;
 pub fn text(estimate: &CostEstimate, colours: bool) -> String {
     let currency = sanitized(&estimate.currency);
     let mut items = table(&[&format!("{currency} a month"), "today", "tuned Kafka", "target"], colours);
-    for line in estimate.lines.iter().chain([&estimate.total]) {
-        let amounts = [line.today_cents, line.tuned_cents, line.target_cents].map(format_amount);
-        items.add_row([line.item.as_str().to_owned()].into_iter().chain(amounts));
+    for (origin, name) in [(InputOrigin::Measured, "measured"), (InputOrigin::Assumed, "assumed")] {
+        if estimate.lines_of(origin).next().is_some() {
+            items.add_row(row(name.to_owned(), &estimate.subtotal(origin)));
+        }
+        for line in estimate.lines_of(origin) {
+            items.add_row(row(format!("  {}", line.item.as_str()), line));
+        }
     }
+    items.add_row(row("total".to_owned(), &estimate.total));
     items.add_row(["dual run (once)", "", "", &format_amount(estimate.dual_run_cents)]);
     numbers(&mut items, &[1, 2, 3]);
     let mut inputs = table(&["input (--set)", "origin", "value", "note"], colours);
@@ -32,4 +37,8 @@ pub fn text(estimate: &CostEstimate, colours: bool) -> String {
         inputs.to_string(),
         sanitized(&notes),
     ])
+}
+
+fn row(name: String, line: &CostLine) -> [String; 4] {
+    [name, format_amount(line.today_cents), format_amount(line.tuned_cents), format_amount(line.target_cents)]
 }

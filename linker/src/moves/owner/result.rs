@@ -31,6 +31,9 @@ impl LinkedGroup {
                 Some(self.refusal(results.preflight.report(), reason)),
                 MoveResult::Refused,
             ),
+            (Ok(()), Some(MoveConclusion::Undone { .. })) if results.has_held_for_drill => {
+                (exit::DONE, None, MoveResult::Undone)
+            }
             (Ok(()), Some(MoveConclusion::Undone { reason })) => {
                 let problem = format!("{verb} of {} was undone: {reason}", self.group.name);
                 let aborted = run.aborted().is_some();

@@ -32,6 +32,8 @@ pub struct StepResults {
     pub stopped_at_target: StoppedAtTarget,
     /// Whether the members had not stopped when the pause reached `pause_max`.
     pub hold_timed_out: bool,
+    /// Whether a drill's hold has lasted as long as requested.
+    pub has_held_for_drill: bool,
     pub redelivery: Option<Redelivery>,
     /// How the move ended.
     pub result: Option<MoveConclusion>,
@@ -75,6 +77,11 @@ impl Executor<'_> {
     /// the commit of the final offsets are not cancelled.
     async fn step(&mut self, record: &GroupMove, effect: Effect) -> Result<Option<Event>, StepError> {
         let (group, run, results) = (self.group, &mut *self.run, &mut self.results);
+        if let (Effect::AwaitDrain, Some(duration)) = (effect, results.preflight.hold) {
+            let undo = group.stay_stopped(run, record, duration).await?;
+            results.has_held_for_drill = true;
+            return Ok(Some(undo));
+        }
         let hold = record.fence.as_ref().or(results.hold.as_ref());
         match effect {
             Effect::EvaluateGates => {
@@ -89,8 +96,9 @@ impl Executor<'_> {
             }
             Effect::FenceSource => {
                 let mut fenced = None;
-                // A joint move needs the application to stop writing.
-                if group.group.is_rolling() && self.joint.is_none() && !results.preflight.is_transactional() {
+                // A joint move needs the application to stop writing, and a drill needs it to stop fetching.
+                let must_stop = self.joint.is_some() || results.preflight.hold.is_some();
+                if group.group.is_rolling() && !must_stop && !results.preflight.is_transactional() {
                     fenced = Box::pin(group.fence_for_adoption(
                         run,
                         record,

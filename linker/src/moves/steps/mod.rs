@@ -8,6 +8,7 @@ pub mod executor;
 pub mod failpoint;
 mod fence;
 mod finals;
+mod hold;
 mod joint;
 pub mod preflight;
 mod redelivery;

@@ -42,6 +42,8 @@ pub struct Preflight {
     /// See [`Request::when_ready_ms`].
     is_armed: bool,
     is_dry_run: bool,
+    /// See [`Request::hold_ms`].
+    pub(super) hold: Option<Duration>,
     /// Whether the side that the group leaves has members that cannot be held.
     pub(in crate::moves) cannot_hold: bool,
     /// Whether the side that the group leaves has no members.
@@ -66,6 +68,7 @@ impl Preflight {
             with_family: request.with_family,
             is_armed: request.when_ready_ms.is_some(),
             is_dry_run: request.dry_run,
+            hold: request.hold_ms.map(Duration::from_millis),
             ..Preflight::default()
         }
     }
@@ -120,7 +123,7 @@ impl Preflight {
         }
         // An armed move is unattended, so it must not cause the redelivery of a slow member's batch.
         let spares_members = self.is_armed && !record.verb.is_some_and(|verb| has_stale_members(group, verb));
-        group.target.pause_limit.set_spares_members(spares_members);
+        group.target.pause_limit.set_spares_members(spares_members || self.hold.is_some());
         let before = match record.verb {
             Some(MoveKind::Rollback) => positions_of(&group.target.describe().await?),
             _ => group.source.positions().await?,
@@ -249,7 +252,8 @@ impl Preflight {
             report = report.with(Box::pin(group.observer().returning_members(&self.topics)).await?);
         }
         if seen.members.is_some() && !self.cannot_hold {
-            let may_adopt = group.group.is_rolling() && !report.has(GateName::ExactlyOnce);
+            let may_adopt =
+                group.group.is_rolling() && !report.has(GateName::ExactlyOnce) && self.hold.is_none();
             let members = group.observer().settled(verb.leaving()).boxed().await?;
             self.committing_assignments = committing_assignments(&members);
             report = group
@@ -271,6 +275,9 @@ impl Preflight {
         }
         for gate in schemas.into_iter().chain(other_topics) {
             report = report.with(gate);
+        }
+        if self.hold.is_some() {
+            report = group.gates_of_hold(report, !self.cannot_hold && !self.has_no_members)?;
         }
         report = report.accepting_all(&self.accepted);
         Ok(self.report.insert(report).clone())

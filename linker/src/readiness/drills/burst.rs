@@ -1,27 +1,28 @@
 //! The burst drill: samples the family's traffic, and plays it at a multiple of its rate into a scratch
-//! topic, which has one partition for each active partition of the family.
+//! topic, which has one partition for each active partition of the family. That measures the broker. Each
+//! group's freshness in the same burst is predicted from its capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_acl::Operation::{Create, Delete, Read, Write};
-use towpath_api::Activity;
 use towpath_linker_base::cluster::{Cluster, offsets};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::gates::{SCRATCH_PREFIX, readiness_rights};
 use towpath_plans::model::{format_count, format_rounded, format_size};
-use towpath_plans::readiness::{Check, Measurement, Shortfall};
+use towpath_plans::readiness::{Check, Demand, Measurement, Shortfall};
 use towpath_wire::batch::{Codec, split};
 use towpath_wire::client::admin::{
-    NewTopic, OPERATIONS_NOT_REPORTED, OffsetSpec, create_topic, describe_topic_configs, offset_fetch_groups,
-    read_batches, topic_operations,
+    NewTopic, OPERATIONS_NOT_REPORTED, OffsetSpec, create_topic, describe_topic_configs, read_batches,
+    topic_operations,
 };
 use towpath_wire::client::{Client, TopicPartition};
 
 use super::Drill;
 use super::burst_load::{Lane, Load, LoadResult};
+use super::groups::{FanOut, sum_for};
 use super::leftovers::ScratchTopic;
 use crate::link::rights::principal;
 use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, write_rates};
@@ -40,9 +41,18 @@ const SAMPLED_BYTES_MAX: usize = 512 << 10;
 /// Removes the records of a scratch topic that could not be deleted.
 const SCRATCH_RETENTION_MS: &str = "600000";
 
+/// The family's traffic at the burst's rate.
+struct Traffic {
+    lanes: Vec<Lane>,
+    /// By topic.
+    records_per_s: BTreeMap<String, f64>,
+    fan_out: FanOut,
+}
+
 impl Drill {
     pub async fn burst(&self) -> Result<CommandResult, LinkerError> {
         let (family, side) = (&self.family, self.options.side.unwrap_or(Side::Target));
+        let held_groups = self.held_groups()?;
         let name = format!("{SCRATCH_PREFIX}{}", &family.env().uuid().simple().to_string()[..12]);
         let scratch = ScratchTopic {
             family: family.name().into(),
@@ -55,7 +65,7 @@ impl Drill {
             self.check_scratch(&cluster, &scratch).await?;
             Ok((Box::pin(self.sample_traffic(&cluster.client, side)).await?, cluster.client))
         });
-        let (lanes, client) = prepared.await?;
+        let (Traffic { lanes, records_per_s, fan_out }, client) = prepared.await?;
         let (factor, duration) = (self.options.factor.unwrap_or(FACTOR), self.duration(DURATION));
         let load = Load { family, side, topic: &scratch.name, lanes, duration, operation: &self.operation };
         let (bytes_per_s, readers) = (load.bytes_per_s(), load.readers());
@@ -75,7 +85,12 @@ impl Drill {
             return Err(LinkerError::refused(problem, "raise the limit with --rate, or lower --factor"));
         }
         if self.request.dry_run {
-            return Ok(dry(&self.operation, &format!("would write {what}")));
+            let mut would = format!("would write {what}");
+            for group in held_groups {
+                let hold = Box::pin(self.describe_hold(&group.name)).await;
+                would.push_str(&format!("; {hold}"));
+            }
+            return Ok(dry(&self.operation, &would));
         }
         self.operation.step(None, format!("writing {what}"));
         let began_ms = family.env().now_ms();
@@ -92,7 +107,7 @@ impl Drill {
         let measurement = Measurement::new(
             Check::Burst,
             Some(side),
-            format!("p99 {} at {factor}x", format_rounded(p99_ms)),
+            format!("broker only: p99 {} at {factor}x", format_rounded(p99_ms)),
         )
         .with_value(p99_ms)
         .with_figures([
@@ -108,7 +123,43 @@ impl Drill {
             format!("the consumers had caught up {} after the burst", format_rounded(result.recovery_ms)),
         ])
         .lacking(unread);
-        family.conclude(&self.request, vec![self.with_live_effect(measurement, began_ms)], None).await
+        // Before the holds, whose delay is not an effect of the load.
+        let of_broker = self.with_live_effect(measurement, began_ms);
+        let mut demands = Vec::new();
+        for group in self.groups_with_budget() {
+            let demand = Demand::Burst {
+                records_per_min: (60.0 * sum_for(&group.name, &fan_out, &records_per_s)).ceil() as u64,
+                factor: factor.into(),
+                duration_ms: duration.as_millis() as u64,
+                unqueued_ms: p99_ms.max(self.usual_freshness_ms(group)),
+            };
+            demands.push((group.name.as_str(), demand));
+        }
+        let mut failed_holds = BTreeMap::new();
+        for group in held_groups {
+            if let Err(error) = Box::pin(self.measure_by_hold(group)).await {
+                // An abort ends the drill. After any other error, the remaining groups are still measured.
+                family.interruptible(&self.operation, async { Ok(()) }).await?;
+                self.operation
+                    .step(Some(&group.name), format!("no capacity was measured: {}", error.one_line()));
+                failed_holds.insert(group.name.as_str(), error.message_and_fix());
+            }
+        }
+        let mut measurements = Vec::new();
+        for (group, demand) in demands {
+            let mut prediction = self.predict(group, side, demand);
+            if let Some((cause, fix)) = failed_holds.remove(group) {
+                let reason = format!("the hold has measured no capacity: {cause}");
+                if prediction.value.is_none() {
+                    prediction.shortfall = Some(Shortfall::unknown(reason, fix));
+                } else {
+                    prediction.details.push(reason);
+                }
+            }
+            measurements.push(prediction);
+        }
+        measurements.push(of_broker);
+        family.conclude(&self.request, measurements, None).await
     }
 
     /// No link may mirror the scratch topic, and the service must be able to delete it.
@@ -205,7 +256,7 @@ impl Drill {
         Ok(new)
     }
 
-    async fn sample_traffic(&self, client: &Client, side: Side) -> Result<Vec<Lane>, LinkerError> {
+    async fn sample_traffic(&self, client: &Client, side: Side) -> Result<Traffic, LinkerError> {
         let (family, env) = (&self.family, self.family.env());
         let ids = family.partitions(client, side).await?;
         let (before, began) = (stored(client, side, &ids).await?, env.elapsed());
@@ -219,7 +270,12 @@ impl Drill {
         let by_growth: BTreeMap<_, _> = ends.iter().map(growth).collect();
         let total = |rates: &BTreeMap<TopicPartition, f64>| rates.values().sum::<f64>();
         let rates = if total(&by_growth) > total(&by_time) { by_growth } else { by_time };
-        let wanted = total(&rates) * f64::from(self.options.factor.unwrap_or(FACTOR));
+        let factor = f64::from(self.options.factor.unwrap_or(FACTOR));
+        let wanted = total(&rates) * factor;
+        let mut records_per_s = BTreeMap::<String, f64>::new();
+        for (id, rate) in &rates {
+            *records_per_s.entry(id.topic.clone()).or_default() += rate * factor;
+        }
         let mut busiest: Vec<(TopicPartition, f64)> =
             rates.into_iter().filter(|(_, rate)| *rate > 0.0).collect();
         busiest.sort_by(|one, other| other.1.total_cmp(&one.1));
@@ -241,15 +297,9 @@ impl Drill {
                 });
             let records: Vec<_> = records.collect();
             let readers = fan_out.get(&id.topic).map_or(1, BTreeSet::len).clamp(1, READERS_MAX);
-            samples.extend((!records.is_empty()).then(|| {
-                Lane::new(
-                    &records,
-                    codec,
-                    rate * f64::from(self.options.factor.unwrap_or(FACTOR)),
-                    readers,
-                    env,
-                )
-            }));
+            samples.extend(
+                (!records.is_empty()).then(|| Lane::new(&records, codec, rate * factor, readers, env)),
+            );
         }
         let mut lanes: Vec<Lane> = samples.into_iter().collect::<Result<_, _>>()?;
         if lanes.is_empty() {
@@ -264,40 +314,7 @@ impl Drill {
         }
         let scale = wanted / lanes.iter().map(|lane| lane.records_per_s).sum::<f64>();
         lanes.iter_mut().for_each(|lane| lane.records_per_s *= scale);
-        Ok(lanes)
-    }
-
-    /// The groups that consume each topic.
-    async fn fan_out(&self) -> Result<BTreeMap<String, BTreeSet<String>>, LinkerError> {
-        let (family, mut fan_out) = (&self.family, BTreeMap::<String, BTreeSet<String>>::new());
-        for side in [Side::Source, Side::Target] {
-            let groups: Vec<&str> = family
-                .plan
-                .groups
-                .iter()
-                .map(|group| group.name.as_str())
-                .filter(|group| family.side_of(group, 0) == side)
-                .collect();
-            if groups.is_empty() {
-                continue;
-            }
-            let client = family.connect(side, "drill", REQUEST_TIMEOUT).await?.client;
-            let failed = || LinkerError::cluster(side, "fetch committed offsets");
-            for (group, committed) in offset_fetch_groups(&client, &groups).await.map_err(failed())? {
-                committed
-                    .map_err(failed())?
-                    .into_keys()
-                    .for_each(|id| fan_out.entry(id.topic).or_default().extend([group.clone()]));
-            }
-        }
-        let unplanned = family.running().map(|running| running.unplanned_groups().groups).unwrap_or_default();
-        for group in unplanned.into_iter().filter(|group| group.activity != Activity::Idle) {
-            group
-                .topics
-                .into_iter()
-                .for_each(|topic| fan_out.entry(topic).or_default().extend([group.group.clone()]));
-        }
-        Ok(fan_out)
+        Ok(Traffic { lanes, records_per_s, fan_out })
     }
 }
 

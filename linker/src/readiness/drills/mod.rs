@@ -1,9 +1,11 @@
-//! Drills. None writes to a family's topics or moves a group. The rollback drill runs commands, so it is part
-//! of the service.
+//! Drills. None writes to a family's topics or moves a group, and only an explicit hold pauses one. The
+//! rollback drill runs commands, so it is part of the service.
 
 mod burst;
 mod burst_load;
 mod disruption;
+mod groups;
+mod hold;
 pub(crate) mod leftovers;
 mod recovery;
 mod replay;
@@ -21,6 +23,8 @@ use super::MeasuredFamily;
 use super::freshness::Freshness;
 
 const DURATION_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+/// A longer hold could exceed the consumers' timeouts.
+const HOLD_MS: std::ops::RangeInclusive<u64> = 1_000..=30_000;
 
 /// One run of a drill.
 pub(crate) struct Drill {
@@ -35,13 +39,14 @@ pub(crate) struct Drill {
 /// Rejects options that the drill would ignore, or that are out of range.
 pub(crate) fn check_options(options: &DrillBody) -> Result<(), LinkerError> {
     use DrillKind::{Burst, Recovery, Replay, Rollback};
-    let fields: [(&str, bool, &[DrillKind]); 8] = [
+    let fields: [(&str, bool, &[DrillKind]); 9] = [
         ("side", options.side.is_some(), &[Replay, Burst]),
         ("rate_bytes_per_s", options.rate_bytes_per_s.is_some(), &[Replay, Burst]),
         ("range_ms", options.range_ms.is_some(), &[Replay]),
         ("factor", options.factor.is_some(), &[Burst]),
         ("duration_ms", options.duration_ms.is_some(), &[Replay, Burst, Recovery]),
-        ("group", options.group.is_some(), &[Rollback]),
+        ("group", options.group.is_some(), &[Rollback, Burst]),
+        ("hold_ms", options.hold_ms.is_some(), &[Burst]),
         ("failure", options.failure.is_some(), &[Recovery]),
         ("run", options.run.is_some(), &[Recovery]),
     ];
@@ -58,6 +63,12 @@ pub(crate) fn check_options(options: &DrillBody) -> Result<(), LinkerError> {
         }
         None if options.factor.is_some_and(|factor| !(2..=1_000).contains(&factor)) => {
             reject("the factor is out of range", "specify 2 to 1000")
+        }
+        None if options.hold_ms.is_some_and(|ms| !HOLD_MS.contains(&ms)) => {
+            reject("the hold is out of range", "specify 1s to 30s")
+        }
+        None if options.kind == Burst && options.group.is_some() && options.hold_ms.is_none() => {
+            reject("a burst uses `group` only for a hold", "add `hold_ms`, or remove `group`")
         }
         None => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! The replay drill: reads as a rebuild would, and projects the time to the topics' full retention.
+//! The replay drill: reads as a rebuild would, and projects the time to the topics' full retention. That
+//! measures the broker. Each group's rebuild is predicted from its capacity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +11,13 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_rounded, format_size};
-use towpath_plans::readiness::{Check, Measurement, Shortfall};
+use towpath_plans::readiness::{Check, Demand, Measurement, Shortfall};
 use towpath_wire::batch::Batch;
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
 
 use super::Drill;
+use super::groups::sum_for;
 use crate::readiness::governance::retention_of;
 use crate::readiness::reading::{
     READERS, REQUEST_TIMEOUT, RangeReader, Ranges, Throttle, length, stored, write_rates,
@@ -25,14 +27,52 @@ use crate::readiness::store::counters;
 const DURATION: Duration = Duration::from_secs(300);
 /// The write rate of the last hour is projected to the retention.
 const RATE_WINDOW_MS: i64 = 3_600_000;
-/// Connecting dominates the time of a smaller read, so a projection over the budget proves nothing.
+/// Connecting dominates the time of a smaller read, so it shows only the time for about as many bytes.
 const PROJECTED_BYTES_MIN: u64 = 16_000_000;
+const SMALL_READ_FACTOR_MAX: u64 = 2;
+/// A shorter read comes from caches, and ends before a quota applies.
+const SUSTAINED_MS_MIN: u64 = 5_000;
+const SHORT_READ_FACTOR_MAX: u64 = 20;
+
+/// What a read can show about the time for the full retention.
+#[derive(Debug, PartialEq, Eq)]
+enum Basis {
+    Enough,
+    /// The projection may be too good, so it can only fail.
+    TooShort,
+    TooSmall,
+}
+
+impl Basis {
+    fn of(read_bytes: u64, took_ms: u64, full_bytes: u64) -> Basis {
+        if full_bytes <= read_bytes.saturating_mul(SMALL_READ_FACTOR_MAX) {
+            Basis::Enough
+        } else if read_bytes < PROJECTED_BYTES_MIN {
+            Basis::TooSmall
+        } else if took_ms < SUSTAINED_MS_MIN && full_bytes > read_bytes.saturating_mul(SHORT_READ_FACTOR_MAX)
+        {
+            Basis::TooShort
+        } else {
+            Basis::Enough
+        }
+    }
+}
+
+/// The result of one side.
+struct Replayed {
+    side: Side,
+    measurement: Measurement,
+    /// The records of each topic when its retention is full; empty if nothing was read.
+    full_records: BTreeMap<String, f64>,
+}
 
 /// What was read of one topic.
 #[derive(Clone, Copy, Default)]
 struct Read {
     bytes: u64,
     offsets: u64,
+    /// Fewer than the offsets after compaction.
+    records: u64,
 }
 
 impl Drill {
@@ -40,7 +80,7 @@ impl Drill {
         let family = &self.family;
         let both =
             if family.running().is_some() { vec![Side::Source, Side::Target] } else { vec![Side::Target] };
-        let (sides, mut would, mut measurements) =
+        let (sides, mut would, mut replayed) =
             (self.options.side.map_or(both, |side| vec![side]), Vec::new(), Vec::new());
         for side in sides {
             let measured = family.interruptible(&self.operation, async {
@@ -55,7 +95,7 @@ impl Drill {
                 self.operation.step(None, format!("reading {offsets} on {}", family.cluster_name(side)));
                 Box::pin(self.replay_side(&client, side, &stored, ranges)).await.map(Some)
             });
-            measurements.extend(measured.await?);
+            replayed.extend(measured.await?);
         }
         if self.request.dry_run {
             let (rate, limit) =
@@ -66,7 +106,30 @@ impl Drill {
                 &format!("would read {what}, at up to {rate}/s and for at most {limit} per side"),
             ));
         }
+        let mut measurements = match replayed.last() {
+            Some(last) => {
+                family.interruptible(&self.operation, async { Ok(self.rebuilds(last).await) }).await?
+            }
+            None => Vec::new(),
+        };
+        measurements.extend(replayed.into_iter().map(|one| one.measurement));
         family.conclude(&self.request, measurements, None).await
+    }
+
+    /// The groups' offsets may be on the other side, whose failure must not discard the broker's result.
+    async fn rebuilds(&self, replayed: &Replayed) -> Vec<Measurement> {
+        let fan_out = self.fan_out().await;
+        let each = self.groups_with_budget().into_iter().map(|group| match &fan_out {
+            Ok(fan_out) => {
+                let records = sum_for(&group.name, fan_out, &replayed.full_records) as u64;
+                self.predict(&group.name, replayed.side, Demand::Rebuild { records })
+            }
+            Err(error) => {
+                Measurement::unobserved(Check::Replay, Some(replayed.side), error.message_and_fix())
+                    .about(&group.name)
+            }
+        });
+        each.collect()
     }
 
     async fn ranges(&self, client: &Client, side: Side, stored: &Ranges) -> Result<Ranges, LinkerError> {
@@ -83,7 +146,7 @@ impl Drill {
         side: Side,
         stored: &Ranges,
         ranges: Ranges,
-    ) -> Result<Measurement, LinkerError> {
+    ) -> Result<Replayed, LinkerError> {
         let (family, env) = (&self.family, self.family.env());
         let retained = retained_offsets(client, side, stored).await?;
         let (requests_before, began_ms) = (counters(client, side).await, env.now_ms());
@@ -95,6 +158,7 @@ impl Drill {
             let mut counted = counted.lock();
             let read: &mut Read = counted.entry(id.topic.clone()).or_default();
             read.bytes += batch.size_bytes() as u64;
+            read.records += batch.record_count() as u64;
             read.offsets += length(&(from..batch.next_offset()));
         });
         let omits_most = 2 * ranges.values().map(length).sum::<u64>() < stored.values().map(length).sum();
@@ -109,19 +173,24 @@ impl Drill {
         let all = by_topic.values().fold(Read::default(), |all, one| Read {
             bytes: all.bytes + one.bytes,
             offsets: all.offsets + one.offsets,
+            records: all.records + one.records,
         });
         if all.offsets == 0 {
             let why = (
                 "no record was read".to_owned(),
                 "run the drill when the topics have records, or with a longer --since".to_owned(),
             );
-            return Ok(Measurement::unobserved(Check::Replay, Some(side), why));
+            let measurement = Measurement::unobserved(Check::Replay, Some(side), why);
+            return Ok(Replayed { side, measurement, full_records: BTreeMap::new() });
         }
-        let bytes_of = |(topic, retained): (&String, &Retained)| {
+        let (mut retained_bytes, mut full_records) = (0.0, BTreeMap::new());
+        for (topic, retained) in &retained {
             let read = by_topic.get(topic).filter(|read| read.offsets > 0).unwrap_or(&all);
-            retained.bytes(read.bytes as f64 / read.offsets as f64)
-        };
-        let full_bytes = (retained.iter().map(bytes_of).sum::<f64>() as u64).max(all.bytes);
+            let bytes = retained.bytes(read.bytes as f64 / read.offsets as f64);
+            retained_bytes += bytes;
+            full_records.insert(topic.clone(), bytes * read.records as f64 / read.bytes as f64);
+        }
+        let full_bytes = (retained_bytes as u64).max(all.bytes);
         let projected_ms = (full_bytes as f64 / all.bytes as f64 * took_ms as f64) as u64;
         let bytes_per_s = all.bytes.saturating_mul(1_000) / took_ms;
         let part = if is_complete { "the range" } else { "part of the range" };
@@ -130,7 +199,7 @@ impl Drill {
         let mut measurement = Measurement::new(
             Check::Replay,
             Some(side),
-            format!("full replay in {}{kind}", format_rounded(projected_ms)),
+            format!("broker only: {}{kind}", format_rounded(projected_ms)),
         )
         .with_figures([
             ("read_bytes", all.bytes),
@@ -163,17 +232,23 @@ impl Drill {
         let reason = "the range omits most stored records, and older ones may be slower than cached ones";
         measurement = measurement
             .lacking(omits_most.then(|| Shortfall::unknown(reason, "run the drill without --since")));
-        if all.bytes < PROJECTED_BYTES_MIN
-            && projected_ms > family.plan.readiness.replay_ms_max
-            && full_bytes > 2 * all.bytes
-        {
-            let reason = format!("{} is too little to project from", format_size(all.bytes));
-            measurement = measurement.lacking(Shortfall::unknown(
-                reason,
-                "run the drill on a longer range, or with a higher --rate",
-            ));
-        } else {
+        let basis = Basis::of(all.bytes, took_ms, full_bytes);
+        if basis != Basis::TooSmall {
             measurement = measurement.with_value(projected_ms);
+        }
+        if basis != Basis::Enough {
+            let reason = format!(
+                "a read of {} in {} is too little to project to {}",
+                format_size(all.bytes),
+                format_rounded(took_ms),
+                format_size(full_bytes)
+            );
+            let needed = (full_bytes / SHORT_READ_FACTOR_MAX).max(PROJECTED_BYTES_MIN);
+            let fix = format!(
+                "run the drill again when the topics store more, and let it read all; {} is enough",
+                format_size(needed.min(full_bytes / SMALL_READ_FACTOR_MAX))
+            );
+            measurement = measurement.lacking(Shortfall::unknown(reason, fix));
         }
         if let (Some(before), Some(after)) = (requests_before, counters(client, side).await)
             && let Some(gets) = after.gets_since(&before)
@@ -184,7 +259,7 @@ impl Drill {
             );
             measurement = measurement.with_figures([("store_gets", gets)]).with_details([sentence]);
         }
-        Ok(self.with_live_effect(measurement, began_ms))
+        Ok(Replayed { side, measurement: self.with_live_effect(measurement, began_ms), full_records })
     }
 }
 
@@ -227,4 +302,19 @@ async fn retained_offsets(
         topic.bytes_max = limit.bytes.map(|bytes| topic.bytes_max.unwrap_or(0.0) + bytes as f64);
     }
     Ok(retained)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brief_read_is_no_basis_for_a_long_retention() {
+        const MB: u64 = 1_000_000;
+        assert_eq!(Basis::of(2 * MB, 57, 3_300 * MB), Basis::TooSmall);
+        assert_eq!(Basis::of(20 * MB, 57, 3_300 * MB), Basis::TooShort);
+        assert_eq!(Basis::of(200 * MB, 570, 3_300 * MB), Basis::Enough);
+        assert_eq!(Basis::of(2_000 * MB, 6_000, 900_000 * MB), Basis::Enough);
+        assert_eq!(Basis::of(MB, 5, MB), Basis::Enough);
+    }
 }

@@ -9,8 +9,8 @@ use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::transition::LinkState;
 
 use super::Measuring;
-use crate::readiness::MeasuredFamily;
 use crate::readiness::freshness::Freshness;
+use crate::readiness::{MeasuredFamily, capacity};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CLEAN_EVERY: Duration = Duration::from_secs(30);
@@ -75,6 +75,11 @@ impl Measuring {
             _stop: stop.clone().drop_guard(),
         };
         samplers.insert(family.name().to_owned(), sampler);
+        let (following, stop_following) =
+            (capacity::follow(family.clone(), freshness.progress()), stop.clone());
+        self.tasks.spawn(async move {
+            stop_following.run_until_cancelled(following).await;
+        });
         self.tasks.spawn(async move {
             stop.run_until_cancelled(running.run()).await;
         });

@@ -329,8 +329,10 @@ async fn complete(api: &CheckedClient) {
 async fn measure(api: &CheckedClient) {
     assert_eq!(api.get(&views("freshness")).await.status, 200);
     assert_eq!(api.post(&views("drills"), json!({ "kind": "replay", "factor": 2 })).await.status, 409);
+    // A few records are too little to project a week from.
+    let replay = run(api, &views("drills"), json!({ "kind": "replay" })).await;
+    assert_ended!(replay, exit::GATE_INCONCLUSIVE, Outcome::Measured(_));
     for (path, body) in [
-        ("drills", json!({ "kind": "replay" })),
         ("erasure/check", json!({ "key_hex": "00", "rate_bytes_per_s": 1_u64 << 40 })),
         ("cost", json!({})),
         ("attest", json!({ "domain": "recovery", "statement": "rehearsed" })),
@@ -340,7 +342,7 @@ async fn measure(api: &CheckedClient) {
     let domains = api.get(&views("scorecard")).await.json["domains"].clone();
     assert_eq!(
         [&domains[1]["result"], &domains[2]["attestation"]["statement"]],
-        ["pass", "rehearsed"],
+        ["unknown", "rehearsed"],
         "{domains:#}"
     );
 }

@@ -127,7 +127,9 @@ async fn prepare(service: &Arc<Service>, family: &Family) -> Result<()> {
     if family.stage == Stage::GroupsMoved {
         done(service.cost(name, CostBody::default(), request("for the scorecard")).await?).await?;
         let replay = DrillBody::new(DrillKind::Replay, RequestOptions::default());
-        return done(service.drill(name, replay, request("for the scorecard")).await?).await;
+        // The young topics have too few records for a pass, which the scorecard then says.
+        service.drill(name, replay, request("for the scorecard")).await?.ended().await;
+        return Ok(());
     }
     let direct = Direct { accept: true, ..Direct::default() };
     done(

@@ -1,0 +1,4 @@
+family: views
+source: legacy
+target: target
+topics: [views]
