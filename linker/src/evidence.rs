@@ -118,7 +118,11 @@ impl Evidence {
 
     async fn evidence_of(&self, family: &str) -> Result<Source, LinkerError> {
         match self.families.get(family) {
-            Ok(running) => Ok(Source::Ledger(running.link.ledger.clone())),
+            Ok(running) => {
+                // The diff writes equal ranges rarely, and a reader expects all of them.
+                running.diff.try_write_evidence().await;
+                Ok(Source::Ledger(running.link.ledger.clone()))
+            }
             Err(_)
                 if self.families.was_linked(family)
                     || self.journal.with(|it| it.tables.contains_key(family)) =>

@@ -12,6 +12,8 @@ mod discovery;
 mod distant_move;
 #[path = "links/doctor.rs"]
 mod doctor;
+#[path = "links/evidence_size.rs"]
+mod evidence_size;
 #[path = "links/idle_families.rs"]
 mod idle_families;
 #[path = "links/invariants.rs"]

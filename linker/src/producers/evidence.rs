@@ -70,6 +70,7 @@ impl Producers {
             pause_ms: ended.pause.map(|pause| pause.as_millis() as u64),
             gates: report.records(),
         };
+        self.diff.try_write_evidence().await;
         let mut delays = RetryPolicy::within(EVIDENCE_WITHIN).delays(&self.link.env);
         while let Err(error) = self.record_in_order(&request.actor, &body).await {
             let error = error.one_line();

@@ -34,6 +34,7 @@ use towpath_api::outcome::{MoveResult, ProducersReport};
 use towpath_api::{ProducerRedeploy, Request, ThrottledClient, exit};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
+use towpath_linker_mirror::diff::Diff;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{
     GateName, GateReport, Permission, ProducersObserved, Risk, Verdict, evaluate_permissions,
@@ -66,6 +67,7 @@ const POLL_BACKOFF: Duration = Duration::from_millis(200);
 /// The producers of one family.
 pub struct Producers {
     link: Arc<Link>,
+    diff: Arc<Diff>,
     /// Locked for the duration of a command. A second command is rejected, not queued.
     command_lock: tokio::sync::Mutex<()>,
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
@@ -121,13 +123,19 @@ struct Ended {
 }
 
 impl Producers {
-    pub fn new(link: Arc<Link>, store: Arc<dyn object_store::ObjectStore>, follows_name: bool) -> Producers {
+    pub fn new(
+        link: Arc<Link>,
+        diff: Arc<Diff>,
+        store: Arc<dyn object_store::ObjectStore>,
+        follows_name: bool,
+    ) -> Producers {
         Producers {
             follows_name,
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
             unwritten: Default::default(),
             link,
+            diff,
             command_lock: tokio::sync::Mutex::default(),
             remaining_writes: Default::default(),
             redeploy: Default::default(),

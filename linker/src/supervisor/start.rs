@@ -170,7 +170,7 @@ impl Supervisor {
         }
         mirror_guard.disarm();
         let follows_name = !self.reachability.addresses.of_clients(&link.source.name).is_empty();
-        let producers = Producers::new(link.clone(), self.store.clone(), follows_name);
+        let producers = Producers::new(link.clone(), diff.clone(), self.store.clone(), follows_name);
         let starvation =
             StarvationWatch::new(link.clone(), diff.clone(), movers.clone(), self.reachability.clone());
         let running = Arc::new(Running {

@@ -20,6 +20,7 @@ mod compare;
 mod digest;
 mod progress;
 mod transactions;
+mod unwritten;
 
 pub use account::{OffsetAccount, OffsetClasses, SideAccount};
 pub use bisect::{Bisection, OffsetRange, comparable, unequal};
@@ -28,6 +29,7 @@ pub use compare::{Change, Difference, DifferenceCounts, DifferenceKind, Field, U
 pub use digest::{ContentDigest, DigestKind, HeaderRef, RangeDigest, RangeDigester, RecordRef};
 pub use progress::{PartitionProgress, verdict_of};
 pub use transactions::{TransactionLog, TransactionRole, TransactionalProducer, compare_transactions};
+pub use unwritten::{ENTRIES_APART_MS, Retention, UnwrittenRanges, Urgency};
 
 use serde::{Deserialize, Serialize};
 

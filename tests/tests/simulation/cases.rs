@@ -15,7 +15,7 @@ use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
 use crate::producer::produce_for;
 use crate::world::{self, Host, NEVER, sleep};
-use crate::{checker, expired_holds, faults, seed, storage};
+use crate::{checker, expired_holds, faults, growth, seed, storage};
 
 const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
@@ -40,6 +40,8 @@ pub enum Case {
     RestartWithoutTarget,
     /// The store fails between the last journal entry of a producer cutover and its evidence.
     OutageBeforeEvidence,
+    /// Nothing but records happens for a long time.
+    SteadyTraffic,
     /// The service is suspended in the middle of a move, for longer than its holds last.
     HoldsExpire,
 }
@@ -57,6 +59,7 @@ impl Case {
             CrashWithUnsavedMap,
             RestartWithoutTarget,
             OutageBeforeEvidence,
+            SteadyTraffic,
             HoldsExpire,
         ];
         all.into_iter().find(seed::is_named)
@@ -101,6 +104,7 @@ impl Case {
             }
             Case::RestartWithoutTarget => restart_without_target(operator).await,
             Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
+            Case::SteadyTraffic => growth::run().await,
             Case::HoldsExpire => expired_holds::run(operator).await,
         }
     }

@@ -21,6 +21,7 @@ mod estate;
 mod expired_holds;
 mod faults;
 mod fixes;
+mod growth;
 mod history;
 mod idle;
 mod ledger;
@@ -75,6 +76,11 @@ fn the_bundled_broker_gets_no_duplicates_from_a_replaced_service() {
 #[test]
 fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
     Runner::new(&Case::OutageBeforeEvidence.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
+}
+
+#[test]
+fn steady_traffic_adds_little_to_the_evidence() {
+    Runner::new(&Case::SteadyTraffic.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
 }
 
 /// Each of these schedules has broken a guarantee.

@@ -14,7 +14,7 @@ use towpath_shared_log::SharedLog;
 use super::tail::Tail;
 use super::{LedgerSpec, SOFTWARE};
 
-/// An idle family fills this many slots in about four hours.
+/// Limits the slots that a start replays.
 pub(super) const EVERY_SLOTS: u64 = 256;
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 

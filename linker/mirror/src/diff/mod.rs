@@ -13,6 +13,7 @@ mod comparison;
 mod decode;
 mod decode_legacy;
 mod ends;
+mod evidence;
 mod inspector;
 mod jobs;
 mod latest;

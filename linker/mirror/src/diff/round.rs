@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::Bottleneck;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::OffsetRange;
-use towpath_plans::evidence::{Body, PseudonymKind, RangeCompared};
+use towpath_plans::evidence::PseudonymKind;
 use towpath_plans::model::RecordContents;
 use towpath_wire::client::{DISTANT_ROUND_TRIP, TopicPartition};
 use uuid::Uuid;
@@ -24,8 +24,6 @@ use super::topics;
 use crate::maps::{Both, SharedOffsetMapping};
 use crate::replicator::Positions;
 
-/// Ranges in one entry of evidence.
-const RANGES_PER_ENTRY_MAX: usize = 256;
 /// The limit on attempts to compare a tail. An attempt ends early if a prefix expires or many ranges differ.
 const TAIL_ATTEMPTS_MAX: usize = 1_000;
 /// How long a paused group waits for the comparison of the tail's direct writes. The running diff compares
@@ -425,35 +423,8 @@ impl Diff {
         for (id, partition) in self.partitions.lock().iter_mut().filter(|(_, partition)| partition.changed) {
             self.cache.set_note(&Note::key(self.link.family(), id), &partition.note)?;
             partition.changed = false;
-        }
-        Ok(())
-    }
-
-    /// Writes newly compared ranges to evidence. If the store fails, the next call writes them.
-    pub async fn write_evidence(&self) -> Result<(), LinkerError> {
-        let mut writing = self.writing.lock().await;
-        self.write_ranges(&mut writing).await
-    }
-
-    /// Like [`Diff::write_evidence`], for a caller that holds the lock `writing`, which prevents duplicate
-    /// ranges.
-    pub(super) async fn write_ranges(&self, _writing: &mut ()) -> Result<(), LinkerError> {
-        let waiting: Vec<(TopicPartition, (RangeCompared, usize))> = {
-            let partitions = self.partitions.lock();
-            let each = |(id, partition): (&TopicPartition, &Partition)| {
-                let id = id.clone();
-                partition.to_write().into_iter().map(move |range| (id.clone(), range))
-            };
-            partitions.iter().flat_map(each).collect()
-        };
-        for waiting in waiting.chunks(RANGES_PER_ENTRY_MAX) {
-            let ranges = waiting.iter().map(|(_, (range, _))| range.clone()).collect();
-            self.link.ledger.record(None, Body::RangesCompared { ranges }).await?;
-            let mut partitions = self.partitions.lock();
-            for (id, (_, count)) in waiting {
-                if let Some(partition) = partitions.get_mut(id) {
-                    partition.written(*count);
-                }
+            if !partition.note.unwritten.is_empty() {
+                self.has_unwritten.notify_one();
             }
         }
         Ok(())

@@ -42,10 +42,6 @@ use crate::translate::Translator;
 pub(super) const ROUND_SPACING: Duration = Duration::from_millis(500);
 /// How often an idle diff runs a round even if the mirror reports no progress.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the compared ranges are written to the evidence.
-const EVIDENCE_EVERY: Duration = Duration::from_secs(60);
-/// With more unwritten ranges than this, the evidence is written early.
-const UNWRITTEN_RANGES_MAX: usize = 4_096;
 
 /// The result of [`Diff::close_tail`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +85,8 @@ pub struct Diff {
     pub(super) urgent: AtomicUsize,
     /// Locked while ranges are written to the evidence.
     pub(super) writing: tokio::sync::Mutex<()>,
+    /// Notified when a partition with unwritten ranges has changed.
+    pub(super) has_unwritten: tokio::sync::Notify,
     /// Cancels the round in progress.
     pub(super) current_round: Mutex<CancellationToken>,
     /// By source broker.
@@ -127,6 +125,7 @@ impl Diff {
             comparing: tokio::sync::Mutex::default(),
             urgent: AtomicUsize::new(0),
             writing: tokio::sync::Mutex::default(),
+            has_unwritten: tokio::sync::Notify::new(),
             current_round: Mutex::default(),
             allowances: Mutex::default(),
             delays: Mutex::default(),
@@ -138,10 +137,14 @@ impl Diff {
     /// Continuously compares the mirrored records, within the plan's bandwidth, until `stop` is cancelled.
     pub fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            tokio::select! {
-                () = self.run_rounds(stop) => {}
-                () = self.measure_backlog() => {}
-            }
+            let comparing = async {
+                tokio::select! {
+                    () = self.run_rounds(stop.clone()) => {}
+                    () = self.measure_backlog() => {}
+                }
+            };
+            tokio::join!(comparing, self.keep_evidence(&stop));
+            self.try_write_evidence().await;
         })
     }
 
@@ -149,7 +152,6 @@ impl Diff {
         let env = &self.link.env;
         let mut progress = self.link.mirror.progress();
         let mut delays = RetryPolicy::FOREVER.delays(env);
-        let mut written_at = env.elapsed();
         while !stop.is_cancelled() {
             progress.mark_unchanged();
             let next_round_at = env.elapsed() + ROUND_SPACING;
@@ -165,12 +167,6 @@ impl Diff {
                 }
             };
             self.publish();
-            if env.elapsed() - written_at >= EVIDENCE_EVERY || self.unwritten() > UNWRITTEN_RANGES_MAX {
-                written_at = env.elapsed();
-                if let Err(error) = self.write_evidence().await {
-                    tracing::info!(family = self.link.family(), %error, "cannot write the compared ranges to the evidence; retrying");
-                }
-            }
             if wait.is_zero() {
                 continue;
             }
@@ -319,10 +315,6 @@ impl Diff {
     fn records<'a>(&self, ids: impl Iterator<Item = &'a TopicPartition>) -> u64 {
         let partitions = self.partitions.lock();
         ids.filter_map(|id| Some(partitions.get(id)?.note.progress.records)).sum()
-    }
-
-    fn unwritten(&self) -> usize {
-        self.partitions.lock().values().map(Partition::unwritten).sum()
     }
 
     /// Brings the gauges up to date.

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
-use towpath_plans::diff::{OffsetClasses, OffsetRange, PartitionProgress, RangeDigest};
+use towpath_plans::diff::{OffsetClasses, OffsetRange, PartitionProgress, RangeDigest, UnwrittenRanges};
 use towpath_plans::evidence::{DifferenceSample, PartitionCompared, RangeCompared};
 use towpath_plans::gates::{DiffObserved, Verdict};
 use towpath_wire::client::TopicPartition;
@@ -32,20 +32,23 @@ pub(super) struct Note<T = Tally> {
     /// The latest time for which all of the source's records are compared, in ms since the epoch.
     pub(super) reached_ms: Option<i64>,
     pub(super) tally: T,
+    /// They are saved with the progress, which a restart would otherwise continue without them.
+    #[serde(default)]
+    pub(super) unwritten: UnwrittenRanges,
 }
 
 impl Note<Option<Tally>> {
     /// `None`: the partition must be compared from scratch, because the note does not show the classes of its
     /// offsets.
     pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Note> {
-        let Note { topic_ids, progress, samples, reached_ms, tally } = self;
+        let Note { topic_ids, progress, samples, reached_ms, tally, unwritten } = self;
         let is_equal = progress.counts.total() == 0 && mapping.is_none_or(OffsetMapping::is_identity);
         let tally = match tally {
             Some(tally) => tally,
             None if is_equal => Tally::of_equal(&progress),
             None => return None,
         };
-        Some(Note { topic_ids, progress, samples, reached_ms, tally })
+        Some(Note { topic_ids, progress, samples, reached_ms, tally, unwritten })
     }
 }
 
@@ -53,7 +56,8 @@ impl Note {
     /// Nothing compared yet.
     pub(super) fn new(id: &TopicPartition, topic_ids: (Uuid, Uuid), tally: Tally, samples_max: u64) -> Note {
         let progress = PartitionProgress::new(&id.topic, id.partition, tally.frontier.source, samples_max);
-        Note { topic_ids, progress, samples: Vec::new(), reached_ms: None, tally }
+        let unwritten = UnwrittenRanges::default();
+        Note { topic_ids, progress, samples: Vec::new(), reached_ms: None, tally, unwritten }
     }
 
     /// Its key in the cache.
@@ -68,8 +72,6 @@ pub(super) struct Partition {
     pub(super) note: Note,
     pub(super) settings: TopicSettings,
     pub(super) unmapped: Unmapped,
-    /// The digests of compared ranges that are not yet in the evidence.
-    unwritten: Vec<(RangeDigest, RangeDigest)>,
     /// Whether the note has changed since it was saved in the cache.
     pub(super) changed: bool,
     pub(super) traffic: Traffic,
@@ -92,7 +94,6 @@ impl Partition {
             note,
             settings,
             unmapped: Unmapped::default(),
-            unwritten: Vec::new(),
             changed: true,
             traffic: Traffic::default(),
             goal: None,
@@ -136,7 +137,7 @@ impl Partition {
                     return;
                 }
                 self.changed = true;
-                self.unwritten.push((source, target));
+                self.note.unwritten.push(source, target, !found.is_empty(), now_ms);
                 self.traffic.compared(bytes, range.offsets());
                 self.note.tally.compared(range.to, equal, &differences, mapping);
                 // The topic's policy may have changed since the partition was loaded.
@@ -176,55 +177,27 @@ impl Partition {
         self.note.samples.extend(samples.map(|found| sample(topic, *partition, found, showing)));
     }
 
-    /// The number of compared ranges that are not yet in the evidence.
-    pub(super) fn unwritten(&self) -> usize {
-        self.unwritten.len()
-    }
-
-    /// The ranges to write to the evidence. Adjacent equal ranges are combined, with a digest of their
-    /// digests. Each result has the number of compared ranges that it covers. They stay pending until
-    /// [`Partition::written`] is called.
-    pub(super) fn to_write(&self) -> Vec<(RangeCompared, usize)> {
-        let mut runs: Vec<(Vec<RangeDigest>, Vec<RangeDigest>)> = Vec::new();
-        for &(source, target) in &self.unwritten {
-            match runs.last_mut() {
-                Some((sources, targets))
-                    if source == target && sources.last() == targets.last() && {
-                        sources.last().is_some_and(|last| last.to == source.from)
-                    } =>
-                {
-                    sources.push(source);
-                    targets.push(target);
-                }
-                _ => runs.push((vec![source], vec![target])),
-            }
-        }
+    /// The ranges to write to the evidence. They stay until [`Partition::written`] is called.
+    pub(super) fn begin_write(&mut self) -> Vec<RangeCompared> {
         let progress = &self.note.progress;
-        let one = |(sources, targets): (Vec<RangeDigest>, Vec<RangeDigest>)| {
-            let whole = |parts: &[RangeDigest]| match parts {
-                [only] => Some(*only),
-                parts => RangeDigest::combine(parts),
-            };
-            let (source, target) = (whole(&sources)?, whole(&targets)?);
-            let range = RangeCompared {
-                topic: progress.topic.clone(),
-                partition: progress.partition,
-                from: source.from,
-                to: source.to,
-                source_records: source.records,
-                target_records: target.records,
-                source_digest: source.hex(),
-                target_digest: target.hex(),
-                digest_kind: Some(source.kind),
-            };
-            Some((range, sources.len()))
+        let range = |(source, target): (RangeDigest, RangeDigest)| RangeCompared {
+            topic: progress.topic.clone(),
+            partition: progress.partition,
+            from: source.from,
+            to: source.to,
+            source_records: source.records,
+            target_records: target.records,
+            source_digest: source.hex(),
+            target_digest: target.hex(),
+            digest_kind: Some(source.kind),
         };
-        runs.into_iter().filter_map(one).collect()
+        self.note.unwritten.begin_write().into_iter().map(range).collect()
     }
 
-    /// The first `count` unwritten ranges are stored in evidence.
-    pub(super) fn written(&mut self, count: usize) {
-        self.unwritten.drain(..count.min(self.unwritten.len()));
+    /// See [`UnwrittenRanges::written`].
+    pub(super) fn written(&mut self, to: i64, began_ms: i64) {
+        self.note.unwritten.written(to, began_ms);
+        self.changed = true;
     }
 
     /// The partition's state, for the gates.
@@ -318,6 +291,8 @@ mod tests {
         take(&mut partition, with_marker, with_marker, vec![]);
         let mut saved = serde_json::to_value(&partition.note).unwrap();
         saved.as_object_mut().unwrap().remove("tally").unwrap();
+        saved.as_object_mut().unwrap().remove("unwritten").unwrap();
+        partition.note.unwritten = UnwrittenRanges::default();
         let loaded: Note<Option<Tally>> = serde_json::from_value(saved).unwrap();
         assert_eq!(loaded.upgraded(None), Some(partition.note));
     }
@@ -329,30 +304,28 @@ mod tests {
             let from = partition.note.progress.through;
             take(&mut partition, range(from, from + 10, source), range(from, from + 10, target), vec![]);
         }
-        let written = partition.to_write();
-        let spans: Vec<_> = written
-            .iter()
-            .map(|(range, count)| (range.from, range.to, range.source_records, *count))
-            .collect();
-        assert_eq!(spans, [(0, 20, 20, 2), (20, 30, 10, 1), (30, 50, 20, 2)]);
-        assert_eq!(written[0].0.source_digest, written[0].0.target_digest);
-        assert_ne!(written[1].0.source_digest, written[1].0.target_digest);
+        let written = partition.begin_write();
+        let spans: Vec<_> =
+            written.iter().map(|range| (range.from, range.to, range.source_records)).collect();
+        assert_eq!(spans, [(0, 20, 20), (20, 30, 10), (30, 50, 20)]);
+        assert_eq!(written[0].source_digest, written[0].target_digest);
+        assert_ne!(written[1].source_digest, written[1].target_digest);
         assert_eq!(partition.traffic.bytes_per_offset(), Some(10));
     }
 
     #[test]
     fn evidence_names_the_kind_of_digest_and_an_earlier_entry_has_none() {
         let mut partition = partition();
-        let kinds = |partition: &Partition| {
-            Vec::from_iter(partition.to_write().iter().map(|(range, _)| range.digest_kind))
+        let kinds = |partition: &mut Partition| {
+            Vec::from_iter(partition.begin_write().iter().map(|range| range.digest_kind))
         };
         take(&mut partition, range(0, 10, 1), range(0, 10, 1), vec![]);
-        assert_eq!(kinds(&partition), [Some(DigestKind::Records)]);
+        assert_eq!(kinds(&mut partition), [Some(DigestKind::Records)]);
         let stored = RangeDigest { kind: DigestKind::Batches, ..range(10, 20, 2) };
         take(&mut partition, stored, stored, vec![]);
-        assert_eq!(kinds(&partition), [Some(DigestKind::Batches)]);
+        assert_eq!(kinds(&mut partition), [Some(DigestKind::Batches)]);
 
-        let mut saved = serde_json::to_value(&partition.to_write()[0].0).unwrap();
+        let mut saved = serde_json::to_value(&partition.begin_write()[0]).unwrap();
         assert_eq!(saved.as_object_mut().unwrap().remove("digest_kind").unwrap(), "batches");
         let earlier: RangeCompared = serde_json::from_value(saved.clone()).unwrap();
         assert_eq!(serde_json::to_value(earlier).unwrap(), saved);
@@ -365,13 +338,26 @@ mod tests {
             let from = partition.note.progress.through;
             take(&mut partition, range(from, from + 10, digest), range(from, from + 10, 7), vec![]);
         }
-        let first = partition.to_write();
-        assert_eq!(partition.to_write(), first, "what could not be stored is handed over again");
+        let first = partition.begin_write();
+        assert_eq!(partition.begin_write(), first, "a failed write is repeated");
         // The first was stored, then the store failed, and more was compared meanwhile.
-        partition.written(first[0].1);
+        partition.written(first[0].to, 7);
         take(&mut partition, range(20, 30, 3), range(20, 30, 7), vec![]);
-        let left: Vec<_> = partition.to_write().into_iter().map(|(range, _)| range.from).collect();
-        assert_eq!((left, partition.unwritten()), (vec![10, 20], 2));
+        let left: Vec<_> = partition.begin_write().into_iter().map(|range| range.from).collect();
+        assert_eq!(left, [10, 20]);
+    }
+
+    #[test]
+    fn a_crash_during_a_write_loses_no_range() {
+        let mut before = partition();
+        take(&mut before, range(0, 10, 1), range(0, 10, 1), vec![]);
+        before.begin_write();
+        let saved = serde_json::to_vec(&before.note).unwrap();
+        let loaded: Note<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
+        let mut after = Partition::new(loaded.upgraded(None).unwrap(), TopicSettings::default());
+        take(&mut after, range(10, 20, 2), range(10, 20, 2), vec![]);
+        let [written] = &after.begin_write()[..] else { panic!("{:?}", after.note) };
+        assert_eq!((written.from, written.to, written.source_records), (0, 20, 20));
     }
 
     #[test]

@@ -7,11 +7,13 @@ use towpath_wire::client::admin::describe_topic_configs;
 
 use super::comparison::ComparisonSpec;
 
-/// Each is true if it applies to either side.
+/// A flag is true if it applies to either side.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TopicSettings {
     pub(super) is_compacted: bool,
     pub(super) has_log_append_time: bool,
+    /// The shorter of the two; `None` if neither side has described it.
+    pub(super) retention_ms: Option<u64>,
 }
 
 /// # Errors
@@ -31,6 +33,11 @@ pub(super) async fn settings(
             let settings = all.entry(topic).or_default();
             settings.is_compacted |= value("cleanup.policy").split(',').any(|word| word.trim() == "compact");
             settings.has_log_append_time |= value("message.timestamp.type") == "LogAppendTime";
+            if let Ok(retention_ms) = value("retention.ms").parse::<i64>() {
+                // A negative value is unlimited.
+                let retention_ms = u64::try_from(retention_ms).unwrap_or(u64::MAX);
+                settings.retention_ms = Some(retention_ms.min(settings.retention_ms.unwrap_or(u64::MAX)));
+            }
         }
     }
     Ok(all)

@@ -67,6 +67,7 @@ impl Checks<'_> {
         match self.compare_through(&source_ends, ends_ms).await {
             Ok(()) => {}
             Err(error) if self.request.allows(Risk::Diff) => {
+                self.running.diff.try_write_evidence().await;
                 // Without this entry, an earlier verdict would count for the whole migration.
                 let mut result = self.running.diff.evidence(&source_ends);
                 if let Body::DiffVerdict { verdict, .. } = &mut result {
