@@ -62,10 +62,13 @@ struct Options {
     publish: bool,
     /// Both catch up on the small batches of a librdkafka producer, in these cases or else in the published
     /// ones. A case is named {orders|clicks}-CODEC, followed by any of -kafka, -tls, -distant, -unlimited,
-    /// and -1core or -2cores.
+    /// -60partitions, -steady, and -1core or -2cores.
     #[arg(long, group = "kind", value_name = "CASE", num_args = 0..=1, value_delimiter = ',')]
     #[arg(default_missing_value = PUBLISHED_CASES)]
     traffic: Vec<Case>,
+    /// The producer's rate in a case with -steady, in MB/s before compression.
+    #[arg(long, default_value_t = 20)]
+    steady_mb_s: u32,
     /// Measures only Towpath.
     #[arg(long, requires = "traffic")]
     no_mirror_maker: bool,

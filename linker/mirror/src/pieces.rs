@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use towpath_wire::batch::{
-    Batch, BatchBuilder, BatchError, Codec, HEADER_BYTES, RecordView, TimestampType, patch_as_produced,
+    Batch, BatchBuilder, BatchError, Codec, HEADER_BYTES, RecordView, TimestampType, merge, patch_as_produced,
 };
 pub use towpath_wire::client::admin::committed;
 
@@ -111,6 +111,10 @@ impl Merging {
     /// A partition gets only five batches for each round trip.
     pub const DISTANT: Merging =
         Merging { small_bytes_max: 384 << 10, merged_bytes_max: 768 << 10, recompresses: true };
+
+    pub fn applies_to(self, piece: &Piece) -> bool {
+        piece.batch.size_bytes() <= self.small_bytes_max && (self.recompresses || !piece.is_compressed())
+    }
 }
 
 /// What becomes of the offsets that compaction has removed from a batch.
@@ -178,35 +182,56 @@ impl Piece {
     /// Merges the first of `pieces` with the small pieces that follow it. Also returns the number of merged
     /// pieces.
     pub fn together<'a>(
-        mut pieces: impl Iterator<Item = &'a Piece>,
+        pieces: impl Iterator<Item = &'a Piece>,
         limit: SizeLimit,
         merging: Merging,
     ) -> Option<(Piece, usize)> {
-        let first = pieces.next()?;
-        let is_small = |piece: &Piece| piece.batch.size_bytes() <= merging.small_bytes_max;
-        let is_compressed = first.batch.codec() != Ok(Codec::None);
-        if !is_small(first) || (is_compressed && !merging.recompresses) {
-            return Some((first.clone(), 1));
+        let group = Piece::group(pieces, limit, merging);
+        match Piece::merged(&group) {
+            Some(merged) => Some((merged, group.len())),
+            None => Some((group.into_iter().next()?, 1)),
+        }
+    }
+
+    /// The first of `pieces`, and the following ones that may be merged with it.
+    pub fn group<'a>(
+        mut pieces: impl Iterator<Item = &'a Piece>,
+        limit: SizeLimit,
+        merging: Merging,
+    ) -> Vec<Piece> {
+        let Some(first) = pieces.next() else { return Vec::new() };
+        if !merging.applies_to(first) {
+            return vec![first.clone()];
         }
         let weigh = |piece: &Piece| limit.weigh(&piece.batch).unwrap_or(usize::MAX);
         let (mut size_bytes, mut weight) = (first.batch.size_bytes(), weigh(first));
         let following = pieces.take_while(|next| {
             size_bytes += next.batch.size_bytes();
             weight = weight.saturating_add(weigh(next));
-            is_small(next)
+            merging.applies_to(next)
                 && size_bytes <= merging.merged_bytes_max
                 && limit.allows(weight)
                 && next.batch.codec() == first.batch.codec()
         });
-        let all: Vec<&Piece> = [first].into_iter().chain(following).collect();
-        Some(as_one(&all).map_or_else(|| (first.clone(), 1), |one| (one, all.len())))
+        [first].into_iter().chain(following).cloned().collect()
+    }
+
+    /// One piece with the records of `group`. `None` if there is only one piece, or if a piece cannot be decoded.
+    pub fn merged(group: &[Piece]) -> Option<Piece> {
+        let [first, .., last] = group else { return None };
+        let batches: Vec<Batch> = group.iter().map(|piece| piece.batch.clone()).collect();
+        let batch = merge(&batches, first.batch.codec().ok()?, OPENED_BYTES_MAX).ok()?;
+        Some(Piece { offsets: first.offsets.start..last.offsets.end, batch })
+    }
+
+    pub fn is_compressed(&self) -> bool {
+        self.batch.codec() != Ok(Codec::None)
     }
 
     /// A `max.message.bytes` that admits the piece, whether or not the cluster decompresses it.
     pub fn stored_bytes_max(&self) -> usize {
         let uncompressed = uncompressed_bytes(&self.batch).map_or(0, |bytes| HEADER_BYTES + bytes);
-        let is_compressed = self.batch.codec() != Ok(Codec::None);
-        self.batch.size_bytes().max(if is_compressed { uncompressed } else { 0 })
+        self.batch.size_bytes().max(if self.is_compressed() { uncompressed } else { 0 })
     }
 
     pub fn records(&self) -> i64 {
@@ -244,21 +269,6 @@ pub(crate) fn record_bytes(record: &RecordView) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|(name, value)| HEADER_OVERHEAD_MAX + name.len() + length(value));
     RECORD_OVERHEAD_MAX + length(&record.key) + length(&record.value) + headers.sum::<usize>()
-}
-
-/// `None` if there is only one piece, or if a piece cannot be decoded.
-fn as_one(pieces: &[&Piece]) -> Option<Piece> {
-    let [first, .., last] = pieces else { return None };
-    let mut one = BatchBuilder::new(0).codec(first.batch.codec().ok()?);
-    for piece in pieces {
-        for record in piece.batch.records(OPENED_BYTES_MAX.checked_sub(one.size_bytes())?).ok()? {
-            append(&mut one, &record.ok()?);
-        }
-    }
-    Some(Piece {
-        offsets: first.offsets.start..last.offsets.end,
-        batch: Batch::new(one.build().ok()?.freeze()).ok()?,
-    })
 }
 
 pub(crate) fn append(batch: &mut BatchBuilder, record: &RecordView) {

@@ -2,19 +2,24 @@
 //! or the source after the producer cutover. Each acknowledgement extends the partition's offset map
 //! ([`crate::maps`]).
 //!
-//! Several requests are in flight at a time. All batches of a partition use one producer ID and consecutive
-//! sequence numbers, so when the cluster rejects one batch, it also rejects the following ones.
+//! Several requests are in flight at a time, and under load on several connections. All batches of a partition
+//! use one producer ID and consecutive sequence numbers, so when the cluster rejects one batch, it also rejects
+//! the following ones.
 //!
 //! A cluster deduplicates a retried batch, but it expires producer state by record timestamp, and then
 //! accepts any sequence number. So no batch is retried before [`crate::tail`] has checked which batches
 //! arrived, and a partition has several batches in flight only right after an acknowledgement.
+
+mod congestion;
+mod connections;
+mod merges;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{FuturesOrdered, FuturesUnordered};
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -24,19 +29,21 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_wire::client::{Capability, ClientError, Connection, Records, To, TopicPartition};
+use towpath_wire::client::{Capability, ClientError, Records, TopicPartition};
 
+use self::congestion::Congestion;
+use self::connections::{Connections, Route, Slot};
+use self::merges::{Merge, Merges};
 use crate::chunk::Chunk;
 use crate::empty_transactions::{self, EmptyTransactions};
-use crate::maps::SharedOffsetMapping;
+use crate::maps::{OffsetMapping, SharedOffsetMapping};
 use crate::padding::Method;
 use crate::pieces::{Merging, Piece, SizeLimit, committed, to_mirror};
-use crate::recompression::Recompression;
 use crate::replicator::{Acknowledgement, Replicator};
 use crate::rival::OUTAGE_DELAY;
 use crate::{Mirror, padding};
 
-/// The limit per broker. Kafka deduplicates only the last five batches of a producer.
+/// The limit per connection, and so per partition. Kafka deduplicates only the last five batches of a producer.
 const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 /// The size limit of one request, which its last batch may exceed.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -50,20 +57,18 @@ const KNOWN_FOR: Duration = Duration::from_secs(1);
 /// Writes what arrives on `chunks` to `broker` until `stop`.
 pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
-    let (lanes, turns, sent, padding, answers, transactions) = Default::default();
     let side = mirror.origin().other();
     let mut writer = Writer {
         mirror: &mirror,
         side,
         broker,
         chunks,
-        lanes,
-        turns,
-        sent,
-        padding,
-        answers,
-        transactions,
-        recompression: Recompression::default(),
+        lanes: HashMap::new(),
+        turns: VecDeque::new(),
+        connections: Connections::default(),
+        transactions: PaddingRounds::default(),
+        congestion: Congestion::default(),
+        merges: Merges::new(),
     };
     loop {
         let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
@@ -87,12 +92,10 @@ struct Writer<'a> {
     lanes: HashMap<TopicPartition, Lane>,
     /// The partitions with queued batches, longest waiting first.
     turns: VecDeque<TopicPartition>,
-    /// The requests in flight, oldest first, and their responses.
-    sent: VecDeque<Vec<Sent>>,
-    padding: VecDeque<Vec<SentPadding>>,
-    answers: FuturesOrdered<BoxFuture<'static, Result<Response, ClientError>>>,
+    connections: Connections,
     transactions: PaddingRounds,
-    recompression: Recompression,
+    congestion: Congestion,
+    merges: Merges,
 }
 
 /// Padding with empty transactions, one round at a time.
@@ -138,6 +141,9 @@ struct Lane {
     out_of_order_at: Option<i64>,
     /// The origin's high watermark at the last chunk.
     high_watermark: i64,
+    /// An estimate of the origin's bytes after the last chunk.
+    unfetched_bytes: u64,
+    route: Route,
 }
 
 struct Waiting {
@@ -146,6 +152,7 @@ struct Waiting {
     /// The revision of the map that must be saved first.
     write_ahead: u64,
     queued_at: Duration,
+    merge: Option<Merge>,
     /// The chunk's bytes count as in flight until all of its batches have a response.
     _permit: Arc<OwnedSemaphorePermit>,
 }
@@ -161,47 +168,38 @@ struct Sent {
 impl Writer<'_> {
     /// Ends with `Ok` when nothing can be queued any more.
     async fn write_until_error(&mut self, delays: &mut Delays) -> Result<(), ClientError> {
-        let (mut connection, mut saves) = (None, self.mirror.maps.saves());
+        let mut saves = self.mirror.maps.saves();
         loop {
             while let Ok(chunk) = self.chunks.try_recv() {
                 self.queue(chunk);
             }
-            if !self.turns.is_empty()
-                && self.answers.len() < REQUESTS_IN_FLIGHT_MAX
-                && !self.mirror.maps.may_have_rival()
-            {
-                let connection = match &connection {
-                    Some(open) => open,
-                    None => connection.insert(
-                        self.mirror.client(self.side).borrow_connection(To::Broker(self.broker)).await?,
-                    ),
-                };
-                self.pad(connection).await?;
-                self.begin_empty_transactions();
-                if self.send(connection).await? {
-                    continue;
-                }
+            if self.send_requests().await? {
+                continue;
             }
+            let needs_timer = !self.turns.is_empty() || self.connections.has_additional();
             tokio::select! {
                 biased;
                 Some((producers, written)) = self.transactions.running.next() => {
                     self.transactions.idle = Some(producers);
                     self.settle_empty_transactions(written);
                 }
-                Some(answer) = self.answers.next() => {
-                    let throttle = match answer? {
+                Some(()) = self.merges.jobs.next() => {}
+                (index, response) = self.connections.next_response() => {
+                    let throttle = match response? {
                         Response::Records { response, bytes, sent_at } => {
-                            self.recompression.acknowledged(bytes, sent_at, self.mirror.env.elapsed());
-                            self.settle(response)
+                            let now = self.mirror.env.elapsed();
+                            self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes));
+                            self.settle(index, response)
                         }
                         Response::Padding(response) => {
-                            self.settle_padding(&response);
+                            self.settle_padding(index, &response);
                             Duration::ZERO
                         }
                     };
                     delays.reset();
                     if !throttle.is_zero() {
                         self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
+                        self.congestion.throttled(self.mirror.env.elapsed() + throttle);
                         self.mirror.env.sleep(throttle).await;
                     }
                 }
@@ -211,9 +209,40 @@ impl Writer<'_> {
                 },
                 _ = saves.changed() => {}
                 // A partition may be waiting for a response from its previous leader, or for `OUTAGE_DELAY`.
-                () = self.mirror.env.sleep(KNOWN_FOR), if !self.turns.is_empty() => {}
+                // Additional connections are closed when they are idle.
+                () = self.mirror.env.sleep(KNOWN_FOR), if needs_timer => {}
             }
         }
+    }
+
+    /// Sends the next request on each connection that has room for one. Returns whether it has sent records.
+    async fn send_requests(&mut self) -> Result<bool, ClientError> {
+        let mirror = self.mirror;
+        let wanted = if self.congestion.spreads(mirror.env.elapsed()) {
+            connections::spread(self.lanes.len())
+        } else {
+            1
+        };
+        self.connections.resize(wanted, mirror, self.side, self.broker);
+        if self.turns.is_empty() || mirror.maps.may_have_rival() {
+            return Ok(false);
+        }
+        if self.connections.open.is_empty() {
+            self.connections.open_first(mirror.client(self.side), self.broker).await?;
+        }
+        let count = wanted.min(self.connections.open.len());
+        let mut has_sent = false;
+        for index in 0..count {
+            if self.connections.open[index].responses.len() < REQUESTS_IN_FLIGHT_MAX
+                && !mirror.maps.may_have_rival()
+            {
+                let slot = Slot { index, count };
+                self.pad(slot).await?;
+                self.begin_empty_transactions();
+                has_sent |= self.send(slot).await?;
+            }
+        }
+        Ok(has_sent)
     }
 
     fn queue(&mut self, chunk: Chunk) {
@@ -248,6 +277,7 @@ impl Writer<'_> {
             replicator.sync_with_mapping(&mapping);
             self.mirror.progressed();
         }
+        let number = self.lanes.len();
         let lane = self.lanes.entry(replicator.id.clone()).or_insert_with(|| Lane {
             replicator: replicator.clone(),
             mapping: shared.clone(),
@@ -259,10 +289,13 @@ impl Writer<'_> {
             out_of_order_at: None,
             size_limit: SizeLimit::default(),
             high_watermark,
+            unfetched_bytes: 0,
+            route: Route::new(number),
         });
         let new_offsets = (high_watermark - lane.high_watermark).max(0) as u64;
         lane.high_watermark = high_watermark;
-        self.recompression.produced(new_offsets.saturating_mul(bytes_per_offset), self.mirror.env.elapsed());
+        lane.unfetched_bytes = ((high_watermark - range.to).max(0) as u64).saturating_mul(bytes_per_offset);
+        self.congestion.produced(new_offsets.saturating_mul(bytes_per_offset));
         if !lane.has_turn && (!pieces.is_empty() || self.mirror.pads()) {
             lane.has_turn = true;
             self.turns.push_back(replicator.id.clone());
@@ -274,6 +307,7 @@ impl Writer<'_> {
             generation,
             write_ahead,
             queued_at,
+            merge: None,
             _permit: permit.clone(),
         }));
         if !mapping.is_saved(write_ahead) {
@@ -282,21 +316,35 @@ impl Writer<'_> {
     }
 
     /// Sends the next batch of each partition. Returns false if no batch may be sent yet.
-    async fn send(&mut self, connection: &Connection) -> Result<bool, ClientError> {
+    async fn send(&mut self, slot: Slot) -> Result<bool, ClientError> {
+        let connection = self.connections.open[slot.index].connection.clone();
         let (mut sent, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
         let sent_at = self.mirror.env.elapsed();
-        let merging = if connection.is_distant() {
+        let merging = if self.connections.is_distant() {
             Merging::DISTANT
         } else {
-            Merging { recompresses: self.recompression.is_needed(sent_at), ..Merging::NEAR }
+            // A move's pause matters more than the CPU time.
+            let recompresses = self.congestion.merges(sent_at) || !self.mirror.awaited.is_empty();
+            Merging { recompresses, ..Merging::NEAR }
         };
-        for _ in 0..self.turns.len() {
+        let busy_partitions = self.turns.len();
+        for _ in 0..busy_partitions {
             if bytes >= REQUEST_BYTES_MAX {
                 break;
             }
             let Some(id) = self.turns.pop_front() else { break };
             let Some(lane) = self.lanes.get_mut(&id) else { continue };
-            if let Some((next, written)) = lane.next(self.mirror, self.side.other(), merging) {
+            if !lane.route.allows(slot) {
+                self.turns.push_back(id);
+                continue;
+            }
+            lane.discard_stale();
+            lane.merge_ahead(self.mirror, self.side, merging, busy_partitions, &mut self.merges);
+            if let Some((next, written)) = lane.next(self.mirror, self.side.other()) {
+                lane.route.sent(slot);
+                if let Some(oldest) = next.made_of.first() {
+                    self.congestion.sent(sent_at.saturating_sub(oldest.queued_at));
+                }
                 bytes += written.batches.len();
                 records.push(written);
                 sent.push(next);
@@ -311,20 +359,26 @@ impl Writer<'_> {
             return Ok(false);
         }
         // The batches are recorded before the send, so that a failure marks their outcome as unknown too.
-        self.sent.push_back(sent);
+        let pipeline = &mut self.connections.open[slot.index];
+        pipeline.sent.push_back(sent);
         let pending = connection.begin_produce(ACKS, RESPONSE_TIMEOUT, &records).await?;
         let with_request = move |response| Response::Records { response, bytes, sent_at };
-        self.answers.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(with_request)));
+        pipeline.responses.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(with_request)));
         Ok(true)
     }
 
-    /// Sends the padding that is due in any partition.
-    async fn pad(&mut self, connection: &Connection) -> Result<(), ClientError> {
+    /// Sends the padding that is due in any partition of this connection.
+    async fn pad(&mut self, slot: Slot) -> Result<(), ClientError> {
         if self.mirror.padding_method() != Some(Method::Markers) {
             return Ok(());
         }
+        let connection = self.connections.open[slot.index].connection.clone();
         let (version, mut sent) = (connection.version::<WriteTxnMarkersRequest>(), Vec::new());
-        for lane in self.turns.iter().filter_map(|id| self.lanes.get(id)) {
+        for id in &self.turns {
+            let Some(lane) = self.lanes.get_mut(id) else { continue };
+            if !lane.route.allows(slot) {
+                continue;
+            }
             let mut mapping = lane.mapping.lock();
             let markers = mapping.padding_due(self.side).min(padding::MARKERS_MAX);
             if markers == 0 || lane.replicator.halted().is_some() {
@@ -335,6 +389,7 @@ impl Writer<'_> {
                 return Ok(());
             }
             mapping.begin_padding();
+            lane.route.sent(slot);
             sent.push(SentPadding { id: lane.replicator.id.clone(), markers, round: mapping.flight().round });
         }
         if sent.is_empty() {
@@ -342,9 +397,12 @@ impl Writer<'_> {
         }
         let request =
             padding::request(sent.iter().map(|sent| (&sent.id, sent.markers)), self.mirror.env.now_ms());
-        self.padding.push_back(sent);
+        let pipeline = &mut self.connections.open[slot.index];
+        pipeline.padding.push_back(sent);
         let pending = connection.begin(&request, version?).await?;
-        self.answers.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(Response::Padding)));
+        pipeline
+            .responses
+            .push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(Response::Padding)));
         Ok(())
     }
 
@@ -411,10 +469,12 @@ impl Writer<'_> {
         }
     }
 
-    fn settle_padding(&mut self, response: &WriteTxnMarkersResponse) {
+    fn settle_padding(&mut self, index: usize, response: &WriteTxnMarkersResponse) {
         let (mirror, mut results) = (self.mirror, padding::results(response));
-        for SentPadding { id, markers, round } in self.padding.pop_front().unwrap_or_default() {
-            let Some(lane) = self.lanes.get(&id) else { continue };
+        let sent = self.connections.open[index].padding.pop_front().unwrap_or_default();
+        for SentPadding { id, markers, round } in sent {
+            let Some(lane) = self.lanes.get_mut(&id) else { continue };
+            lane.route.responded();
             let mut mapping = lane.mapping.lock();
             match results.remove(&id) {
                 _ if mapping.flight().round != round => {}
@@ -437,8 +497,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Processes the response to the oldest request, and returns the throttle time.
-    fn settle(&mut self, answer: ProduceResponse) -> Duration {
+    /// Processes the response to the oldest request of a connection, and returns the throttle time.
+    fn settle(&mut self, index: usize, answer: ProduceResponse) -> Duration {
         let mut partitions: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
         for topic in &answer.responses {
             partitions.extend(
@@ -450,9 +510,10 @@ impl Writer<'_> {
         }
         let unanswered =
             PartitionProduceResponse::default().with_error_code(ResponseError::RequestTimedOut.code());
-        for sent in self.sent.pop_front().unwrap_or_default() {
+        for sent in self.connections.open[index].sent.pop_front().unwrap_or_default() {
             let answer = partitions.get(&(sent.id.topic.as_str(), sent.id.partition)).copied();
             if let Some(lane) = self.lanes.get_mut(&sent.id) {
+                lane.route.responded();
                 lane.settle(self.mirror, self.side, &sent, answer.unwrap_or(&unanswered));
             }
         }
@@ -460,12 +521,18 @@ impl Writer<'_> {
         Duration::from_millis(answer.throttle_time_ms.max(0) as u64)
     }
 
-    /// Marks the outcome of all batches in flight as unknown, after the connection was lost or closed.
+    /// Marks the outcome of all batches in flight as unknown, after a connection was lost or closed.
     fn give_up(&mut self) {
-        self.answers = FuturesOrdered::new();
-        self.padding.push_back(std::mem::take(&mut self.transactions).sent);
-        let records = self.sent.drain(..).flatten().map(|sent| (sent.id, sent.round));
-        for (id, round) in records.chain(self.padding.drain(..).flatten().map(|sent| (sent.id, sent.round))) {
+        self.merges = Merges::new();
+        let mut unknown = Vec::new();
+        // This closes the other connections too, before a partition can be sent again.
+        for pipeline in std::mem::take(&mut self.connections).open {
+            unknown.extend(pipeline.sent.into_iter().flatten().map(|sent| (sent.id, sent.round)));
+            unknown.extend(pipeline.padding.into_iter().flatten().map(|sent| (sent.id, sent.round)));
+        }
+        let transactions = std::mem::take(&mut self.transactions).sent;
+        unknown.extend(transactions.into_iter().map(|sent| (sent.id, sent.round)));
+        for (id, round) in unknown {
             let Some(lane) = self.lanes.get(&id) else { continue };
             let mut mapping = lane.mapping.lock();
             if mapping.flight().round == round {
@@ -475,6 +542,7 @@ impl Writer<'_> {
         self.turns.clear();
         for lane in self.lanes.values_mut() {
             lane.has_turn = false;
+            lane.route.disconnected();
             lane.waiting.drain(..).for_each(|waiting| lane.replicator.rewind(waiting.generation));
         }
     }
@@ -487,13 +555,42 @@ impl Lane {
         mapping.flight().records > 0 || mapping.flight().is_padding || mapping.padding_due(side) > 0
     }
 
+    /// Discards the batches of a rewound or halted partition.
+    fn discard_stale(&mut self) {
+        while self.waiting.front().is_some_and(|first| !self.replicator.is_current(first.generation)) {
+            self.waiting.pop_front();
+        }
+    }
+
+    /// The queued batches from position `from` on that may be sent to `side` as one batch now.
+    fn ready<'a>(
+        &'a self,
+        from: usize,
+        mirror: &Mirror,
+        side: Side,
+        mapping: &'a OffsetMapping,
+    ) -> impl Iterator<Item = &'a Waiting> + use<'a> {
+        let stops_at_gaps = pads_every_gap(mirror, side, mapping);
+        let is_unconfirmed = mirror.maps.is_owner_unconfirmed();
+        let now = mirror.env.elapsed();
+        let mut previous_end = None;
+        self.waiting.range(from..).take(self.together_max).take_while(move |next| {
+            let offsets = &next.piece.offsets;
+            let is_adjacent = previous_end.replace(offsets.end).is_none_or(|end| end == offsets.start);
+            (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
+                && (is_adjacent || !stops_at_gaps)
+                && (!is_unconfirmed || now >= next.queued_at + OUTAGE_DELAY)
+        })
+    }
+
     /// The batch that is sent next, if one may be sent now.
-    fn next(&mut self, mirror: &Mirror, origin: Side, merging: Merging) -> Option<(Sent, Records)> {
+    fn next(&mut self, mirror: &Mirror, origin: Side) -> Option<(Sent, Records)> {
         let replicator = &self.replicator;
         let mut mapping = self.mapping.lock();
-        // The batches of a rewound or halted partition are discarded.
-        while !replicator.is_current(self.waiting.front()?.generation) {
-            self.waiting.pop_front();
+        // The partition may have been rewound since its stale batches were discarded.
+        if !replicator.is_current(self.waiting.front()?.generation) {
+            self.waiting.clear();
+            return None;
         }
         let flight = mapping.flight();
         let is_known = self
@@ -506,19 +603,14 @@ impl Lane {
         if (flight.records > 0 && !is_known) || (is_new && must_wait) {
             return None;
         }
-        let (method, mut next_offset) = (mirror.padding_method(), self.waiting.front()?.piece.offsets.start);
+        let (method, next_offset) = (mirror.padding_method(), self.waiting.front()?.piece.offsets.start);
         let side = origin.other();
         let is_unconfirmed = mirror.maps.is_owner_unconfirmed();
         // After a successor's producer move, these apparent direct writes are the records that wait here.
         if is_unconfirmed && mapping.strays(side).is_some() {
             return None;
         }
-        let pads_every_gap = if mirror.identical_offsets {
-            mapping.pads_every_gap(side)
-        } else {
-            method == Some(Method::Markers)
-        };
-        let awaits_padding = if pads_every_gap {
+        let awaits_padding = if pads_every_gap(mirror, side, &mapping) {
             mapping.padding_due(side) > 0
                 || !flight.is_continued_by(next_offset)
                 || (is_new && mapping.keeps_offsets() && mapping.awaits_copies(side))
@@ -537,14 +629,18 @@ impl Lane {
         if mapping.awaits_author(origin.other()) {
             return None;
         }
-        let ready = self.waiting.iter().take(self.together_max).take_while(|next| {
-            let is_adjacent =
-                std::mem::replace(&mut next_offset, next.piece.offsets.end) == next.piece.offsets.start;
-            (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
-                && (is_adjacent || !pads_every_gap)
-                && (!is_unconfirmed || mirror.env.elapsed() >= next.queued_at + OUTAGE_DELAY)
-        });
-        let (piece, count) = Piece::together(ready.map(|waiting| &waiting.piece), self.size_limit, merging)?;
+        let first = self.ready(0, mirror, side, &mapping).next()?;
+        let (piece, count) = match &first.merge {
+            None => (first.piece.clone(), 1),
+            Some(Merge { count, result }) => {
+                let is_ready = self.ready(0, mirror, side, &mapping).nth(count - 1).is_some();
+                // The partition waits for a job that is running.
+                match result.get()? {
+                    Some(merged) if is_ready => (merged.clone(), *count),
+                    Some(_) | None => (first.piece.clone(), 1),
+                }
+            }
+        };
         let made_of = self.waiting.drain(..count).collect();
         let Some(author) = mapping.send(origin, &piece.offsets, piece.records()) else {
             // Earlier batches are still queued for the previous leader.
@@ -625,6 +721,21 @@ impl Lane {
         mirror.mark_outcome_unknown(replicator, &mut mapping);
         mirror.placement_stale();
     }
+}
+
+fn pads_every_gap(mirror: &Mirror, side: Side, mapping: &OffsetMapping) -> bool {
+    if mirror.identical_offsets {
+        mapping.pads_every_gap(side)
+    } else {
+        mirror.padding_method() == Some(Method::Markers)
+    }
+}
+
+/// An estimate of the bytes that are not sent yet.
+fn backlog_bytes(lanes: &HashMap<TopicPartition, Lane>) -> u64 {
+    let queued =
+        lanes.values().flat_map(|lane| &lane.waiting).map(|next| next.piece.batch.size_bytes() as u64);
+    lanes.values().map(|lane| lane.unfetched_bytes).chain(queued).fold(0, u64::saturating_add)
 }
 
 /// The fix for a rejected batch. The written topic has the configs of the topic on `origin`.

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use super::load::PARTITIONS;
+
 /// Cases with the same records are adjacent, so that the source is filled once for all of them.
 pub const PUBLISHED_CASES: &str = "orders-zstd,orders-zstd-kafka,orders-zstd-tls,orders-zstd-distant,\
     orders-zstd-unlimited-1core,orders-zstd-unlimited-2cores,orders-zstd-unlimited-2cores-distant,\
@@ -20,6 +22,9 @@ pub enum Events {
 pub struct Content {
     pub events: Events,
     pub codec: &'static str,
+    pub partitions: i32,
+    /// Whether the records are written while the tool runs, instead of before.
+    pub is_steady: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +56,7 @@ impl FromStr for Case {
         };
         let mut case = Case {
             name: name.to_owned(),
-            content: Content { events, codec },
+            content: Content { events, codec, partitions: PARTITIONS, is_steady: false },
             has_kafka_target: false,
             has_tls: false,
             is_distant: false,
@@ -64,11 +69,13 @@ impl FromStr for Case {
                 "tls" => case.has_tls = true,
                 "distant" => case.is_distant = true,
                 "unlimited" => case.is_unlimited = true,
+                "60partitions" => case.content.partitions = 60,
+                "steady" => case.content.is_steady = true,
                 "1core" => case.cores = Some(1),
                 "2cores" => case.cores = Some(2),
                 _ => {
                     return Err(format!(
-                        "{word} is not one of kafka, tls, distant, unlimited, 1core, 2cores"
+                        "{word} is not one of kafka, tls, distant, unlimited, 60partitions, steady, 1core, 2cores"
                     ));
                 }
             }

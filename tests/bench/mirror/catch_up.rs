@@ -118,20 +118,25 @@ pub async fn catch_up(contender: &mut Contender, source_id: u32, written: &Writt
     let total: i64 = written.ends.iter().sum();
     let first = if contender.is_service() { 0 } else { contender.reach(1).await? };
     ensure!(first < total, "the topic was mirrored before the measurement began; fix: raise --mb");
-    let cpu = |contender: &Contender| {
-        anyhow::Ok([
-            cpu_seconds(contender.process_id)?,
-            cpu_seconds(source_id)?,
-            contender.target.cpu_seconds()?,
-        ])
-    };
-    let (before, env) = (cpu(contender)?, Env::real());
+    let (before, env) = (cpu_of(contender, source_id)?, Env::real());
     contender.link().await?;
     contender.reach(total).await?;
     let mb = written.bytes as f64 / 1e6 * (total - first) as f64 / total as f64;
+    figures(contender, source_id, total, mb, before, &env).await
+}
+
+/// Ends a measurement that began with `env`, once `mb` are mirrored and the target has `total` records.
+async fn figures(
+    contender: &Contender,
+    source_id: u32,
+    total: i64,
+    mb: f64,
+    before: [f64; 3],
+    env: &Env,
+) -> Result<Figures> {
     let mirrored_mb_s = mb / env.elapsed().as_secs_f64();
     let compared_mb_s = contender.compare(total, &[]).await?.then(|| mb / env.elapsed().as_secs_f64());
-    let (after, resident_mb) = (cpu(contender)?, resident_mb(contender.process_id)?);
+    let (after, resident_mb) = (cpu_of(contender, source_id)?, resident_mb(contender.process_id)?);
     Ok(Figures {
         mb,
         mirrored_mb_s,
@@ -142,6 +147,28 @@ pub async fn catch_up(contender: &mut Contender, source_id: u32, written: &Writt
         target_cpu_s_per_gb: (after[2] - before[2]) * 1e3 / mb,
         resident_mb,
     })
+}
+
+/// Lets the contender mirror `seed`, and then measures until it has mirrored and compared what `load` writes.
+pub async fn follow(
+    contender: &Contender,
+    source_id: u32,
+    seed: &Written,
+    load: impl Future<Output = Result<Written>>,
+) -> Result<Figures> {
+    contender.link().await?;
+    contender.reach(seed.ends.iter().sum()).await?;
+    let before = cpu_of(contender, source_id)?;
+    let env = Env::real();
+    let written = load.await?;
+    let total: i64 = written.ends.iter().sum();
+    contender.reach(total).await?;
+    figures(contender, source_id, total, written.bytes as f64 / 1e6, before, &env).await
+}
+
+/// The CPU-seconds of the contender, the source and the target.
+fn cpu_of(contender: &Contender, source_id: u32) -> Result<[f64; 3]> {
+    Ok([cpu_seconds(contender.process_id)?, cpu_seconds(source_id)?, contender.target.cpu_seconds()?])
 }
 
 fn cells(maker: &[Figures], towpath: &[Figures]) -> Vec<Vec<String>> {

@@ -15,11 +15,12 @@ use towpath_tests::wait;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use super::case::{Content, Events};
-use super::load::{PARTITIONS, TOPIC, Written};
+use super::load::{TOPIC, Written};
 
 /// The events repeat after this many, which is far more than a codec sees in one batch.
 const GENERATED: u64 = 25_000;
 const FIRST_EVENT_MS: u64 = 1_700_000_000_000;
+const PACE_STEP: Duration = Duration::from_millis(2);
 const FLUSH_MAX: Duration = Duration::from_secs(120);
 
 struct Event {
@@ -36,8 +37,15 @@ pub fn real_orders() -> Option<PathBuf> {
 
 /// Creates the topic, and fills it with `mb` megabytes of values.
 pub async fn write(bootstrap: &str, content: Content, mb: u64) -> Result<Written> {
+    create_topic(&connect(bootstrap).await?, NewTopic::new(TOPIC, content.partitions)).await?;
+    append(bootstrap, content, mb, None).await
+}
+
+/// Adds `mb` megabytes of values to the topic, at `mb_s` or else as fast as possible.
+pub async fn append(bootstrap: &str, content: Content, mb: u64, mb_s: Option<u32>) -> Result<Written> {
     let client = connect(bootstrap).await?;
-    create_topic(&client, NewTopic::new(TOPIC, PARTITIONS)).await?;
+    // Only a paced producer adds to earlier records. A new topic may have no leaders yet.
+    let earlier: i64 = if mb_s.is_some() { ends(&client, TOPIC).await?.iter().sum() } else { 0 };
     let events = match content.events {
         Events::Orders => orders()?,
         Events::Clicks => generate(click),
@@ -50,7 +58,8 @@ pub async fn write(bootstrap: &str, content: Content, mb: u64) -> Result<Written
         // Batches are then full, however busy the machine is.
         .set("linger.ms", "100")
         .create()?;
-    let (mut records, mut bytes) = (0, 0);
+    let (mut records, mut bytes) = (0, 0_u64);
+    let began = client.env().elapsed();
     for event in events.iter().cycle() {
         if bytes >= mb * 1_000_000 {
             break;
@@ -60,6 +69,12 @@ pub async fn write(bootstrap: &str, content: Content, mb: u64) -> Result<Written
             ensure!(error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), "produce: {error}");
             client.env().sleep(wait::POLL).await;
         }
+        if let Some(mb_s) = mb_s {
+            let due = began + Duration::from_micros(bytes) / mb_s;
+            if client.env().elapsed() + PACE_STEP < due {
+                client.env().sleep(PACE_STEP).await;
+            }
+        }
         records += 1;
         bytes += event.value.len() as u64;
     }
@@ -68,7 +83,7 @@ pub async fn write(bootstrap: &str, content: Content, mb: u64) -> Result<Written
     })
     .await?;
     let ends = ends(&client, TOPIC).await?;
-    let stored: i64 = ends.iter().sum();
+    let stored = ends.iter().sum::<i64>() - earlier;
     ensure!(stored == records, "the source has {stored} of {records} records");
     Ok(Written { ends, bytes })
 }

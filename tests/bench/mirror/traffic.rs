@@ -9,11 +9,11 @@ use towpath_tests::ports::Port;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, delete_topics, offset_commit};
 
-use super::case::Case;
-use super::catch_up::{Figures, catch_up, spread};
+use super::case::{Case, Content};
+use super::catch_up::{Figures, catch_up, follow, spread};
 use super::contender::{Contender, Setup, Target};
 use super::delay::ROUND_TRIP;
-use super::load::{PARTITIONS, TOPIC, Written};
+use super::load::{TOPIC, Written};
 use super::network::{Certificates, KafkaListeners, bundled_broker, tls_address};
 use super::{Measured, Options, events, figure};
 
@@ -52,15 +52,14 @@ pub async fn measure(options: &Options) -> Result<Measured> {
     let mut clusters = Clusters { source, kafka_target: None, bundled_tls: Port::reserve()?, certificates };
     let mut cells = vec![HEADING.map(str::to_owned).to_vec()];
     for cases in options.traffic.chunk_by(|one, next| one.content == next.content) {
-        empty(&bootstrap).await?;
-        let written = events::write(&bootstrap, cases[0].content, options.mb).await?;
-        commit_group(&bootstrap).await?;
-        let stored_mb = stored_mb(&clusters.source.kafka)?;
+        let content = cases[0].content;
+        let written = fill(&bootstrap, content, options).await?;
         let mut maker_rounds = HashMap::new();
         for case in cases {
             // The other conditions of a case apply only to Towpath.
             let maker = maker_rounds.entry((case.has_tls, case.is_distant, case.cores)).or_default();
             let figures = clusters.rounds(case, &written, options, maker).await.context(case.name.clone())?;
+            let stored_mb = stored_mb(&clusters.source.kafka, content.partitions)?;
             let row = [vec![case.name.clone(), figure(stored_mb)], figures].concat();
             if !options.json {
                 println!("| {} |", row.join(" | "));
@@ -84,7 +83,7 @@ impl Clusters {
             self.source.check_distance(TOPIC).await?;
         }
         if !options.no_warm_up {
-            self.round(Tool::Towpath, case, written).await?;
+            self.round(Tool::Towpath, case, written, options).await?;
         }
         let mut tools = vec![Tool::Towpath];
         if !options.no_mirror_maker && maker.is_empty() {
@@ -97,7 +96,7 @@ impl Clusters {
                     Tool::Towpath => ("Towpath", &mut towpath),
                     Tool::MirrorMaker => ("MirrorMaker 2", &mut *maker),
                 };
-                let figures = self.round(tool, case, written).await.context(name)?;
+                let figures = self.round(tool, case, written, options).await.context(name)?;
                 if !options.json {
                     println!("{}, {name}, round {round}: {figures:.2?}", case.name);
                 }
@@ -108,7 +107,16 @@ impl Clusters {
         Ok(cells(&towpath, maker))
     }
 
-    async fn round(&mut self, tool: Tool, case: &Case, written: &Written) -> Result<Figures> {
+    async fn round(
+        &mut self,
+        tool: Tool,
+        case: &Case,
+        written: &Written,
+        options: &Options,
+    ) -> Result<Figures> {
+        let bootstrap = self.source.kafka.bootstrap();
+        let seed =
+            if case.content.is_steady { Some(fill(&bootstrap, case.content, options).await?) } else { None };
         let (target, target_tls) = self.empty_target(tool, case).await?;
         let setup = Setup {
             source: match (case.is_distant, case.has_tls) {
@@ -129,9 +137,16 @@ impl Clusters {
                 Contender::mirror_maker_with(source, &setup, target, TOPIC, Some(case.content.codec))?
             }
         };
-        let figures = catch_up(&mut contender, source.process_id(0)?, written).await?;
+        let source_id = source.process_id(0)?;
+        let figures = match &seed {
+            Some(seed) => {
+                let load = events::append(&bootstrap, case.content, options.mb, Some(options.steady_mb_s));
+                follow(&contender, source_id, seed, load).await?
+            }
+            None => catch_up(&mut contender, source_id, written).await?,
+        };
         contender.stop().await?;
-        delete_other_topics(&source.bootstrap()).await?;
+        delete_other_topics(&bootstrap).await?;
         Ok(figures)
     }
 
@@ -151,10 +166,18 @@ impl Clusters {
     }
 }
 
+/// Creates the source's topic from scratch: with the backlog, or with a few records before a steady load.
+async fn fill(bootstrap: &str, content: Content, options: &Options) -> Result<Written> {
+    empty(bootstrap).await?;
+    let written = events::write(bootstrap, content, if content.is_steady { 1 } else { options.mb }).await?;
+    commit_group(bootstrap, content.partitions).await?;
+    Ok(written)
+}
+
 /// Gives the topic a consumer group, which `discover` puts into the plan.
-async fn commit_group(bootstrap: &str) -> Result<()> {
+async fn commit_group(bootstrap: &str, partitions: i32) -> Result<()> {
     let start = CommittedOffset { offset: 0, leader_epoch: -1, metadata: None };
-    let offsets = (0..PARTITIONS).map(|index| (TopicPartition::new(TOPIC, index), start.clone())).collect();
+    let offsets = (0..partitions).map(|index| (TopicPartition::new(TOPIC, index), start.clone())).collect();
     for committed in offset_commit(&connect(bootstrap).await?, "bench", &CommitAs::NonMember, &offsets)
         .await?
         .into_values()
@@ -175,9 +198,9 @@ async fn delete_other_topics(bootstrap: &str) -> Result<()> {
     Ok(())
 }
 
-fn stored_mb(source: &Kafka) -> Result<f64> {
+fn stored_mb(source: &Kafka, partitions: i32) -> Result<f64> {
     let mut bytes = 0;
-    for partition in 0..PARTITIONS {
+    for partition in 0..partitions {
         for file in std::fs::read_dir(source.data_path(0).join(format!("{TOPIC}-{partition}")))? {
             let path = file?.path();
             if path.extension().is_some_and(|extension| extension == "log") {
@@ -206,7 +229,7 @@ fn method(options: &Options) -> String {
         Some(_) => "the real orders of the \"Online Retail\" data set (Chen, Sain and Guo, 2012), repeated",
         None => "generated, because the real orders were not available",
     };
-    let Options { mb, kafka, rounds, .. } = options;
+    let Options { mb, kafka, rounds, steady_mb_s, .. } = options;
     let round_trip_ms = ROUND_TRIP.as_millis();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     format!(
@@ -218,6 +241,8 @@ fn method(options: &Options) -> String {
          - `tls`: each tool connects to both clusters with TLS.\n\
          - `distant`: a proxy adds {round_trip_ms} ms to each round trip to the source. It does not simulate TCP windows or packet loss.\n\
          - `unlimited`: Towpath's bandwidth limits are lifted. In the other cases, they may cap its rates.\n\
+         - `60partitions`: the topic has 60 partitions.\n\
+         - `steady`: the producer writes {steady_mb_s} MB/s while the tool runs, and the figures begin with that load.\n\
          - `1core`, `2cores`: each tool is pinned to that many of the machine's {cores} cores. The brokers use all cores.\n\n\
          Towpath's figures run from the `link` command until the diff has compared the last record. Those of MirrorMaker 2 run from its \
          first record on the target to its last, so they exclude the start of its JVM but include the JVM's warm-up. Rates and CPU \

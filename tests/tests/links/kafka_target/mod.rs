@@ -2,6 +2,7 @@
 
 mod batches;
 mod configs;
+mod congestion;
 mod creation;
 mod direct_writes;
 mod distance;

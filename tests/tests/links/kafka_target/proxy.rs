@@ -80,6 +80,11 @@ pub struct Rules {
     pub log_end_requests: Vec<usize>,
     /// The delay of each request.
     pub round_trip: Duration,
+    /// The additional delay of each Produce request.
+    pub produce_delay: Duration,
+    /// The number of Produce requests that are in that delay, and its highest value.
+    pub delayed_produces: usize,
+    pub delayed_produces_max: usize,
     /// The `max_bytes` of all Fetch requests.
     pub fetch_sizes: BTreeSet<i32>,
     /// The number of further fetches that are throttled.
@@ -206,6 +211,9 @@ impl Relay {
             if !round_trip.is_zero() {
                 tokio::time::sleep(round_trip).await;
             }
+            if api == Some(ApiKey::Produce) {
+                self.delay_produce().await;
+            }
             write_frame(&mut broker, vec![request]).await?;
             let reads_ahead = api == Some(ApiKey::JoinGroup) && self.rules.lock().reads_ahead;
             let response =
@@ -223,6 +231,19 @@ impl Relay {
             let _ = responses.send(response);
         }
         Ok(())
+    }
+
+    async fn delay_produce(&self) {
+        let delay = {
+            let rules = &mut *self.rules.lock();
+            rules.delayed_produces += 1;
+            rules.delayed_produces_max = rules.delayed_produces_max.max(rules.delayed_produces);
+            rules.produce_delay
+        };
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        self.rules.lock().delayed_produces -= 1;
     }
 
     async fn append_marker(&self) -> Result<()> {

@@ -1,7 +1,10 @@
 //! Building new batches.
 
-use bytes::{BufMut, Bytes, BytesMut};
+mod merge;
 
+use bytes::{BufMut, BytesMut};
+
+pub use self::merge::merge;
 use super::header::{self, ControlKind, HEADER_BYTES, TimestampType};
 use super::{BatchError, Codec, compress};
 use crate::varint;
@@ -197,13 +200,16 @@ impl BatchBuilder {
     /// The batch, with its CRC. Fails only when the records cannot be compressed or exceed 2 GiB.
     pub fn build(self) -> Result<BytesMut, BatchError> {
         let codec = Codec::from_bits((self.attributes & header::CODEC_MASK) as u8).unwrap_or(Codec::None);
-        let records = match codec {
-            Codec::None => self.records.freeze(),
-            codec => Bytes::from(
-                compress(codec, &self.records)
-                    .map_err(|error| BatchError::Decompress { codec, reason: error.to_string() })?,
-            ),
-        };
+        if codec == Codec::None {
+            return self.with_records(&self.records);
+        }
+        let records = compress(codec, &self.records)
+            .map_err(|error| BatchError::Decompress { codec, reason: error.to_string() })?;
+        self.with_records(&records)
+    }
+
+    /// The header, followed by `records` as they are stored.
+    fn with_records(&self, records: &[u8]) -> Result<BytesMut, BatchError> {
         let size = HEADER_BYTES + records.len();
         let length = i32::try_from(size - header::LENGTH_OVERHEAD)
             .map_err(|_| BatchError::Header { base_offset: self.base_offset, reason: "it exceeds 2 GiB" })?;
@@ -221,7 +227,7 @@ impl BatchBuilder {
         out.put_i16(self.producer_epoch);
         out.put_i32(self.base_sequence);
         out.put_i32(self.record_count);
-        out.put_slice(&records);
+        out.put_slice(records);
         let crc = crc32c::crc32c(&out[header::ATTRIBUTES..]);
         out[header::CRC..header::CRC + 4].copy_from_slice(&crc.to_be_bytes());
         Ok(out)

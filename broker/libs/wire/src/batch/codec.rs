@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
+use zstd::bulk::Compressor;
 use zstd::zstd_safe::DCtx;
 
 use super::BatchError;
@@ -132,11 +133,7 @@ fn snappy_block(block: &[u8], out: &mut BytesMut, bytes_max: usize) -> Result<()
 pub(crate) fn compress(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
     match codec {
         Codec::None => Ok(data.to_vec()),
-        Codec::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(6));
-            encoder.write_all(data)?;
-            encoder.finish()
-        }
+        Codec::Gzip => gzip(data, 6),
         Codec::Snappy => {
             let mut out = Vec::with_capacity(XERIAL_HEADER_BYTES + data.len() / 2);
             out.extend_from_slice(XERIAL_MAGIC);
@@ -162,6 +159,36 @@ pub(crate) fn compress(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
         }
         Codec::Zstd => zstd::bulk::compress(data, 3),
     }
+}
+
+/// Compresses at a fast level, and reuses the thread's zstd context.
+pub(super) fn compress_fast(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
+    /// Lower levels compress much worse: the negative ones of zstd have no Huffman coding, and level 1 of gzip has
+    /// only fixed codes.
+    const ZSTD_LEVEL: i32 = 1;
+    const GZIP_LEVEL: u32 = 2;
+    thread_local! {
+        static COMPRESSOR: Cell<Option<Compressor<'static>>> = const { Cell::new(None) };
+    }
+    match codec {
+        Codec::Gzip => gzip(data, GZIP_LEVEL),
+        Codec::Zstd => {
+            let mut compressor = match COMPRESSOR.take() {
+                Some(compressor) => compressor,
+                None => Compressor::new(ZSTD_LEVEL)?,
+            };
+            let frame = compressor.compress(data)?;
+            COMPRESSOR.set(Some(compressor));
+            Ok(frame)
+        }
+        Codec::None | Codec::Snappy | Codec::Lz4 => compress(codec, data),
+    }
+}
+
+fn gzip(data: &[u8], level: u32) -> io::Result<Vec<u8>> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level));
+    encoder.write_all(data)?;
+    encoder.finish()
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! fields that a broker patches in place, a read-only iterator over records, and removing records from a
 //! batch ([`OpenBatch`], for compaction: the remaining records are copied unchanged). A batch is never
 //! decoded and re-encoded: what a producer sent is stored, mirrored and fetched byte for byte. Only
-//! [`BatchBuilder`] encodes, for new batches (internal topics, control markers, conversion from old formats,
-//! small batches that return to a source together).
+//! [`BatchBuilder`] encodes, for new batches (internal topics, control markers, conversion from old formats).
+//! [`merge`] joins batches, and copies their keys, values and headers as they are encoded.
 //!
 //! Splitting and header access allocate nothing. No input makes this module panic, unless it violates the
 //! documented preconditions of the patch functions.
@@ -23,7 +23,7 @@ mod records;
 mod rewrite;
 mod split;
 
-pub use build::{BatchBuilder, Headers};
+pub use build::{BatchBuilder, Headers, merge};
 pub use codec::Codec;
 pub(crate) use codec::compress;
 pub use codec::decompress;

@@ -34,9 +34,11 @@ pub struct RawRecord<'a> {
     pub is_tombstone: bool,
     /// The encoded record, length included.
     encoded: &'a [u8],
-    attributes: u8,
+    pub(super) attributes: u8,
     /// The part from the offset delta on.
     after_timestamp: &'a [u8],
+    /// The encoded key, value and headers.
+    pub(super) contents: &'a [u8],
 }
 
 /// Iterator of [`OpenBatch::records`]. Ends after the first error.
@@ -169,6 +171,7 @@ impl<'a> RawRecords<'a> {
         if !(0..=i64::from(i32::MAX)).contains(&offset_delta) {
             return Err("its offset delta is out of range");
         }
+        let contents = body;
         let key = blob(&mut body).ok_or("bad key")?;
         let is_tombstone = blob(&mut body).ok_or("bad value")?.is_none();
         for _ in 0..length(&mut body).flatten().ok_or("bad header count")? {
@@ -186,6 +189,7 @@ impl<'a> RawRecords<'a> {
             encoded,
             attributes: *attributes,
             after_timestamp,
+            contents,
         })
     }
 }

@@ -32,6 +32,7 @@ use super::inspector::Failed;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{SAMPLE_OFFSETS, Session};
 use super::tally::SIDES;
+use crate::cores;
 use crate::maps::Both;
 
 /// Twice as many ranges are read at a time as the previous responses had batches for, and at least this many.
@@ -39,7 +40,6 @@ const OPEN_RANGES_MIN: usize = 256;
 /// While more bytes than this wait for the other side, only [`DRAINED_RANGES`] of their ranges are read.
 const WAITING_BYTES_MAX: u64 = 32 << 20;
 const DRAINED_RANGES: usize = 8;
-const COMPARING_THREADS: usize = 2;
 /// How long a partition is only compared by its decoded records after not even its first range was equal.
 /// Otherwise every round would fetch a compacted or transactional partition once more.
 const SKIPPED_FOR: Duration = Duration::from_secs(60);
@@ -224,12 +224,13 @@ impl Comparison {
     ) -> Result<Vec<OpenRange>, Failed> {
         let (with_news, mut open): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|range| range.has_news && range.stop == Stop::Waiting);
-        let mut shares: [Vec<OpenRange>; COMPARING_THREADS] = Default::default();
+        let count = cores::available().min(with_news.len());
+        let mut shares: Vec<Vec<OpenRange>> = (0..count).map(|_| Vec::new()).collect();
         for (place, range) in with_news.into_iter().enumerate() {
-            shares[place % COMPARING_THREADS].push(range);
+            shares[place % count].push(range);
         }
         let mut threads = Vec::new();
-        for share in shares.into_iter().filter(|share| !share.is_empty()) {
+        for share in shares {
             threads.push(towpath_env::simulation::spawn_blocking(move || {
                 Vec::from_iter(share.into_iter().map(OpenRange::advance))
             }));

@@ -1,0 +1,95 @@
+//! Merges the queued batches of a partition before they are due, on other threads and without the map's lock.
+//!
+//! A job is [`Piece::merged`]: it gets the batches of an offset range, and returns one batch. It has no producer
+//! ID and changes no state. The batches stay in their queue, so a result can always be discarded.
+
+use std::sync::{Arc, OnceLock};
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::sync::Semaphore;
+use towpath_env::simulation::spawn_blocking;
+use towpath_linker_base::error::Side;
+
+use super::Lane;
+use crate::pieces::{Merging, Piece};
+use crate::{Mirror, cores};
+
+/// The merge of a queued batch with those that follow it.
+pub(super) struct Merge {
+    /// The number of batches, including the first.
+    pub(super) count: usize,
+    /// Set when the job has ended; to `None` if it has failed.
+    pub(super) result: Arc<OnceLock<Option<Piece>>>,
+}
+
+/// The jobs of one writer, which begin in the order of their creation.
+pub(super) struct Merges {
+    pub(super) jobs: FuturesUnordered<BoxFuture<'static, ()>>,
+    threads: Arc<Semaphore>,
+}
+
+impl Merges {
+    pub(super) fn new() -> Merges {
+        Merges { jobs: FuturesUnordered::new(), threads: Arc::new(Semaphore::new(cores::available())) }
+    }
+
+    fn begin(&mut self, group: Vec<Piece>) -> Merge {
+        let count = group.len();
+        // Copying uncompressed records takes less time than waking a thread.
+        if !group.iter().any(Piece::is_compressed) {
+            return Merge { count, result: Arc::new(OnceLock::from(Piece::merged(&group))) };
+        }
+        let result = Arc::new(OnceLock::new());
+        let merge = Merge { count, result: result.clone() };
+        let threads = self.threads.clone();
+        self.jobs.push(Box::pin(async move {
+            let _thread = threads.acquire_owned().await;
+            let merged = spawn_blocking(move || Piece::merged(&group)).await;
+            let _ = result.set(merged.ok().flatten());
+        }));
+        merge
+    }
+}
+
+impl Lane {
+    /// Begins the merges for the partition's next requests. `busy_partitions` share the cores.
+    pub(super) fn merge_ahead(
+        &mut self,
+        mirror: &Mirror,
+        side: Side,
+        merging: Merging,
+        busy_partitions: usize,
+        merges: &mut Merges,
+    ) {
+        let Some(first) = self.waiting.front() else { return };
+        if self.waiting.len() < 2 || !merging.applies_to(&first.piece) {
+            return;
+        }
+        let requests =
+            if first.piece.is_compressed() { 1 + cores::available().div_ceil(busy_partitions) } else { 1 };
+        let mut from = 0;
+        for _ in 0..requests {
+            let Some(first) = self.waiting.get(from) else { return };
+            if let Some(merge) = &first.merge {
+                from += merge.count;
+                continue;
+            }
+            let group = {
+                let mapping = self.mapping.lock();
+                let unmerged =
+                    self.ready(from, mirror, side, &mapping).take_while(|next| next.merge.is_none());
+                Piece::group(unmerged.map(|next| &next.piece), self.size_limit, merging)
+            };
+            let count = group.len();
+            // A group at the end of the queue may grow before it is due.
+            if count == 0 || (from > 0 && from + count == self.waiting.len()) {
+                return;
+            }
+            if count > 1 {
+                self.waiting[from].merge = Some(merges.begin(group));
+            }
+            from += count;
+        }
+    }
+}
