@@ -108,15 +108,15 @@ pub fn observed() -> Result<OpenFilesObserved, Unobservable> {
 
 /// The alarm in `status` when moves would be rejected because too few files are left.
 ///
-/// Counting takes time for each open file, and every migrating family polls its status. A large count is
-/// therefore reused for a second.
+/// Counting takes time for each open file, and every migrating family polls its status. The count is
+/// therefore reused for a second, unless the limit allows only a few families.
 pub fn alarm(now_ms: i64) -> Option<Alarm> {
     const MANY: u64 = 1_000;
     const REUSED_MS: u64 = 1_000;
     /// The time and the result of the last count, which belongs to the process like the files.
     static COUNTED: Mutex<(i64, u64)> = Mutex::new((0, 0));
     let (counted_ms, open) = &mut *COUNTED.lock();
-    if *open < MANY || counted_ms.abs_diff(now_ms) >= REUSED_MS {
+    if files::limit().is_some_and(|limit| limit < MANY) || counted_ms.abs_diff(now_ms) >= REUSED_MS {
         *open = files::open().unwrap_or(*open);
         *counted_ms = now_ms;
     }

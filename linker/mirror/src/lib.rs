@@ -179,6 +179,8 @@ pub struct Mirror {
     pub grown: watch::Sender<()>,
     in_flight: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
+    /// The results of [`Mirror::placed_on`]. Locked before `partitions`, and cleared after each change of them.
+    by_broker: Mutex<BTreeMap<(Side, i32), Vec<Placed>>>,
     stale: Notify,
     refusals: Notify,
     running: Mutex<Running>,
@@ -233,6 +235,7 @@ impl Mirror {
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
             limits: spec.limits,
             partitions: RwLock::default(),
+            by_broker: Mutex::default(),
             stale: Notify::new(),
             refusals: Notify::new(),
             running: Mutex::default(),
@@ -337,6 +340,7 @@ impl Mirror {
             mapping.reset_flight(self.produces());
             placed.replicator.turn(direction, &mapping, self.env.now_ms());
         }
+        self.by_broker.lock().clear();
         self.outcome_unknown.notify_one();
     }
 
@@ -345,6 +349,7 @@ impl Mirror {
         let broker = placed.broker(self.origin());
         let target_broker = placed.target_broker;
         let before = self.partitions.write().insert(placed.replicator.id.clone(), placed);
+        self.by_broker.lock().clear();
         self.grown.send_if_modified(|()| before.is_none());
         let mut running = self.running.lock();
         if let Some(before) =
@@ -486,8 +491,16 @@ impl Mirror {
     /// The partitions that are read from this broker.
     pub fn placed_on(&self, broker: i32) -> Vec<Placed> {
         let origin = self.origin();
-        let partitions = self.partitions.read();
-        partitions.values().filter(|placed| placed.broker(origin) == broker).cloned().collect()
+        let mut by_broker = self.by_broker.lock();
+        let placed = by_broker.entry((origin, broker)).or_insert_with(|| {
+            self.partitions
+                .read()
+                .values()
+                .filter(|placed| placed.broker(origin) == broker)
+                .cloned()
+                .collect()
+        });
+        placed.clone()
     }
 
     /// Requests a comparison of the clusters' metadata, because a leader or a topic may have changed.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, Wait, exit};
@@ -54,6 +55,8 @@ pub(super) struct ArmedGroups<'a> {
     until: Option<Until>,
     waves: Waves,
     evaluations: Semaphore,
+    /// The last result of [`ArmedGroups::may_move_recently`], with its time on the monotonic clock.
+    last_check: Mutex<Option<(Duration, bool)>>,
     /// Present for an early cutover of the producers, which ends with the stage that it runs beside.
     stage_ended: Option<CancellationToken>,
 }
@@ -86,6 +89,7 @@ impl<'a> ArmedGroups<'a> {
             scope,
             until: armed_move.options().map(|it| it.until),
             evaluations: Semaphore::new(EVALUATIONS_MAX),
+            last_check: Mutex::default(),
             stage_ended: None,
         }
     }
@@ -200,7 +204,7 @@ impl<'a> ArmedGroups<'a> {
         let mut preview_at = (unit.failures == 0).then_some(since);
         loop {
             match self.has_quorum(unit, since) {
-                Some(true) if !self.may_move() => env.sleep(GATES_RETRY * 2).await,
+                Some(true) if !self.may_move_recently() => env.sleep(GATES_RETRY * 2).await,
                 Some(true) if self.gates_pass(unit, &request).await => {
                     // The members may have changed while the gates were evaluated, or during a soak.
                     if let Some(place) = self.waves.place().await
@@ -330,6 +334,21 @@ impl<'a> ArmedGroups<'a> {
         !self.is_migration()
             || ((!self.producers_remain() || self.are_producers_due())
                 && self.armed_move.may_migrate(&self.running))
+    }
+
+    /// [`ArmedGroups::may_move`] visits every group, so the waiting groups share its result for one tick. It
+    /// is evaluated again just before each move.
+    fn may_move_recently(&self) -> bool {
+        let now = self.running.link.env.elapsed();
+        let last_check = *self.last_check.lock();
+        if let Some((at, may_move)) = last_check
+            && now < at + TICK
+        {
+            return may_move;
+        }
+        let may_move = self.may_move();
+        *self.last_check.lock() = Some((now, may_move));
+        may_move
     }
 
     /// The groups on the source would lack the early writes for as long as the soak lasts.

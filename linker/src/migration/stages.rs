@@ -234,7 +234,7 @@ impl ArmedMove {
         });
         // After a restart, a group's alarms are known only once the group has been polled.
         let is_polled = running.movers.values().all(|mover| {
-            mover.record().state.is_over() || mover.status().is_some_and(|status| status.observed_ms > 0)
+            mover.with_last_poll(|status| status.observed_ms > 0) == Some(true) || mover.state().is_over()
         });
         // The same holds for starvation, whose alarms are not stored.
         let are_alarms_known = is_polled && running.starvation.is_checked();

@@ -128,7 +128,8 @@ impl Waves {
     async fn await_first_polls(&self) {
         let env = &self.running.link.env;
         let until = env.elapsed() + FIRST_POLLS_TIMEOUT;
-        while self.running.movers.values().any(|mover| mover.status().is_none()) && env.elapsed() < until {
+        let movers = &self.running.movers;
+        while movers.values().any(|mover| mover.with_last_poll(|_| ()).is_none()) && env.elapsed() < until {
             env.sleep(POLL_INTERVAL).await;
         }
     }

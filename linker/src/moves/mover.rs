@@ -182,6 +182,17 @@ impl Mover {
         let _ = self.published.clone().wait_for(|published| published.status.is_some()).await;
     }
 
+    /// Reads the status of the last poll without copying it; `None` before the first poll. It has neither the
+    /// alarms nor the current record. `read` must take no lock.
+    pub fn with_last_poll<T>(&self, read: impl FnOnce(&GroupStatus) -> T) -> Option<T> {
+        self.published.borrow().status.as_ref().map(read)
+    }
+
+    /// The state in the journal's record.
+    pub fn state(&self) -> GroupState {
+        self.group.journal.with_record(|record| record.state)
+    }
+
     /// The members as they were last observed.
     pub fn members(&self) -> Option<Arc<super::PolledMembers>> {
         self.published.borrow().members.clone()

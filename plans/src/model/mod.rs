@@ -11,6 +11,7 @@ mod estimate;
 mod hash;
 mod index;
 mod loosening;
+mod order;
 mod plan;
 mod quantity;
 mod read;

@@ -1,8 +1,6 @@
 //! The plan as data. Durations are milliseconds and sizes are bytes in every field; the file writes `5s`,
 //! `100MB`.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::defaults;
@@ -814,22 +812,5 @@ impl Plan {
     /// The group of this name, if the plan moves it.
     pub fn group(&self, name: &str) -> Option<&GroupPlan> {
         self.groups.iter().find(|group| group.name == name)
-    }
-
-    /// The groups in an order that honours `after` (groups of other plans are taken as done); otherwise the
-    /// file's order. A plan that was read has no cycle.
-    pub fn move_order(&self) -> Vec<&GroupPlan> {
-        let mut done: BTreeSet<&str> = BTreeSet::new();
-        let mut order = Vec::with_capacity(self.groups.len());
-        while order.len() < self.groups.len() {
-            let next = self.groups.iter().find(|group| {
-                !done.contains(group.name.as_str())
-                    && group.after.iter().all(|a| self.group(a).is_none() || done.contains(a.as_str()))
-            });
-            let Some(next) = next else { break };
-            done.insert(&next.name);
-            order.push(next);
-        }
-        order
     }
 }

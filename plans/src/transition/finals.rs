@@ -77,10 +77,9 @@ pub fn final_positions(
 ) -> Result<Vec<FinalPosition>, Vec<Untranslated>> {
     let mut finals = Vec::with_capacity(bounds.len());
     let mut failed = Vec::new();
+    let committed = Position::by_partition(committed);
     for bound in bounds {
-        let found = committed.iter().find(|position| {
-            position.topic == bound.topic && position.partition == bound.partition && position.offset >= 0
-        });
+        let found = committed.get(&(bound.topic.as_str(), bound.partition)).filter(|at| at.offset >= 0);
         let (offset, origin, metadata) = match found {
             Some(position) => (position.offset, Origin::Committed, position.metadata.clone()),
             None => match bound.without_commit(uncommitted) {

@@ -1,5 +1,7 @@
 //! The durable state of a move: one record per group, which is journaled before the effects of each state.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -258,6 +260,20 @@ pub struct Position {
 }
 
 impl Position {
+    /// Indexes `positions` by topic and partition. The first offset of a partition counts.
+    pub fn by_partition(positions: &[Position]) -> BTreeMap<(&str, i32), &Position> {
+        let mut index = BTreeMap::new();
+        for at in positions {
+            index.entry(at.key()).or_insert(at);
+        }
+        index
+    }
+
+    /// The key in [`Position::by_partition`].
+    pub fn key(&self) -> (&str, i32) {
+        (self.topic.as_str(), self.partition)
+    }
+
     /// Whether both offsets belong to the same partition.
     pub fn is_of_same(&self, other: &Position) -> bool {
         (&self.topic, self.partition) == (&other.topic, other.partition)

@@ -8,11 +8,12 @@ use towpath_api::exit;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
+use towpath_plans::transition::MoveKind;
 use towpath_tests::daemon;
 use towpath_tests::mirroring::{broker, connect};
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
-use super::{Sides, request, serve};
+use super::{FAMILY, Sides, request, serve};
 
 const FAMILIES: usize = 12;
 
@@ -22,11 +23,40 @@ fn plan(family: usize, topics_of: usize) -> String {
     )
 }
 
-async fn group_listings(broker: &Broker) -> usize {
+async fn requests(broker: &Broker, api: &str) -> usize {
     let (_, metrics) = daemon::get(&broker.http_address().unwrap().to_string(), "/metrics").await.unwrap();
-    let count =
-        metrics.lines().find_map(|it| it.strip_prefix("towpath_broker_requests_total{api=\"ListGroups\"} "));
-    count.unwrap().parse().unwrap()
+    let prefix = format!("towpath_broker_requests_total{{api=\"{api}\"}} ");
+    let count = metrics.lines().find_map(|it| it.strip_prefix(prefix.as_str()));
+    count.map_or(0, |count| count.parse().unwrap())
+}
+
+/// The DescribeQuorum requests stand for the shared observations, because only the gates send them.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_groups_of_a_wave_share_the_observations_of_their_gates() {
+    for count in [16, 32] {
+        let folder = tempfile::tempdir().unwrap();
+        let listen = ([127, 0, 0, 1], 0).into();
+        let data = folder.path().join("source");
+        let mut config = BrokerConfig { listen, http: Some(listen), data, ..BrokerConfig::default() };
+        config.groups.initial_rebalance_delay_ms = 0;
+        let source = Broker::start(config, Env::real()).await.unwrap();
+        let target = broker(&folder.path().join("target"), 0).await.unwrap();
+        let client = connect(&source.address().to_string()).await.unwrap();
+        create_topic(&client, NewTopic::new("views", 1)).await.unwrap();
+        let service = serve(folder.path(), &source, &target).await;
+        let sides = Sides { source, target, service, folder };
+        let groups = Vec::from_iter((0..count).map(|number| format!("g{number}")));
+        assert_eq!(sides.link(&groups.join(", ")).await.exit_code, Some(exit::DONE));
+
+        let running = sides.service.family(FAMILY).unwrap();
+        let request = request();
+        let before = requests(&sides.source, "DescribeQuorum").await;
+        join_all(running.movers.values().map(|mover| mover.blocked(MoveKind::Cutover, &request))).await;
+        let sent = requests(&sides.source, "DescribeQuorum").await - before;
+        assert!((1..count * 3 / 4).contains(&sent), "{sent} requests for {count} groups");
+        drop(running);
+        sides.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,10 +86,10 @@ async fn concurrent_checks_share_their_requests_and_a_later_check_sees_a_new_top
     assert!(listings.len() <= FAMILIES / 2, "{} listings", listings.len());
 
     let survey = GroupSurvey::default();
-    let before = group_listings(&source).await;
+    let before = requests(&source, "ListGroups").await;
     join_all(checked.iter().map(|it| survey.refresh(&it.source, Denied::Retry))).await;
     assert_eq!(
-        group_listings(&source).await - before,
+        requests(&source, "ListGroups").await - before,
         2,
         "the first caller's, and one for all that came later"
     );

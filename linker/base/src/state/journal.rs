@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use towpath_env::Env;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::transition::GroupMove;
-use towpath_shared_log::{Appended, LogError, SharedLog};
+use towpath_shared_log::{Appended, LogError, Queue, SharedLog};
 
 use super::lease::TAKEOVER_MIN;
 use super::ownership::JournalOwnership;
@@ -31,6 +31,8 @@ use crate::safeguard::Safeguard;
 pub(super) const PREFIX: &str = "linker/journal";
 /// A checkpoint is written every so many entries, and the entries that it covers are deleted.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
+/// A checkpoint has the state of all families, so its interval grows with every so many of them.
+const CHECKPOINT_FAMILIES: usize = 500;
 
 /// The journal of one service. Cheap to clone.
 #[derive(Clone)]
@@ -48,6 +50,10 @@ struct Inner {
     undelivered: parking_lot::Mutex<Undelivered>,
     /// The index of the next entry. Locked during a write.
     next: Mutex<u64>,
+    /// The entries that wait in [`Journal::append_with_others`].
+    queue: Queue<Entry>,
+    /// Locked before `next`, so that a caller whose entry is already written does not wait for another write.
+    batching: Mutex<()>,
     /// The index after the last confirmed append, for a reader that cannot wait for `next`.
     confirmed: AtomicU64,
     ownership: JournalOwnership,
@@ -84,6 +90,8 @@ impl Journal {
             recorded: RwLock::new(recorded),
             undelivered: Default::default(),
             next: Mutex::new(next),
+            queue: Queue::default(),
+            batching: Mutex::new(()),
             confirmed: AtomicU64::new(next),
             ownership: JournalOwnership::default(),
             store_health: StoreHealth::new(env),
@@ -101,6 +109,31 @@ impl Journal {
         self.check_ownership()?;
         self.deliver(&mut next).await?;
         self.append_next(&mut next, &entry).await
+    }
+
+    /// As [`Journal::append`], in one write with the entries of all concurrent callers. A paused group thus
+    /// waits for two batches at most, however many groups and families are moving.
+    ///
+    /// # Errors
+    /// As [`Journal::append`]. The other callers then write their entries again, so applying an entry twice
+    /// must be harmless.
+    pub async fn append_with_others(&self, entry: Entry) -> Result<(), LinkerError> {
+        let own = self.inner.queue.join(entry);
+        let _batching = self.inner.batching.lock().await;
+        if own.is_written() {
+            return Ok(());
+        }
+        let mut next = self.inner.next.lock().await;
+        self.check_ownership()?;
+        self.deliver(&mut next).await?;
+        let all = self.inner.queue.waiting();
+        let entry = match all.as_slice() {
+            [_] => own.item.clone(),
+            all => Entry::Together(all.iter().map(|one| one.item.clone()).collect()),
+        };
+        self.append_next(&mut next, &entry).await?;
+        self.inner.queue.written(&all);
+        Ok(())
     }
 
     /// Records a decision about a group while the store is unavailable. The decision is durable on the local
@@ -159,7 +192,7 @@ impl Journal {
         self.apply(entry);
         *next += 1;
         self.inner.confirmed.store(*next, Ordering::Relaxed);
-        if next.is_multiple_of(CHECKPOINT_ENTRIES) {
+        if next.is_multiple_of(checkpoint_interval(self.with(|recorded| recorded.families.len()))) {
             let body = Bytes::from(json(&*self.inner.recorded.read()));
             // A checkpoint that fails costs time at the next start, nothing else.
             if let Err(error) = self.checkpoint(*next, body).await {
@@ -278,6 +311,11 @@ impl Journal {
     }
 }
 
+/// Each interval is a multiple of the shorter ones, so a growing estate cannot skip its checkpoints forever.
+fn checkpoint_interval(families: usize) -> u64 {
+    CHECKPOINT_ENTRIES * families.div_ceil(CHECKPOINT_FAMILIES).next_power_of_two() as u64
+}
+
 /// How messages refer to a service whose name is unknown.
 pub(super) const UNNAMED: &str = "another linking service";
 
@@ -325,6 +363,7 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
+    use futures::future::join_all;
     use object_store::memory::InMemory;
     use tempfile::tempdir;
     use towpath_plans::Plan;
@@ -354,6 +393,36 @@ mod tests {
         let after = Journal::open(store, Env::seeded(2, 0), "two").await.unwrap().recorded();
         assert_eq!(after, before);
         assert!(after.families["views"].groups.contains_key("ranker"));
+    }
+
+    /// A single entry gets its own journal slot, as in version 0.1.0.
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_decisions_of_any_number_of_families_share_their_writes() {
+        for families in [10, 30] {
+            let delays = Faults { delay_max: Duration::from_millis(50), ..Faults::NONE };
+            let faulty = FaultyStore::new(Arc::new(InMemory::new()), Env::seeded(3, 0), delays);
+            let store: Arc<dyn ObjectStore> = faulty.clone();
+            let journal = Journal::open(store.clone(), Env::seeded(1, 0), "one").await.unwrap();
+            let mut decisions = Vec::new();
+            for number in 0..families {
+                let family = format!("f{number}");
+                journal.append(linked(&family)).await.unwrap();
+                decisions.push(Entry::Group(Box::new(GroupMove::new(family, "ranker", 5))));
+            }
+            let before = faulty.requests().puts;
+            let all = join_all(decisions.into_iter().map(|entry| journal.append_with_others(entry))).await;
+            assert!(all.iter().all(Result::is_ok));
+            let puts = faulty.requests().puts - before;
+            assert!(puts <= 3, "{puts} writes for {families} families");
+            let again = Journal::open(store, Env::seeded(2, 0), "two").await.unwrap().recorded();
+            assert_eq!(again, journal.recorded());
+            assert!(again.families.values().all(|family| family.groups.len() == 1));
+        }
+    }
+
+    #[test]
+    fn the_checkpoints_of_a_large_estate_are_rarer() {
+        assert_eq!([0, 500, 501, 2_000].map(checkpoint_interval), [1_000, 1_000, 2_000, 4_000]);
     }
 
     #[tokio::test]

@@ -284,8 +284,13 @@ impl Recorded {
         names
     }
 
-    fn armed_of(&mut self, family: &str) -> impl Iterator<Item = &mut Armed> {
-        self.armed.values_mut().filter(move |armed| armed.family == family)
+    fn change_armed(&mut self, family: &str, change: impl Fn(&mut Armed)) {
+        let ids: Vec<String> = self.armed_in(family).map(|armed| armed.id.clone()).collect();
+        for id in ids {
+            if let Some(armed) = self.armed.get_mut(&id) {
+                change(armed);
+            }
+        }
     }
 
     /// Applies the next entry. An entry about a family that was never linked is ignored; the service writes
@@ -304,7 +309,7 @@ impl Recorded {
             }
             Entry::Linked(linked) => {
                 let name = linked.plan.family.clone();
-                self.armed_of(&name).for_each(|armed| armed.observe_plan(&linked.plan));
+                self.change_armed(&name, |armed| armed.observe_plan(&linked.plan));
                 match self.families.get_mut(&name) {
                     Some(family) => family.relink(linked),
                     None => {
@@ -335,21 +340,22 @@ impl Recorded {
             Entry::Topics { family, topics } => self.change_topics(family, topics),
             Entry::Disarmed { id } => drop(self.armed.remove(id)),
             Entry::Link(link) => {
-                for armed in self.armed_of(&link.family).filter(|_| link.state.is_over()) {
-                    armed.overruled = Some("the family is no longer linked".into());
+                if link.state.is_over() {
+                    let reason = "the family is no longer linked";
+                    self.change_armed(&link.family, |armed| armed.overruled = Some(reason.into()));
                 }
                 if let Some(family) = self.families.get_mut(&link.family) {
                     family.link = link.clone();
                 }
             }
             Entry::Group(group) => {
-                self.armed_of(&group.family).for_each(|armed| armed.observe(group));
+                self.change_armed(&group.family, |armed| armed.observe(group));
                 if let Some(family) = self.families.get_mut(&group.family) {
                     family.groups.insert(group.group.clone(), (**group).clone());
                 }
             }
             Entry::Producers(producers) => {
-                self.armed_of(&producers.family).for_each(|armed| armed.observe_producers(producers));
+                self.change_armed(&producers.family, |armed| armed.observe_producers(producers));
                 if let Some(family) = self.families.get_mut(&producers.family) {
                     family.producers = Some((**producers).clone());
                 }

@@ -1,7 +1,7 @@
 //! What the groups of one family share. Concurrent requests of several groups become one request to the
-//! source, and their decisions become one journal entry.
+//! cluster.
 
-mod decisions;
+pub(super) mod coalesced;
 pub mod retention;
 
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_groups::together::GroupsTogether;
 use towpath_linker_mirror::diff::Diff;
+use towpath_plans::Plan;
 
-use self::decisions::Decisions;
 use self::retention::LastRetained;
 use super::group::owning_links::{OwningLinks, Topics};
+use super::observe::shared::SharedObservations;
 use crate::link::Link;
 use crate::link::access::Access;
 
@@ -34,7 +35,9 @@ pub struct FamilyGroups {
     pub(super) survey: Arc<GroupSurvey>,
     /// Describes groups on the source, for requests that can wait for a moment.
     pub(super) at_source: GroupsTogether,
-    pub(super) decisions: Decisions,
+    pub(super) observations: SharedObservations,
+    /// The permissions of one group are checked with a copy of this.
+    pub(super) plan_without_groups: Plan,
     last_retained: LastRetained,
 }
 
@@ -57,7 +60,8 @@ impl FamilyGroups {
                 link.env.clone(),
                 linger.min(LINGER_MAX),
             ),
-            decisions: Decisions::new(link.journal.clone()),
+            observations: SharedObservations::default(),
+            plan_without_groups: Plan { groups: Vec::new(), ..Plan::clone(&link.plan) },
             last_retained: LastRetained::default(),
             link,
             access,

@@ -67,7 +67,7 @@ impl GroupJournal {
         }
         let mut delays = RETRY_BACKOFF.delays(&self.family.link.env);
         loop {
-            match self.family.decisions.append(entry.clone()).await {
+            match self.family.link.journal.append_with_others(entry.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(error @ LinkerError::Superseded { .. }) => return Err(error),
                 Err(error) => {

@@ -114,6 +114,7 @@ impl LinkedGroup {
     pub fn observer(&self) -> Observer<'_> {
         let LinkedGroup { link, group, topics, source, target, commits, missing_topics, .. } = self;
         Observer {
+            family: &self.family,
             link,
             access: self.family.access.as_deref(),
             group,

@@ -44,8 +44,7 @@ impl Observer<'_> {
         let internal = streams.as_ref().map(|streams| streams.internal_topics.as_slice()).unwrap_or_default();
         let own: BTreeSet<i64> =
             self.producers_of(Side::Source, internal).await?.iter().map(|one| one.producer_id).collect();
-        let metadata = client.metadata(&[OFFSETS_TOPIC]).await?;
-        let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
+        let count = self.family.offsets_partition_count().await?;
         let (mut transactions, mut committer) = (None, None);
         if let Some(log) = self.offsets_partition_at_source(count) {
             // These producers commit offsets of some group in the partition. By default, Kafka expires a

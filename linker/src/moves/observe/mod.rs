@@ -14,6 +14,7 @@ mod permissions;
 pub(super) mod ready;
 mod rolling;
 mod schemas;
+pub(super) mod shared;
 mod soak;
 mod streams;
 mod transactions;
@@ -39,6 +40,7 @@ use self::clock::Ahead;
 use self::consumers::Consumers;
 pub(crate) use self::rolling::not_forwardable;
 pub(crate) use self::streams::{has_stream_time, is_own as is_own_topic};
+use super::batching::FamilyGroups;
 use super::group::owning_links::Topics;
 use super::source_side::SourceSide;
 pub(crate) use towpath_linker_base::cluster::OFFSETS_TOPIC;
@@ -67,6 +69,7 @@ const LAG_FRESH_MS: i64 = 5_000;
 /// Observes one group and its topics on both clusters. It changes nothing there, and is independent of the
 /// steps of a move.
 pub struct Observer<'a> {
+    pub family: &'a FamilyGroups,
     pub link: &'a Link,
     pub access: Option<&'a Access>,
     pub group: &'a GroupPlan,
@@ -102,7 +105,7 @@ struct Seen {
 }
 
 /// The offset ranges of the partitions that move.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Logs {
     /// If a topic was deleted or re-created, its offsets mean nothing, and no range is listed.
     changed_topic: Option<ChangedTopic>,
@@ -161,7 +164,7 @@ impl Observer<'_> {
             ),
             self.seen("permissions", GateName::Permissions, &unobservable, self.permissions(verb)),
             self.seen("clocks", GateName::ClockSkew, &unobservable, self.clock_skew()),
-            async { self.now(self.link.ledger.writable().await) },
+            async { self.now(self.family.is_evidence_writable().await) },
             self.seen(
                 "the rollback window",
                 GateName::WayBack,
@@ -172,7 +175,7 @@ impl Observer<'_> {
                 "committed offsets",
                 GateName::Positions,
                 &unobservable,
-                self.logs(verb, &topics, &partitions)
+                self.shared_logs(verb, &topics, &partitions)
             ),
             Box::pin(self.seen(
                 "the application",
@@ -409,10 +412,11 @@ impl Observer<'_> {
         // With `none`, the consumers' auto.offset.reset decides, which no request shows.
         let may_begin_earliest =
             matches!(self.group.uncommitted, Uncommitted::Earliest | Uncommitted::NoPosition);
+        let by_partition = Position::by_partition(&group.committed);
         for log in &logs.bounds {
             let (topic, partition) = (log.topic.clone(), log.partition);
             let id = TopicPartition::new(topic.as_str(), partition);
-            let committed = position_in(log, &group.committed);
+            let committed = by_partition.get(&(log.topic.as_str(), log.partition)).copied();
             if verb == MoveKind::Cutover
                 && (committed.is_some() || may_begin_earliest)
                 && let Some(placed) = self.topics.placed(&id)
@@ -613,13 +617,13 @@ impl Observer<'_> {
         let received_ms = self.link.env.now_ms();
         let (mut clocks, mut unseen) = (Vec::new(), Vec::new());
         match target_ms {
-            0 => match clock::cluster_ahead(&self.link.target.client, &self.link.env).await {
+            0 => match self.family.cluster_ahead(Side::Target).await {
                 Some(target) => clocks.push(target),
                 None => unseen.push(Side::Target.to_string()),
             },
             shown_ms => clocks.push(Ahead::of(shown_ms, requested_ms, received_ms)),
         }
-        match clock::cluster_ahead(&self.link.source.client, &self.link.env).await {
+        match self.family.cluster_ahead(Side::Source).await {
             Some(source) => clocks.push(source),
             None => unseen.push(Side::Source.to_string()),
         }
@@ -666,25 +670,19 @@ fn unsubscribed(members: &Members, positions: &[Position]) -> BTreeSet<String> {
     positions.iter().map(|at| at.topic.clone()).filter(|topic| !subscribed.contains(topic)).collect()
 }
 
-/// The committed offset of the partition that `log` describes.
-fn position_in<'a>(log: &PartitionBounds, positions: &'a [Position]) -> Option<&'a Position> {
-    positions.iter().find(|at| at.topic == log.topic && at.partition == log.partition)
-}
-
 /// The end offsets of the empty partitions that have no committed offset.
-fn empty<'a>(
-    logs: &'a [PartitionBounds],
-    committed: &'a [Position],
-) -> impl Iterator<Item = (TopicPartition, i64)> + 'a {
-    let empty = logs.iter().filter(|log| log.is_empty() && position_in(log, committed).is_none());
-    empty.map(|log| (TopicPartition::new(log.topic.clone(), log.partition), log.high_watermark))
+fn empty(logs: &[PartitionBounds], committed: &[Position]) -> BTreeMap<TopicPartition, i64> {
+    let committed = Position::by_partition(committed);
+    let empty = logs
+        .iter()
+        .filter(|log| log.is_empty() && !committed.contains_key(&(log.topic.as_str(), log.partition)));
+    empty.map(|log| (TopicPartition::new(log.topic.clone(), log.partition), log.high_watermark)).collect()
 }
 
 fn unread(partitions: &[TopicPartition], positions: &[Position]) -> BTreeMap<TopicPartition, i64> {
-    let at = |id: &TopicPartition| {
-        positions.iter().find(|at| at.topic == id.topic && at.partition == id.partition)
-    };
-    partitions.iter().filter_map(|id| Some((id.clone(), at(id)?.offset))).collect()
+    let positions = Position::by_partition(positions);
+    let offset = |id: &TopicPartition| positions.get(&(id.topic.as_str(), id.partition)).map(|at| at.offset);
+    partitions.iter().filter_map(|id| Some((id.clone(), offset(id)?))).collect()
 }
 
 /// The partition that holds a group's offsets (`GroupMetadataManager.partitionFor`: Java's string hash).

@@ -27,7 +27,7 @@ impl Observer<'_> {
     /// A cluster does not respond.
     pub(super) async fn permissions(&self, verb: MoveKind) -> Result<Permissions, LinkerError> {
         // The other groups of the plan do not move now.
-        let plan = Plan { groups: vec![self.group.clone()], ..Plan::clone(&self.link.plan) };
+        let plan = Plan { groups: vec![self.group.clone()], ..self.family.plan_without_groups.clone() };
         let is_forwarded = |topic: &&String| {
             let owning_link = self.topics.owning_link_of(&TopicPartition::new(topic.as_str(), 0));
             verb == MoveKind::Cutover

@@ -90,7 +90,7 @@ impl Mover {
     /// Whether the last poll found members on either side.
     pub fn has_members(&self) -> bool {
         // Before the first poll, assume that the group has members.
-        self.status().as_ref().is_none_or(has_members)
+        self.with_last_poll(has_members).unwrap_or(true)
     }
 
     /// Whether this mover has been replaced, or the service is stopping.

@@ -32,8 +32,7 @@ impl Observer<'_> {
         partitions: &[TopicPartition],
     ) -> Result<Vec<TransactionObserved>, LinkerError> {
         let failed = |error| LinkerError::cluster(Side::Source, LISTING)(error);
-        let metadata = self.link.source.client.metadata(&[OFFSETS_TOPIC]).await.map_err(failed)?;
-        let count = metadata.topics.get(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len() as i32);
+        let count = self.family.offsets_partition_count().await.map_err(failed)?;
         let mut partitions = partitions.to_vec();
         partitions.extend(self.offsets_partition_at_source(count));
         let mut open = self.open_in(Side::Source, &partitions).await.map_err(failed)?;

@@ -65,11 +65,9 @@ impl SourceSide {
         // The journal keeps only the last two commits. So a commit with an unknown outcome is repeated before
         // a third is journaled.
         let sent = self.memory.lock().sent.clone();
-        let still_mirrored = |at: &Position| {
-            positions.iter().any(|now| now.topic == at.topic && now.partition == at.partition)
-        };
         if let Some(mut sent) = sent {
-            sent.retain(still_mirrored);
+            let still_mirrored = Position::by_partition(&positions);
+            sent.retain(|at| still_mirrored.contains_key(&at.key()));
             let changes = self.topics.observe_changes(&topics_of(&sent), &[Side::Source]).await?;
             sent.retain(|at| !changes.contains(&at.topic));
             if let gone @ Membership::Gone(_) = self.commit_as_fence(hold, sent).await? {
@@ -158,7 +156,7 @@ impl SourceSide {
 
     /// See [`HoldKind::Watch`].
     pub fn is_watched(&self) -> bool {
-        self.journal.record().hold_kind() == Some(HoldKind::Watch)
+        self.journal.with_record(GroupMove::hold_kind) == Some(HoldKind::Watch)
     }
 
     /// Whether a client has recently committed offsets of the watched group.
@@ -171,8 +169,8 @@ impl SourceSide {
     /// Whether the group has not advanced since the service last committed its offsets on the source.
     pub fn is_own_commit(&self, committed: &[Position]) -> bool {
         let [last, _] = self.journaled();
-        let has_advanced =
-            |at: &Position| last.iter().any(|own| own.is_of_same(at) && own.offset != at.offset);
+        let last = Position::by_partition(&last);
+        let has_advanced = |at: &Position| last.get(&at.key()).is_some_and(|own| own.offset != at.offset);
         !last.is_empty() && !committed.iter().any(has_advanced)
     }
 
@@ -190,9 +188,10 @@ impl SourceSide {
     pub fn doubt_last_commit(&self, record: &GroupMove) {
         let [last, _] = self.journaled();
         let committed = record.finals.iter().filter(|at| at.origin == Origin::Committed);
+        let by_partition = Position::by_partition(&last);
         let before_this_move = committed.into_iter().any(|at| {
-            let here = |p: &&Position| p.topic == at.topic && p.partition == at.partition;
-            last.iter().find(here).is_none_or(|last| last.offset < at.source_offset)
+            let found = by_partition.get(&(at.topic.as_str(), at.partition));
+            found.is_none_or(|found| found.offset < at.source_offset)
         });
         if record.state == GroupState::OnTarget && !before_this_move {
             self.memory.lock().sent = Some(last);
@@ -211,7 +210,8 @@ impl SourceSide {
         let mut returning = returning_offsets(record, self.group.uncommitted, positions, log_start);
         // An offset that the source already has must stay current.
         let [journaled, _] = self.journaled();
-        returning.withheld.retain(|at| journaled.iter().any(|own| own.offset >= 0 && own.is_of_same(at)));
+        let journaled = Position::by_partition(&journaled);
+        returning.withheld.retain(|at| journaled.get(&at.key()).is_some_and(|own| own.offset >= 0));
         let mut positions = [returning.copied, returning.added, returning.withheld].concat();
         for at in &positions {
             // If the offset were omitted, the old one would later look like another client's commit.
@@ -219,8 +219,9 @@ impl SourceSide {
                 return Err(self.topics.not_mirrored_error(&at.topic));
             }
         }
+        let committed = Position::by_partition(&positions);
         self.findings.retain_untranslated(Side::Target, |id| {
-            positions.iter().any(|at| at.topic == id.topic && at.partition == id.partition)
+            committed.contains_key(&(id.topic.as_str(), id.partition))
         });
         positions.retain_mut(|at| {
             let id = TopicPartition::new(at.topic.clone(), at.partition);

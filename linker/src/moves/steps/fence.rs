@@ -97,7 +97,7 @@ impl LinkedGroup {
         preflight: &Preflight,
     ) -> Result<Vec<PartitionBounds>, LinkerError> {
         let partitions = self.topics.moving(preflight.topics(), record)?;
-        let mut bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
+        let mut bounds = self.family.source_bounds(&partitions).await?;
         // Preflight required no `uncommitted` rule for a partition that was empty. Keep its old end offset,
         // so that the group consumes the records that have arrived since.
         for bound in &mut bounds {

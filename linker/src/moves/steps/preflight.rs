@@ -197,7 +197,7 @@ impl Preflight {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
         let has_settings = self.group_settings.as_ref().is_some_and(|settings| settings.failure.is_none());
         if verb == MoveKind::Cutover && !has_settings {
-            self.group_settings = Some(group.link.source.group_settings().await);
+            self.group_settings = Some(group.family.group_settings().await);
         }
         if group.group.has_default_pause_max() {
             allow_for_distance(group).boxed().await;

@@ -108,8 +108,9 @@ impl LinkedGroup {
         // After a crash, the pause is measured from the journaled time of the fence.
         run.pause.began_at(hold.since_ms);
         let there = positions_of(&state);
+        let there = Position::by_partition(&there);
         for offset in offsets {
-            let found = there.iter().find(|at| at.topic == offset.topic && at.partition == offset.partition);
+            let found = there.get(&(offset.topic.as_str(), offset.partition));
             // If the switch is a retry, the group may already have committed higher offsets.
             if found.is_none_or(|found| found.offset < offset.offset) {
                 run.add_alarms([format!(
@@ -128,8 +129,10 @@ impl LinkedGroup {
     /// left them in partitions that now have no final offset.
     async fn left_over(&self, record: &GroupMove) -> Result<Vec<GroupOffset>, LinkerError> {
         let there = positions_of(&self.target.describe().await?).into_iter();
+        let finals: BTreeSet<(&str, i32)> =
+            record.finals.iter().map(|at| (at.topic.as_str(), at.partition)).collect();
         let left = there.filter(|at| record.moves(at.partition)).filter(|at| {
-            let is_final = record.finals.iter().any(|f| (&f.topic, f.partition) == (&at.topic, at.partition));
+            let is_final = finals.contains(&at.key());
             !is_final && self.topics.placed(&TopicPartition::new(at.topic.clone(), at.partition)).is_some()
         });
         let none = |at: Position| GroupOffset {

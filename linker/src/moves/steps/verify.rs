@@ -232,11 +232,11 @@ fn client_names(members: &[LinkGroupMember]) -> String {
 
 /// An alarm for each committed offset that is missing, or lower than its final offset.
 fn behind(finals: &[Position], now: &[Position]) -> Vec<String> {
+    let now = Position::by_partition(now);
     let mut behind = Vec::new();
     // A negative offset means that the partition has no committed offset.
     for at in finals.iter().filter(|at| at.offset >= 0) {
-        let found = now.iter().find(|p| p.topic == at.topic && p.partition == at.partition);
-        match found {
+        match now.get(&at.key()) {
             Some(found) if found.offset >= at.offset => {}
             Some(found) => behind.push(format!(
                 "{}-{}: the committed offset is {}, but {} was set",
@@ -253,9 +253,8 @@ fn behind(finals: &[Position], now: &[Position]) -> Vec<String> {
 
 /// Whether the group has committed beyond a final offset.
 fn advanced(finals: &[Position], now: &[Position]) -> bool {
-    finals.iter().any(|at| {
-        now.iter().any(|p| p.topic == at.topic && p.partition == at.partition && p.offset > at.offset)
-    })
+    let now = Position::by_partition(now);
+    finals.iter().any(|at| now.get(&at.key()).is_some_and(|found| found.offset > at.offset))
 }
 
 #[cfg(test)]
