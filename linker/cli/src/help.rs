@@ -194,7 +194,7 @@ measured, or measured too long ago, is unknown. Exit code 0: all pass; 3: one fa
 
 pub const FRESHNESS: &str = "\
 The plan must enable freshness, or give a group a budget or a probe. Each stage shows the time that
-it adds to the previous one.
+it adds for the records of each percentile. The group does not wait for a stage in parentheses.
 
   towpath freshness product-views";
 

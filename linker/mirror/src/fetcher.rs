@@ -702,6 +702,8 @@ async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) 
     };
     let range: FetchedRange = match replicator.fetched(at, answer, mirror.env.now_ms()) {
         FetchOutcome::Range(range) => {
+            let now_ms = mirror.env.now_ms();
+            mirror.arrivals.record(mirror.origin(), &replicator.id, at.offset, &complete.records, now_ms);
             if mirror.origin() == Side::Source || replicator.displaced().is_none() {
                 replicator.batch_times.mirrored(at.offset, &complete.records);
             }

@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod arrivals;
 mod awaited;
 mod backlog;
 pub mod batch_times;
@@ -153,6 +154,7 @@ pub struct Mirror {
     pub metrics: LinkMetrics,
     pub features: TargetFeatures,
     pub maps: Maps,
+    pub arrivals: Arc<arrivals::Arrivals>,
     /// Whether the plan has `offsets: identical`, and the target is a Kafka cluster.
     pub identical_offsets: bool,
     copy_padding: Both<[tokio::sync::Mutex<identical::CopyPadding>; identical::SLOTS]>,
@@ -217,6 +219,7 @@ impl Mirror {
             metrics: spec.metrics,
             features: spec.features,
             maps: spec.maps,
+            arrivals: Arc::default(),
             identical_offsets: spec.offsets == Offsets::Identical && !spec.features.keeps_offsets,
             copy_padding: Both::default(),
             direction: RwLock::new(spec.direction),

@@ -1,17 +1,29 @@
-//! Freshness: how long sampled records take from their event to each later stage, and the percentiles of
-//! these times.
+//! Freshness: how long records take from their event to each later stage, the percentiles of these times, and
+//! whether the observations are enough for a result. Every record has the same weight.
 
-use std::ops::RangeInclusive;
+mod stride;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod trace;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Check, Measurement};
+pub use self::stride::{Choice, DENSITY_OF_OLD_RECORDS, Stride};
+pub use self::tally::{Tally, Window};
+pub use self::timeline::{Cursor, Span, Timeline};
+pub use self::trace::{Milestone, Timeliness, Timing, Trace, between};
+use super::{Check, Measurement, Shortfall};
 use crate::Side;
-use crate::model::format_rounded;
+use crate::model::{FreshnessOptions, format_count, format_rounded};
 
-/// Fewer samples within the budget do not show that a group is fresh.
-pub const SAMPLES_MIN: u64 = 5;
+/// A pass needs a fifth of the samples of a full window, within these limits.
+const SAMPLES_MIN: u64 = 5;
+const SAMPLES_ENOUGH: u64 = 30;
+/// A first pass needs half of the window, or this time if that is shorter.
+const COVERED_MS_ENOUGH: u64 = 60_000;
 
 /// A step on a record's way. Each stage ends where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -30,6 +42,14 @@ pub enum FreshnessStage {
 }
 
 impl FreshnessStage {
+    pub const ALL: [FreshnessStage; 5] = [
+        FreshnessStage::Append,
+        FreshnessStage::Mirror,
+        FreshnessStage::Commit,
+        FreshnessStage::FeatureStore,
+        FreshnessStage::Ranker,
+    ];
+
     pub fn as_str(self) -> &'static str {
         match self {
             FreshnessStage::Append => "append",
@@ -38,110 +58,6 @@ impl FreshnessStage {
             FreshnessStage::FeatureStore => "feature_store",
             FreshnessStage::Ranker => "ranker",
         }
-    }
-}
-
-/// The end of one stage of one record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Milestone {
-    /// The group has no such stage.
-    Absent,
-    /// The record has not arrived yet.
-    Waiting,
-    /// The record arrived at this time.
-    At(i64),
-    /// The record had not arrived at this time, when the service stopped waiting for it.
-    TimedOut(i64),
-    /// The request that would show the record fails, which says nothing about the record.
-    Unobserved,
-}
-
-/// One record's way to one group. Times are milliseconds since the epoch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trace {
-    /// Where the group consumes the record.
-    pub side: Side,
-    /// The side that is written first.
-    pub origin: Side,
-    pub event_ms: i64,
-    pub appended_ms: i64,
-    pub mirrored: Milestone,
-    pub committed: Milestone,
-    pub stored: Milestone,
-    pub served: Milestone,
-}
-
-/// What one stage took for one record, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StageTime {
-    pub stage: FreshnessStage,
-    pub added_ms: u64,
-    pub since_event_ms: u64,
-    /// If not, both times are lower bounds.
-    pub has_arrived: bool,
-}
-
-impl Trace {
-    /// The last stage of the group, which the budget applies to.
-    pub fn last(&self) -> (FreshnessStage, Milestone) {
-        match (self.served, self.stored) {
-            (Milestone::Absent, Milestone::Absent) => (FreshnessStage::Commit, self.committed),
-            (Milestone::Absent, stored) => (FreshnessStage::FeatureStore, stored),
-            (served, _) => (FreshnessStage::Ranker, served),
-        }
-    }
-
-    /// The stages that have ended. Once the record is over the budget, a stage that still waits counts with
-    /// its time so far.
-    pub fn stages(&self, budget_ms: u64, now_ms: i64) -> Vec<StageTime> {
-        // A producer whose clock is ahead must not shorten the later stages.
-        let event_ms = self.event_ms.min(self.appended_ms);
-        let between = |from_ms: i64, to_ms: i64| u64::try_from(to_ms.saturating_sub(from_ms)).unwrap_or(0);
-        let is_overdue = between(event_ms, now_ms) > budget_ms;
-        let mut stages = Vec::new();
-        let mut began_ms = event_ms;
-        for (stage, milestone) in [
-            (FreshnessStage::Append, Milestone::At(self.appended_ms)),
-            (FreshnessStage::Mirror, self.mirrored),
-            (FreshnessStage::Commit, self.committed),
-            (FreshnessStage::FeatureStore, self.stored),
-            (FreshnessStage::Ranker, self.served),
-        ] {
-            let (ended_ms, counts) = match milestone {
-                Milestone::At(at_ms) | Milestone::TimedOut(at_ms) => (at_ms, true),
-                Milestone::Waiting => (now_ms, is_overdue),
-                Milestone::Absent | Milestone::Unobserved => continue,
-            };
-            if counts {
-                let (added_ms, since_event_ms) = (between(began_ms, ended_ms), between(event_ms, ended_ms));
-                let has_arrived = matches!(milestone, Milestone::At(_));
-                stages.push(StageTime { stage, added_ms, since_event_ms, has_arrived });
-            }
-            // A group on the side that is written first does not wait for the mirror.
-            if stage != FreshnessStage::Mirror || self.side != self.origin {
-                began_ms = ended_ms;
-            }
-        }
-        stages
-    }
-
-    /// The time from the event to the last stage; `None` while that is unknown and may still be within the
-    /// budget.
-    pub fn total_ms(&self, budget_ms: u64, now_ms: i64) -> Option<u64> {
-        self.last_time(budget_ms, now_ms).map(|time| time.since_event_ms)
-    }
-
-    fn last_time(&self, budget_ms: u64, now_ms: i64) -> Option<StageTime> {
-        self.stages(budget_ms, now_ms).pop().filter(|time| time.stage == self.last().0)
-    }
-
-    /// Whether the record exceeded the budget, but neither before nor after `outage_ms`.
-    pub fn was_late_only_during(&self, outage_ms: &RangeInclusive<i64>, budget_ms: u64, now_ms: i64) -> bool {
-        let Some(total_ms) = self.total_ms(budget_ms, now_ms) else { return false };
-        let event_ms = self.event_ms.min(self.appended_ms);
-        total_ms > budget_ms
-            && outage_ms.contains(&event_ms.saturating_add_unsigned(budget_ms))
-            && outage_ms.contains(&event_ms.saturating_add_unsigned(total_ms))
     }
 }
 
@@ -154,8 +70,8 @@ pub struct Percentiles {
     pub p95_ms: u64,
     /// The 99th percentile. With fewer than 100 samples, this is the maximum.
     pub p99_ms: u64,
-    /// The shortest wait for a record that has not arrived; absent if all have arrived. A percentile of this
-    /// value or more is only a lower bound.
+    /// A percentile of this value or more is only a lower bound, because records have not arrived or could not
+    /// be observed. Absent if all percentiles are measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lower_bound_from_ms: Option<u64>,
 }
@@ -180,11 +96,6 @@ impl Percentiles {
         Percentiles::of_weighted(values.map(|value| (value, 1)).collect())
     }
 
-    fn of_times(times: &[StageTime], value: fn(&StageTime) -> u64) -> Option<Percentiles> {
-        let lower_bound_from_ms = times.iter().filter(|time| !time.has_arrived).map(value).min();
-        Some(Percentiles { lower_bound_from_ms, ..Percentiles::of(times.iter().map(value))? })
-    }
-
     /// Whether the true value of one of these percentiles may be higher.
     pub fn is_lower_bound(&self, percentile_ms: u64) -> bool {
         self.lower_bound_from_ms.is_some_and(|from_ms| percentile_ms >= from_ms)
@@ -196,10 +107,13 @@ impl Percentiles {
 pub struct StageFreshness {
     /// The stage.
     pub stage: FreshnessStage,
-    /// The time that this stage adds to the previous one.
+    /// The time that this stage adds for the records that make each percentile of the total.
     pub added: Percentiles,
     /// The time from the event to the end of this stage.
     pub since_event: Percentiles,
+    /// Whether the group does not wait for this stage. The other stages add up to the total.
+    #[serde(default)]
+    pub is_parallel: bool,
 }
 
 /// A group's freshness on one side.
@@ -207,60 +121,142 @@ pub struct StageFreshness {
 pub struct GroupFreshness {
     /// Consumer group ID.
     pub group: String,
-    /// Where the group consumed the sampled records.
+    /// Where the group consumed the records.
     pub side: Side,
     /// The plan's limit for the p99 of `total`, in milliseconds; 0 if the budget is undecided.
     pub budget_ms: u64,
-    /// The number of sampled records that have reached the last stage or exceeded the budget.
+    /// The number of observed records that have reached the last stage or exceeded the budget.
     pub samples: u64,
     /// How many of them exceeded the budget.
     pub over_budget: u64,
-    /// The time from the event to the last stage; null without samples.
+    /// The number of records that the percentiles cover. A probe's sample stands for many records.
+    #[serde(default)]
+    pub records: u64,
+    /// How many of `records` exceeded the budget.
+    #[serde(default)]
+    pub late_records: u64,
+    /// How many of `records` may have exceeded the budget while the service could not observe them.
+    #[serde(default)]
+    pub unobserved_records: u64,
+    /// The part of the window in which the service has watched the group on this side, in milliseconds.
+    #[serde(default)]
+    pub covered_ms: u64,
+    /// Why the figures do not show that the group is within its budget; absent if they suffice. A p99 over the
+    /// budget is a failure nevertheless.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_unknown: Option<String>,
+    /// The time from the event to the last stage; null without records.
     #[schema(required)]
     pub total: Option<Percentiles>,
     /// The stages that were observed, in order.
     pub stages: Vec<StageFreshness>,
 }
 
+/// For how long the service has watched a group on one side.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// Within the window.
+    pub covered_ms: u64,
+    /// Without a break until now; zero if the group has left the side.
+    pub watched_ms: u64,
+    /// The window of the recorded measurement, if that has failed.
+    pub failed_window_ms: Option<u64>,
+}
+
 impl GroupFreshness {
-    pub fn of(group: &str, side: Side, budget_ms: u64, traces: &[Trace], now_ms: i64) -> GroupFreshness {
-        let traces = || traces.iter().filter(|trace| trace.side == side);
-        let totals: Vec<StageTime> =
-            traces().filter_map(|trace| trace.last_time(budget_ms, now_ms)).collect();
-        let mut times: Vec<StageTime> = traces().flat_map(|trace| trace.stages(budget_ms, now_ms)).collect();
-        times.sort_by_key(|time| time.stage);
-        let stages = times.chunk_by(|one, next| one.stage == next.stage).filter_map(|times| {
-            Some(StageFreshness {
-                stage: times.first()?.stage,
-                added: Percentiles::of_times(times, |time| time.added_ms)?,
-                since_event: Percentiles::of_times(times, |time| time.since_event_ms)?,
-            })
-        });
-        GroupFreshness {
+    pub fn of(
+        group: &str,
+        side: Side,
+        budget_ms: u64,
+        tally: &Tally,
+        coverage: Coverage,
+        options: &FreshnessOptions,
+    ) -> GroupFreshness {
+        let over_budget = tally.samples_of(Timeliness::Late);
+        let mut freshness = GroupFreshness {
             group: group.to_owned(),
             side,
             budget_ms,
-            samples: totals.len() as u64,
-            over_budget: totals.iter().filter(|total| total.since_event_ms > budget_ms).count() as u64,
-            total: Percentiles::of_times(&totals, |time| time.since_event_ms),
-            stages: stages.collect(),
-        }
+            samples: tally.samples_of(Timeliness::Fresh) + over_budget,
+            over_budget,
+            records: tally.records(),
+            late_records: tally.records_of(Timeliness::Late),
+            unobserved_records: tally.records_of(Timeliness::Unobserved),
+            covered_ms: coverage.covered_ms,
+            why_unknown: None,
+            total: tally.total(),
+            stages: tally.stages(),
+        };
+        freshness.why_unknown = freshness.doubt(coverage, options);
+        freshness
     }
 
-    /// `None` if there are too few samples for a result.
+    fn doubt(&self, coverage: Coverage, options: &FreshnessOptions) -> Option<String> {
+        if self.is_obscured() {
+            let records = format_count(self.records, "record");
+            return Some(format!("{} of {records} could not be observed", self.unobserved_records));
+        }
+        let window_ms = options.window_ms;
+        let samples_min = (window_ms / options.interval_ms.max(1) / 5).clamp(SAMPLES_MIN, SAMPLES_ENOUGH);
+        if self.samples < samples_min {
+            return Some(format!("a result needs {samples_min} samples, and there are {}", self.samples));
+        }
+        // A record that waits is late only after the budget.
+        let covered_ms_min = (window_ms / 2).min(COVERED_MS_ENOUGH).max(self.budget_ms.min(window_ms));
+        if coverage.covered_ms < covered_ms_min {
+            let (needed, covered) = (format_rounded(covered_ms_min), format_rounded(coverage.covered_ms));
+            return Some(format!("a result needs {needed} of observation, and there are {covered}"));
+        }
+        // A new service or plan starts with an empty window, which lacks the late records.
+        let watched_ms_min = coverage.failed_window_ms?.max(window_ms);
+        (coverage.watched_ms < watched_ms_min).then(|| {
+            let needed = format_rounded(watched_ms_min);
+            format!("the last measurement has failed, and only {needed} of observation can replace it")
+        })
+    }
+
+    pub fn is_late(&self) -> bool {
+        self.budget_ms > 0 && self.total.is_some_and(|total| total.p99_ms > self.budget_ms)
+    }
+
+    /// Whether the records that nobody has observed could put the p99 over the budget.
+    fn is_obscured(&self) -> bool {
+        self.unobserved_records > 0 && (self.late_records + self.unobserved_records) * 100 > self.records
+    }
+
+    /// `None` if there are only too few records or too little time for a result.
     pub fn measurement(&self) -> Option<Measurement> {
-        let total = self.total.filter(|_| self.samples >= SAMPLES_MIN || self.over_budget > 0)?;
-        let last = self.stages.last()?.stage.as_str().replace('_', " ");
-        let at_least = if total.is_lower_bound(total.p99_ms) { "at least " } else { "" };
+        if self.why_unknown.is_some() && !self.is_late() && !self.is_obscured() {
+            return None;
+        }
+        let total = self.total?;
+        let last = self.stages.iter().rfind(|stage| !stage.is_parallel)?.stage.as_str().replace('_', " ");
+        let is_lower_bound = total.is_lower_bound(total.p99_ms);
+        let at_least = if is_lower_bound { "at least " } else { "" };
         let observed = format!("p99 {at_least}{} to the {last}", format_rounded(total.p99_ms));
+        // A failure takes precedence, but a higher budget must not turn these figures into a pass.
+        let mut doubt = self.why_unknown.clone();
+        if is_lower_bound && self.is_late() {
+            doubt.get_or_insert_with(|| "the p99 is only a lower bound".to_owned());
+        }
+        let fix = "keep the service, the clusters and the probes running for freshness.window; check the producers' clocks";
         let mut measurement = Measurement::new(Check::Freshness, Some(self.side), observed)
             .about(&self.group)
             .with_value(total.p99_ms)
             .with_figures([
                 ("samples", self.samples),
                 ("over_budget", self.over_budget),
+                ("records", self.records),
+                ("unobserved_records", self.unobserved_records),
+                ("covered_ms", self.covered_ms),
                 ("p50_ms", total.p50_ms),
-            ]);
+            ])
+            .with_details([format!(
+                "covers {} in {}",
+                format_count(self.records, "record"),
+                format_rounded(self.covered_ms)
+            )])
+            .lacking(doubt.map(|reason| Shortfall::unknown(reason, fix)));
         for StageFreshness { stage, added, .. } in &self.stages {
             measurement.figures.insert(format!("{}_p50_ms", stage.as_str()), added.p50_ms);
             measurement.figures.insert(format!("{}_p99_ms", stage.as_str()), added.p99_ms);

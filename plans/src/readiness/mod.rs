@@ -6,7 +6,7 @@
 
 mod alarms;
 mod capacity;
-mod freshness;
+pub mod freshness;
 pub mod history;
 mod measurement;
 mod measurements;
@@ -15,9 +15,7 @@ mod scorecard;
 
 pub use alarms::FailedChecks;
 pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets};
-pub use freshness::{
-    FreshnessStage, GroupFreshness, Milestone, Percentiles, SAMPLES_MIN, StageFreshness, StageTime, Trace,
-};
+pub use freshness::{FreshnessStage, GroupFreshness, Percentiles, StageFreshness};
 pub use measurement::{Check, Domain, FailureKind, Measurement, Readiness, Shortfall};
 pub use measurements::{Measurements, RecordedMeasurement};
 pub use regions::{Place, region_shortfall};

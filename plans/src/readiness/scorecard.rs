@@ -7,8 +7,7 @@ use utoipa::ToSchema;
 
 use super::capacity::{counts_while_unknown, over_budget};
 use super::{
-    Check, Domain, FailureKind, Measurement, Measurements, Readiness, RecordedMeasurement, SAMPLES_MIN,
-    Shortfall,
+    Check, Domain, FailureKind, Measurement, Measurements, Readiness, RecordedMeasurement, Shortfall,
 };
 use crate::cost::format_amount;
 use crate::gates::quoted;
@@ -465,8 +464,8 @@ impl Scoring<'_> {
             ),
             // No command takes these measurements: the service does so by itself.
             Check::Freshness => Shortfall::unknown(
-                format!("the group has fewer than {SAMPLES_MIN} samples"),
-                format!("keep its producers and consumers running; `{again}` says what the samples wait for"),
+                "the group has been observed for too few records or too short a time",
+                format!("keep its producers and consumers running; `{again}` says what is missing"),
             ),
             Check::Location | Check::Access | Check::Retention | Check::Unplanned => Shortfall::unknown(
                 "not measured",

@@ -1,4 +1,4 @@
-//! The rules of the scorecard, and the attribution of time to stages.
+//! The rules of the scorecard.
 
 use super::*;
 use crate::evidence::{Actor, Body, Chain};
@@ -185,53 +185,6 @@ fn a_place_outside_the_regions_fails_and_an_undeclared_one_is_unknown() {
     assert_eq!(result(&[place(Some("EU-WEST-1"))]), None);
     assert_eq!(result(&[place(None)]), Some(Readiness::Unknown));
     assert_eq!(result(&[place(None), place(Some("us-east-1"))]), Some(Readiness::Fail));
-}
-
-fn trace(side: Side, [mirrored, committed, stored]: [Milestone; 3]) -> Trace {
-    let (origin, served) = (Side::Source, Milestone::Absent);
-    Trace { side, origin, event_ms: 0, appended_ms: 10, mirrored, committed, stored, served }
-}
-
-fn added(trace: &Trace, now_ms: i64) -> Vec<u64> {
-    trace.stages(500, now_ms).iter().map(|time| time.added_ms).collect()
-}
-
-#[test]
-fn only_a_group_on_the_copy_waits_for_the_mirror() {
-    let times = [310, 330, 340].map(Milestone::At);
-    assert_eq!(added(&trace(Side::Target, times), 400), [10, 300, 20, 10]);
-    assert_eq!(added(&trace(Side::Source, times), 400), [10, 300, 320, 10]);
-}
-
-#[test]
-fn a_late_commit_does_not_count_against_a_fresh_feature_store() {
-    let trace = trace(Side::Source, [Milestone::At(15), Milestone::Waiting, Milestone::At(40)]);
-    assert_eq!(trace.total_ms(500, 4_000), Some(40));
-}
-
-#[test]
-fn a_record_that_never_arrives_counts_once_it_is_over_the_budget_unless_the_probe_fails() {
-    let stuck = trace(Side::Source, [Milestone::At(15), Milestone::At(20), Milestone::Waiting]);
-    assert_eq!((stuck.total_ms(500, 500), stuck.total_ms(500, 501)), (None, Some(501)));
-    assert_eq!(Trace { stored: Milestone::Unobserved, ..stuck }.total_ms(500, 9_000), None);
-}
-
-#[test]
-fn the_wait_for_a_record_that_never_arrived_is_reported_as_a_lower_bound() {
-    let observed = |stored| {
-        let traces = [trace(Side::Source, [Milestone::At(15), Milestone::At(20), stored])];
-        GroupFreshness::of("ranker", Side::Source, 500, &traces, 30_000).measurement().unwrap().observed
-    };
-    assert_eq!(observed(Milestone::At(24_006)), "p99 24.0 s to the feature store");
-    assert_eq!(observed(Milestone::TimedOut(24_006)), "p99 at least 24.0 s to the feature store");
-    assert_eq!(observed(Milestone::Waiting), "p99 at least 30.0 s to the feature store");
-}
-
-#[test]
-fn an_outage_does_not_explain_a_record_that_was_late_before_or_after_it() {
-    let late = trace(Side::Source, [15, 20, 3_000].map(Milestone::At));
-    let explains = |outage_ms| late.was_late_only_during(&outage_ms, 500, 9_000);
-    assert_eq!([100..=3_000, 501..=3_000, 100..=2_999].map(explains), [true, false, false]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
+use towpath_plans::Side;
 use towpath_plans::readiness::FreshnessStage::{Append, Commit, FeatureStore, Mirror, Ranker};
 use towpath_plans::readiness::{Domain, Readiness};
 use towpath_tests::wait;
@@ -18,10 +19,18 @@ async fn a_delay_of_300_ms_is_attributed_to_its_stage() {
         *world.controls.delay.lock() = Some((delayed, Duration::from_millis(300)));
         let seen = world.next_window().await;
         assert_eq!(seen.stages.len(), 5, "{seen:#?}");
-        for (stage, usual) in seen.stages.iter().zip(&usual.stages) {
-            let (with, without) = (stage.added.p50_ms, usual.added.p50_ms);
+        let mut added = Vec::from_iter(seen.stages.iter().map(|stage| stage.added.p50_ms));
+        let waited = seen.stages.iter().filter(|stage| !stage.is_parallel).map(|stage| stage.added.p50_ms);
+        assert_eq!(waited.sum::<u64>(), seen.total.unwrap().p50_ms, "{seen:#?}");
+        // The builder writes right after its late commit, so the polls cannot tell which was first.
+        if delayed == Commit {
+            let written = std::mem::take(&mut added[FeatureStore as usize]);
+            added[Commit as usize] += written;
+        }
+        for (with, usual) in added.into_iter().zip(&usual.stages) {
+            let without = usual.added.p50_ms;
             // The stage's own time is between nothing and what it took without the delay.
-            let expected = if stage.stage == delayed { 240..=360 + without } else { 0..=100 + without };
+            let expected = if usual.stage == delayed { 240..=360 + without } else { 0..=100 + without };
             assert!(expected.contains(&with), "{delayed:?}: {seen:#?}");
         }
     }
@@ -70,8 +79,29 @@ async fn a_group_that_is_stuck_on_an_idle_topic_is_reported_and_another_probe_di
         Ok(world.service.measuring().freshness(FAMILY).await?.problems.pop())
     });
     assert!(problem.await.unwrap().message.starts_with("group stuck is behind on views-0"));
-    assert!(
-        world.domain(Domain::Freshness).await.checks.iter().all(|check| check.result == Readiness::Unknown)
-    );
+    let checks = world.domain(Domain::Freshness).await.checks;
+    let of_source = |group: &str| {
+        checks
+            .iter()
+            .find(|check| check.subject == group && check.side == Some(Side::Source))
+            .map(|it| it.result)
+    };
+    assert_ne!(of_source("features"), Some(Readiness::Pass));
+    assert_eq!(of_source("stuck"), Some(Readiness::Fail), "{checks:#?}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relink_does_not_turn_a_failure_into_a_pass() {
+    let (world, mut plan) = (World::linked(json!({})).await, World::plan(json!({})));
+    *world.controls.delay.lock() = Some((Append, Duration::from_secs(5)));
+    world.next_window().await;
+    assert_eq!(world.domain(Domain::Freshness).await.result, Readiness::Fail);
+    *world.controls.delay.lock() = None;
+    plan["freshness"]["window"] = json!("5m");
+    world.service.link("plan.yaml", &plan.to_string(), &request()).await.unwrap().ended().await;
+    let seen = world.next_window().await;
+    assert!(seen.why_unknown.is_some() && seen.covered_ms < 60_000, "{seen:#?}");
+    assert_eq!(world.domain(Domain::Freshness).await.result, Readiness::Fail);
     world.stop().await;
 }

@@ -225,6 +225,7 @@ impl Estate {
             };
             plan += &format!("  - {{ name: {name}, uncommitted: earliest, {keys} }}\n");
         }
+        crate::freshness::extend_plan(&mut plan);
         plan
     }
 }

@@ -21,6 +21,7 @@ mod estate;
 mod expired_holds;
 mod faults;
 mod fixes;
+mod freshness;
 mod growth;
 mod history;
 mod idle;

@@ -60,6 +60,9 @@ pub async fn run() {
     note(format_args!("{:?}", *ESTATE));
     let mut operator = Operator::default();
     operator.link().await;
+    if let Some(situation) = crate::freshness::Situation::named() {
+        return Box::pin(crate::freshness::run(situation, &mut operator)).await;
+    }
     let ending = choose(&[Ending::Commands, Ending::Commands, Ending::Commands, Ending::Migrate]);
     match Case::named() {
         Some(case) => Box::pin(case.run(&mut operator)).await,

@@ -67,6 +67,8 @@ pub struct Producer {
     sequences: BTreeMap<i32, i32>,
     /// Zeros after the ID in the value of the next record.
     extra_bytes: usize,
+    /// The timestamps of records that were created before they are written.
+    pub timestamps_ms: BTreeMap<RecordId, i64>,
 }
 
 /// Writes to the input topic until `stop`. The records of one `stream` must keep their order.
@@ -122,6 +124,7 @@ impl Producer {
             id: None,
             sequences: BTreeMap::new(),
             extra_bytes: 0,
+            timestamps_ms: BTreeMap::new(),
         }
     }
 
@@ -188,7 +191,8 @@ impl Producer {
             let key = has_keys.then_some(id_bytes.as_slice());
             let mut value = id_bytes.to_vec();
             value.resize(id_bytes.len() + std::mem::take(&mut self.extra_bytes), 0);
-            batch.append(self.client.env.now_ms(), key, Some(value.as_slice()), &[]);
+            let timestamp_ms = self.timestamps_ms.remove(record).unwrap_or(self.client.env.now_ms());
+            batch.append(timestamp_ms, key, Some(value.as_slice()), &[]);
         }
         let data = PartitionProduceData::default()
             .with_index(partition)

@@ -380,7 +380,7 @@ fn plan_document(is_secure: bool) -> Value {
             json!({ "name": group.name, "pause_max": PAUSE_MAX })
         }),
         "security": if is_secure { "copy" } else { "own" },
-        "freshness": { "interval": "200ms" },
+        "freshness": { "interval": "200ms", "window": "20s" },
         "readiness": { "failures": ["consumer"], "monthly_cost_max": 5_000 },
     });
     plan["groups"][RANKER]["redeploy"] = "rolling".into();

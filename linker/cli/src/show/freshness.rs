@@ -13,17 +13,19 @@ fn is_undecided(group: &GroupFreshness) -> bool {
     group.budget_ms == 0
 }
 
-fn is_late(group: &GroupFreshness) -> bool {
-    !is_undecided(group) && group.total.is_some_and(|total| total.p99_ms > group.budget_ms)
+fn is_conclusive(seen: &FamilyFreshness) -> bool {
+    let has_result = |sides: &[GroupFreshness]| sides.iter().any(|side| side.why_unknown.is_none());
+    seen.problems.is_empty()
+        && !seen.groups.iter().any(is_undecided)
+        && seen.groups.iter().all(|side| side.unobserved_records * 100 <= side.records)
+        && seen.groups.chunk_by(|one, next| one.group == next.group).all(has_result)
 }
 
 /// The verdict as the exit code of `--check`.
 pub fn exit_code(seen: &FamilyFreshness) -> u8 {
-    if seen.groups.iter().any(is_late) {
+    if seen.groups.iter().any(GroupFreshness::is_late) {
         exit::GATE_FAILED
-    } else if seen.problems.is_empty()
-        && seen.groups.iter().all(|group| group.samples > 0 && !is_undecided(group))
-    {
+    } else if is_conclusive(seen) {
         exit::DONE
     } else {
         exit::GATE_INCONCLUSIVE
@@ -36,16 +38,20 @@ fn percentile(of: &Percentiles, ms: u64) -> String {
 
 pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     let FamilyFreshness { family, groups, problems, .. } = seen;
-    let verdict = match groups.iter().filter(|group| is_late(group)).count() {
+    let verdict = match groups.iter().filter(|group| group.is_late()).count() {
         0 if !problems.is_empty() => "not fully measured".to_owned(),
-        0 if seen.is_idle => "idle: no record was sampled, so nothing is stale".to_owned(),
+        0 if seen.is_idle && groups.iter().all(|group| group.records == 0) => {
+            "idle: no record was written, so nothing is stale".to_owned()
+        }
         0 if groups.iter().any(is_undecided) => "some budgets are undecided".to_owned(),
-        0 if groups.iter().all(|group| group.samples > 0) => "within the budgets".to_owned(),
-        0 => "some groups have no samples yet".to_owned(),
+        0 if is_conclusive(seen) => "within the budgets".to_owned(),
+        0 => "not known yet".to_owned(),
         late => format!("{} over the budget", format_count(late, "group")),
     };
-    let mut rows =
-        table(&["group", "side", "stage", "p50 ms", "p95 ms", "p99 ms", "budget ms", "samples"], colours);
+    let mut rows = table(
+        &["group", "side", "stage", "p50 ms", "p95 ms", "p99 ms", "budget ms", "records", "covered"],
+        colours,
+    );
     let cells = |of: Option<Percentiles>| {
         of.map_or([NOTHING; 3].map(str::to_owned), |of| {
             [of.p50_ms, of.p95_ms, of.p99_ms].map(|ms| percentile(&of, ms))
@@ -53,26 +59,33 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     };
     for group in groups {
         let [p50, p95, p99] = cells(group.total);
-        let p99 = if is_late(group) { cell(p99, Tone::Bad) } else { Cell::new(p99) };
+        let p99 = if group.is_late() { cell(p99, Tone::Bad) } else { Cell::new(p99) };
         let first =
             [sanitized(&group.group), group.side.to_string(), "total".into(), p50, p95].map(Cell::new);
         let budget = if is_undecided(group) { "undecided".to_owned() } else { count(group.budget_ms) };
-        rows.add_row(first.into_iter().chain([p99]).chain([budget, count(group.samples)].map(Cell::new)));
+        let last = [budget, count(group.records), format_rounded(group.covered_ms)];
+        rows.add_row(first.into_iter().chain([p99]).chain(last.map(Cell::new)));
         for stage in &group.stages {
-            let name = format!("  {}", stage.stage.as_str().replace('_', " "));
+            let name = stage.stage.as_str().replace('_', " ");
+            let name = if stage.is_parallel { format!("  ({name})") } else { format!("  {name}") };
             rows.add_row([String::new(), String::new(), name].into_iter().chain(cells(Some(stage.added))));
         }
     }
-    numbers(&mut rows, &[3, 4, 5, 6, 7]);
-    let problems: Vec<String> = problems
+    numbers(&mut rows, &[3, 4, 5, 6, 7, 8]);
+    let mut problems: Vec<String> = problems
         .iter()
         .chain(&seen.waiting)
         .map(|problem| format!("! {}\n  fix: {}", problem.message, problem.fix))
         .collect();
+    for group in groups.iter().filter(|group| group.records > 0 && !group.is_late()) {
+        if let Some(why) = &group.why_unknown {
+            problems.push(format!("! group {} on the {}: {why}", group.group, group.side));
+        }
+    }
     let verdict = format!("freshness of {family} in the last {}: {verdict}", format_rounded(seen.window_ms));
     let mut rows = rows.to_string();
     if groups.iter().flat_map(|group| &group.stages).any(|it| it.added.is_lower_bound(it.added.p99_ms)) {
-        rows.push_str("\n≥ is the time that the service has waited for records that did not arrive");
+        rows.push_str("\n≥ is a lower bound, because records have not arrived or could not be observed");
     }
     paragraphs([verdict, rows, sanitized(&problems.join("\n")), format!("towpath scorecard {family}")])
 }

@@ -96,6 +96,7 @@ impl Drill {
         let watch = Watch { drill: self, freshness, side, client, groups, kind };
         self.operation.step(None, format!("measuring the usual commits and freshness on {cluster}"));
         let disruption = family.interruptible(&self.operation, watch.baseline()).await?;
+        let _drill = freshness.begin_drill();
         let recovered = match failure {
             Some(failure) => Box::pin(watch.cause(failure, disruption)).await?,
             None => {
@@ -193,15 +194,16 @@ impl Watch<'_> {
     /// had arrived.
     fn fresh_since(&self, group: &GroupPlan, since_ms: i64) -> Option<i64> {
         let (budget_ms, now_ms) = (group.freshness_budget_ms, self.drill.family.env().now_ms());
-        let (mut fresh, mut late_until_ms) = (0, 0);
+        let (mut fresh, mut late_until_ms) = (0, 0_i64);
         for trace in self.freshness.traces(&group.name) {
             match trace.total_ms(budget_ms, now_ms) {
                 Some(total_ms) if total_ms > budget_ms => {
-                    (fresh, late_until_ms) = (
-                        0,
-                        late_until_ms
-                            .max(trace.event_ms.min(trace.appended_ms).saturating_add_unsigned(total_ms)),
-                    );
+                    let seen_ms = trace.event_ms.min(trace.appended_ms).saturating_add_unsigned(total_ms);
+                    // The polls of a record that still waits are a part of its time apart.
+                    let is_followed =
+                        trace.last().is_waiting() && now_ms.abs_diff(seen_ms) <= total_ms.max(1_000) / 4;
+                    fresh = 0;
+                    late_until_ms = late_until_ms.max(if is_followed { now_ms } else { seen_ms });
                 }
                 Some(_) if trace.appended_ms > since_ms => fresh += 1,
                 _ => {}

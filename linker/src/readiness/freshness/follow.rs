@@ -1,270 +1,230 @@
-//! Follows one sampled record to one group's commit, feature store and ranker.
+//! Reads one sampled record, and follows it to the feature store and the ranker of each group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use towpath_env::{Env, Problem};
+use futures::future::join_all;
+use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
-use towpath_plans::Side;
-use towpath_plans::model::GroupPlan;
-use towpath_plans::readiness::{FreshnessStage, Milestone, Trace};
+use towpath_linker_mirror::arrivals::span_of;
+use towpath_plans::model::{GroupPlan, RecordField};
+use towpath_plans::readiness::FreshnessStage;
+use towpath_plans::readiness::freshness::{Milestone, Trace, between};
+use towpath_wire::batch::RecordView;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::offset_fetch;
+use towpath_wire::client::admin::first_batch;
 
-use super::sample::Clients;
-use super::{Followed, Freshness};
-use crate::link::Link;
+use super::Freshness;
+use super::session::Clients;
+use super::state::{SharedSample, Unread};
 use crate::readiness::probes::Probe;
+use crate::readiness::reading::records_of;
 
-/// The service waits for a record for this many budgets, and at least for `WAIT_MS_MIN`.
-const BUDGETS_TO_WAIT: u64 = 3;
-const WAIT_MS_MIN: u64 = 10_000;
-/// A stage is polled after this part of its time so far. Its end is taken to be midway between two polls,
-/// which is off by at most a tenth of its time.
-const POLL_PART: i64 = 5;
+/// The records of a batch that are candidates for a sample.
+const CANDIDATES_MAX: usize = 32;
+/// A stage is polled after this part of its time so far. Its end is taken to be midway between two polls.
+const POLL_PART: i64 = 6;
 const POLL_MS_MIN: i64 = 25;
-/// After the group's last stage, the commit is polled less often, because the budget does not depend on it.
-const LATE_POLL_PART: i64 = 2;
 /// After this time, a probe that has never found an entity is reported.
 const DOUBT_AFTER_MS: i64 = 3_000;
 
 /// What a probe is queried for.
-pub(super) struct Query {
-    pub probe: Arc<Probe>,
-    pub entity: Vec<u8>,
+struct Query {
+    probe: Arc<Probe>,
+    entity: Vec<u8>,
+    /// Whether all events of the entity are in the record's partition, and so in order.
+    is_ordered: bool,
 }
 
-pub(super) struct Sample {
-    pub group: GroupPlan,
-    pub origin: Side,
-    pub id: TopicPartition,
-    pub offset: i64,
-    pub event_ms: i64,
-    pub appended_ms: i64,
-    /// Whether the group commits offsets of the topic.
-    pub commits: bool,
-    pub feature_store: Option<Query>,
-    pub ranker: Option<Query>,
-}
-
-impl Sample {
-    pub async fn follow(self, freshness: Arc<Freshness>, clients: Arc<Clients>) {
-        let family = &freshness.family;
-        let link = family.running().map(|running| running.link.clone());
-        let pending = |exists: bool| if exists { Milestone::Waiting } else { Milestone::Absent };
-        let probed = |query: &Option<Query>| match query {
-            Some(query) if query.probe.doubt().is_some() => Milestone::Unobserved,
-            query => pending(query.is_some()),
-        };
-        let trace = Trace {
-            side: family.side_of(&self.group.name, self.id.partition),
-            origin: self.origin,
-            event_ms: self.event_ms,
-            appended_ms: self.appended_ms,
-            mirrored: pending(link.is_some()),
-            committed: pending(self.commits),
-            stored: probed(&self.feature_store),
-            served: probed(&self.ranker),
-        };
-        let wait_ms = self.group.freshness_budget_ms.saturating_mul(BUDGETS_TO_WAIT).max(WAIT_MS_MIN);
-        let following = Following {
-            sample: &self,
-            freshness: &freshness,
-            clients: &clients,
-            link: link.as_deref(),
-            followed: freshness.add(&self.group.name, trace),
-            until_ms: self.appended_ms.saturating_add_unsigned(wait_ms),
-        };
-        tokio::join!(following.mirror(), Box::pin(following.commit()), Box::pin(following.probes()));
-        let (mut followed, now_ms) = (following.followed.lock(), family.env().now_ms());
-        followed.ended_ms = Some(now_ms);
-        freshness.metrics.observe(family.name(), &self.group, &followed.trace, now_ms);
-    }
-}
-
+/// One group's sample.
 struct Following<'a> {
-    sample: &'a Sample,
     freshness: &'a Freshness,
-    clients: &'a Clients,
-    link: Option<&'a Link>,
-    followed: Arc<Mutex<Followed>>,
-    until_ms: i64,
+    index: usize,
+    group: GroupPlan,
+    id: &'a TopicPartition,
+    sample: &'a SharedSample,
 }
 
-/// The times of the polls of one stage.
-struct Polls<'a> {
-    env: &'a Env,
-    began_ms: i64,
-    sent_ms: i64,
-    previous_ms: i64,
+pub(super) async fn run(freshness: Arc<Freshness>, clients: Arc<Clients>, unread: Unread) {
+    let read = read(&freshness, &clients, &unread).await;
+    if let Ok((records, _)) = &read {
+        freshness.fields.learn(unread.origin, &unread.id.topic, records).await;
+    }
+    let mut probing = Vec::new();
+    for (index, sample) in &unread.samples {
+        let group = freshness.state.lock().groups[*index].plan.clone();
+        let following = Following { freshness: &freshness, index: *index, group, id: &unread.id, sample };
+        let Ok((records, hidden_ms)) = &read else {
+            following.hide();
+            continue;
+        };
+        let queries = following.prepare(records, *hidden_ms);
+        freshness.set_problem(
+            Some(&following.group.name),
+            FreshnessStage::Append,
+            queries.as_ref().err().cloned(),
+        );
+        match queries {
+            Ok(queries) => probing.push(following.probe_each(queries)),
+            Err(_) => following.hide(),
+        }
+    }
+    // The samples must not keep their batch in memory.
+    drop(read);
+    join_all(probing).await;
+    for (_, sample) in &unread.samples {
+        sample.lock().has_task = false;
+    }
 }
 
-impl Polls<'_> {
-    fn begin(env: &Env) -> Polls<'_> {
-        let now_ms = env.now_ms();
-        Polls { env, began_ms: now_ms, sent_ms: now_ms, previous_ms: now_ms }
-    }
+/// The chosen record and the next ones of its batch, and by how much their timestamps may be too late.
+async fn read(
+    freshness: &Freshness,
+    clients: &Clients,
+    Unread { origin, id, offset, .. }: &Unread,
+) -> Result<(Vec<RecordView>, u64), LinkerError> {
+    let found = first_batch(clients.of(freshness, *origin).await?, id, *offset, offset + 1).await;
+    let found = found.map_err(LinkerError::cluster(*origin, "fetch"))?;
+    let Some((_, batch)) = found.filter(|(_, batch)| !batch.is_control()) else { return Ok((Vec::new(), 0)) };
+    let records = records_of(&batch).filter(|record| record.offset >= *offset).take(CANDIDATES_MAX).collect();
+    Ok((records, span_of(&batch, 0).hidden_ms))
+}
 
-    async fn next(&mut self, part: i64, until_ms: i64) {
-        let now_ms = self.env.now_ms();
-        let pause_ms = ((now_ms - self.began_ms) / part).min(until_ms - now_ms).max(POLL_MS_MIN);
-        self.env.sleep(Duration::from_millis(pause_ms as u64)).await;
-        (self.previous_ms, self.sent_ms) = (self.sent_ms, self.env.now_ms());
-    }
-
-    /// After a poll that has found the record. The response time counts, because a reader would wait for it
-    /// too.
-    fn arrival(&self) -> Milestone {
-        Milestone::At(self.env.now_ms() - (self.sent_ms - self.previous_ms) / 2)
-    }
+fn milestone(trace: &mut Trace, stage: FreshnessStage) -> &mut Milestone {
+    if stage == FreshnessStage::FeatureStore { &mut trace.stored } else { &mut trace.served }
 }
 
 impl Following<'_> {
-    fn env(&self) -> &Env {
-        self.freshness.family.env()
+    /// The record's event time is unknown, so the sample cannot count as fresh.
+    fn hide(&self) {
+        self.sample.lock().trace.hidden_ms = u64::from(u32::MAX);
     }
 
-    /// The milestone of a record for which the service waits no longer.
-    fn expired(&self) -> Option<Milestone> {
-        let now_ms = self.env().now_ms();
-        (now_ms >= self.until_ms).then_some(Milestone::TimedOut(now_ms))
-    }
-
-    /// Whether the plan was replaced or the family completed, so that this mirror no longer runs.
-    fn has_link_ended(&self, link: &Link) -> bool {
-        !self.freshness.family.running().is_some_and(|running| std::ptr::eq(&*running.link, link))
-    }
-
-    async fn mirror(&self) {
-        let (Some(link), Sample { id, origin, offset, appended_ms, .. }) = (self.link, self.sample) else {
-            return;
-        };
-        let mut progress = link.mirror.progress();
-        let milestone = loop {
-            progress.mark_unchanged();
-            let now_ms = self.env().now_ms();
-            match link.mirror.partition(id).map(|placed| placed.replicator.positions().mirrored_to(*origin)) {
-                Some(mirrored_to) if mirrored_to > *offset => break Milestone::At(now_ms),
-                _ if self.has_link_ended(link) => break Milestone::Unobserved,
-                _ if now_ms >= self.until_ms => break Milestone::TimedOut(now_ms),
-                _ => {}
-            }
-            // Every acknowledgement of any partition counts as progress.
-            let rest = Duration::from_millis(u64::try_from((now_ms - appended_ms) / 32).unwrap_or(0).max(1));
-            let _ = tokio::join!(
-                self.env().sleep(rest),
-                tokio::time::timeout(Duration::from_secs(1), progress.changed())
-            );
-        };
-        self.followed.lock().trace.mirrored = milestone;
-    }
-
-    async fn commit(&self) {
-        if !self.sample.commits {
-            return;
-        }
-        let mut polls = Polls::begin(self.env());
-        let milestone = loop {
-            let last = self.followed.lock().trace.last();
-            polls
-                .next(
-                    if matches!(last.1, Milestone::At(_)) { LATE_POLL_PART } else { POLL_PART },
-                    self.until_ms,
+    /// Takes the first record that the group's probes select as the sample, and returns its queries.
+    fn prepare(
+        &self,
+        records: &[RecordView],
+        hidden_ms: u64,
+    ) -> Result<Vec<(FreshnessStage, Query)>, Problem> {
+        let topic = self.id.topic.as_str();
+        let mut probes = Vec::new();
+        for (stage, name) in [
+            (FreshnessStage::FeatureStore, &self.group.feature_store),
+            (FreshnessStage::Ranker, &self.group.ranker),
+        ] {
+            let Some(name) = name else { continue };
+            let probe = self.freshness.probes.get(name).ok_or_else(|| {
+                Problem::new(
+                    format!("the service configuration has no probe {name}"),
+                    "add it under `probes`, and restart the service",
                 )
-                .await;
-            match (self.is_committed().await, self.expired()) {
-                (Ok(Some(true)), _) => break polls.arrival(),
-                (Ok(Some(false)), Some(expired)) => break expired,
-                (Ok(Some(false)), None) => {}
-                // The lookup of the groups' topics reports a lasting error.
-                (Ok(None) | Err(_), _) => break Milestone::Unobserved,
-            }
-        };
-        self.followed.lock().trace.committed = milestone;
-    }
-
-    /// `None` if the record's offset on the group's side cannot be known.
-    async fn is_committed(&self) -> Result<Option<bool>, LinkerError> {
-        let Sample { group, id, origin, offset, .. } = self.sample;
-        let side = self.freshness.family.side_of(&group.name, id.partition);
-        let mirrored = {
-            let trace = &mut self.followed.lock().trace;
-            trace.side = side;
-            trace.mirrored
-        };
-        let next = match (self.link, mirrored) {
-            _ if side == *origin => offset + 1,
-            (None, _) | (_, Milestone::Unobserved) => return Ok(None),
-            (Some(link), _) => match link.translator.position(*origin, id, *offset) {
-                Ok(counterpart) if mirrored != Milestone::Waiting => counterpart + 1,
-                _ => return Ok(Some(false)),
-            },
-        };
-        let committed = offset_fetch(
-            self.clients.of(self.freshness, side).await?,
-            &group.name,
-            std::slice::from_ref(id),
-            false,
-        )
-        .await;
-        let committed = committed.map_err(LinkerError::cluster(side, "fetch committed offsets"))?;
-        Ok(Some(committed.get(id).is_some_and(|committed| committed.offset >= next)))
+            })?;
+            probes.push((stage, probe));
+        }
+        let selected = Vec::from_iter(records.iter().filter(|record| {
+            record.value.is_some() && probes.iter().all(|(_, probe)| probe.selects(topic, record))
+        }));
+        {
+            let mut sample = self.sample.lock();
+            sample.records = (sample.records * selected.len() as u64).div_ceil(records.len().max(1) as u64);
+        }
+        let Some(&record) = selected.first() else { return Ok(Vec::new()) };
+        let fields = &self.freshness.fields;
+        let event_ms = fields.event_time_ms(topic, record)?;
+        {
+            let trace = &mut self.sample.lock().trace;
+            trace.event_ms = event_ms;
+            trace.hidden_ms = if *fields.event_time() == RecordField::Timestamp { hidden_ms } else { 0 };
+        }
+        let mut queries = Vec::new();
+        for (stage, probe) in probes {
+            let entity = probe.entity(topic, record)?.to_vec();
+            let is_ordered = record.key.as_deref() == Some(entity.as_slice());
+            queries.push((stage, Query { probe: probe.clone(), entity, is_ordered }));
+        }
+        Ok(queries)
     }
 
     /// The ranker is queried only after the feature store has the event, which spares it requests that must
     /// fail.
-    async fn probes(&self) {
-        if let Some(query) = &self.sample.feature_store {
-            let milestone = self.probe(query, FreshnessStage::FeatureStore).await;
-            self.followed.lock().trace.stored = milestone;
-        }
-        if let Some(query) = &self.sample.ranker {
-            let milestone = self.probe(query, FreshnessStage::Ranker).await;
-            self.followed.lock().trace.served = milestone;
+    async fn probe_each(self, queries: Vec<(FreshnessStage, Query)>) {
+        for (stage, query) in queries {
+            if !self.probe(&query, stage).await {
+                return;
+            }
         }
     }
 
-    /// While a probe fails, the record is not known to be late.
-    fn hide(&self, stage: FreshnessStage) {
-        let trace = &mut self.followed.lock().trace;
-        if stage == FreshnessStage::FeatureStore {
-            trace.stored = Milestone::Unobserved;
-        }
-        if trace.served == Milestone::Waiting {
-            trace.served = Milestone::Unobserved;
-        }
-    }
-
-    async fn probe(&self, Query { probe, entity }: &Query, stage: FreshnessStage) -> Milestone {
-        let report = |problem: Option<Problem>| {
-            self.freshness.set_problem(Some(&self.sample.group.name), stage, problem)
+    /// Returns whether the record has arrived. A query that fails says nothing about the record.
+    async fn probe(&self, query: &Query, stage: FreshnessStage) -> bool {
+        let (env, probe) = (self.freshness.family.env(), &query.probe);
+        let report =
+            |problem: Option<Problem>| self.freshness.set_problem(Some(&self.group.name), stage, problem);
+        let (event_ms, until_ms) = {
+            let sample = self.sample.lock();
+            (sample.trace.event_ms, sample.until_ms)
         };
-        let mut polls = Polls::begin(self.env());
+        let began_ms = env.now_ms();
+        let mut missed_ms = 0;
         loop {
-            let has_event = match probe.has_event(entity, self.sample.event_ms).await {
-                Ok(has_event) => has_event,
-                // The record stays in the percentiles with the time of the outage; dropping it would leave
-                // only the fast ones.
+            let sent_ms = env.now_ms();
+            let mut part = POLL_PART;
+            match probe.has_event(&query.entity, event_ms).await {
+                Ok(has_event) => {
+                    let found_ms = env.now_ms();
+                    let doubt = probe.doubt();
+                    if doubt.is_none() || sent_ms - began_ms >= DOUBT_AFTER_MS {
+                        report(doubt.clone());
+                    }
+                    let is_overtaken = has_event && self.is_overtaken(query, event_ms).await;
+                    if !has_event {
+                        missed_ms = sent_ms;
+                    }
+                    let trace = &mut self.sample.lock().trace;
+                    if doubt.is_none() {
+                        milestone(trace, stage).not_before(missed_ms);
+                        trace.served.not_before(missed_ms);
+                    }
+                    if is_overtaken {
+                        return false;
+                    }
+                    if has_event {
+                        milestone(trace, stage).arrive(found_ms);
+                        return true;
+                    }
+                }
                 Err(problem) => {
                     report(Some(problem));
-                    if self.expired().is_some() {
-                        return Milestone::Unobserved;
-                    }
-                    self.hide(stage);
-                    polls.next(1, self.until_ms).await;
-                    continue;
+                    part = 1;
                 }
-            };
-            let doubt = probe.doubt();
-            if doubt.is_none() || polls.sent_ms - polls.began_ms >= DOUBT_AFTER_MS {
-                report(doubt.clone());
             }
-            match self.expired() {
-                _ if has_event => return polls.arrival(),
-                Some(expired) => return if doubt.is_some() { Milestone::Unobserved } else { expired },
-                None => polls.next(POLL_PART, self.until_ms).await,
+            let now_ms = env.now_ms();
+            if now_ms >= until_ms {
+                return false;
             }
+            let pause_ms = ((now_ms - began_ms) / part).min(until_ms - now_ms).max(POLL_MS_MIN);
+            env.sleep(Duration::from_millis(pause_ms as u64)).await;
         }
+    }
+
+    /// Whether the store shows only a newer event of the entity, which may come from another partition while
+    /// the group is late on this one.
+    async fn is_overtaken(&self, query: &Query, event_ms: i64) -> bool {
+        if query.is_ordered || !self.is_partition_late() {
+            return false;
+        }
+        query.probe.has_event(&query.entity, event_ms + 1).await.unwrap_or(true)
+    }
+
+    /// Whether the partition's oldest uncommitted record has waited for a budget longer than the usual commit.
+    fn is_partition_late(&self) -> bool {
+        let state = self.freshness.state.lock();
+        let Some(partition) = state.partitions.get(self.id) else { return false };
+        let Some(cursor) = partition.cursors.get(&self.index) else { return false };
+        let Some(oldest_ms) = partition.timeline.event_ms(cursor.committed()) else { return false };
+        let waited_ms = between(oldest_ms, self.freshness.family.env().now_ms());
+        let Some(excess_ms) = waited_ms.checked_sub(self.group.freshness_budget_ms) else { return false };
+        let usual = state.groups[self.index].committed[cursor.side() as usize].counted().total();
+        excess_ms > usual.map_or(0, |usual| 2 * usual.p50_ms)
     }
 }

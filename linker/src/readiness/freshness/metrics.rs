@@ -4,7 +4,8 @@ use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntGaugeVec, Opts, Regis
 use towpath_api::FamilyFreshness;
 use towpath_plans::Plan;
 use towpath_plans::model::GroupPlan;
-use towpath_plans::readiness::{FreshnessStage, Trace};
+use towpath_plans::readiness::FreshnessStage;
+use towpath_plans::readiness::freshness::{Timeliness, Trace, between};
 
 const BUCKETS: [f64; 15] =
     [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 900.0, 3_600.0];
@@ -61,14 +62,20 @@ impl FreshnessMetrics {
     /// Counts a trace that has ended.
     pub(super) fn observe(&self, family: &str, group: &GroupPlan, trace: &Trace, now_ms: i64) {
         let (name, budget_ms) = (group.name.as_str(), group.freshness_budget_ms);
-        for time in trace.stages(budget_ms, now_ms) {
-            self.stages
-                .with_label_values(&[family, name, time.stage.as_str()])
-                .observe(seconds(time.added_ms));
+        let Some(timing) = trace.timing(budget_ms, now_ms) else { return };
+        if timing.timeliness == Timeliness::Unobserved {
+            return;
         }
-        if let Some(total_ms) = trace.total_ms(budget_ms, now_ms) {
-            self.total.with_label_values(&[family, name]).observe(seconds(total_ms));
+        for stage in FreshnessStage::ALL {
+            let mut added_ms = timing.added_by(stage);
+            if stage == FreshnessStage::Mirror {
+                added_ms = added_ms.or(trace.mirrored.by_ms().map(|at_ms| between(trace.appended_ms, at_ms)));
+            }
+            if let Some(added_ms) = added_ms {
+                self.stages.with_label_values(&[family, name, stage.as_str()]).observe(seconds(added_ms));
+            }
         }
+        self.total.with_label_values(&[family, name]).observe(seconds(timing.total_ms));
     }
 
     pub(super) fn publish(&self, plan: &Plan, report: &FamilyFreshness) {
@@ -85,14 +92,13 @@ impl FreshnessMetrics {
 
     /// Series that were never set cannot be removed, which is no error here.
     pub(super) fn remove(&self, plan: &Plan) {
-        use FreshnessStage::{Append, Commit, FeatureStore, Mirror, Ranker};
         let _ = self.problems.remove_label_values(&[&plan.family]);
         for group in &plan.groups {
             let [family, group] = [plan.family.as_str(), group.name.as_str()];
             let _ = self.total.remove_label_values(&[family, group]);
             let _ = self.p99.remove_label_values(&[family, group]);
             let _ = self.budget.remove_label_values(&[family, group]);
-            for stage in [Append, Mirror, Commit, FeatureStore, Ranker] {
+            for stage in FreshnessStage::ALL {
                 let _ = self.stages.remove_label_values(&[family, group, stage.as_str()]);
             }
         }

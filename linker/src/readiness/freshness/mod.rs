@@ -1,89 +1,74 @@
-//! Measures a family's freshness: samples records as they become readable ([`sample`]), follows each one
-//! through the later stages ([`follow`]), and keeps the traces of the plan's window.
+//! Measures a family's freshness. The mirror reports the times of all batches, and [`lookups`] finds those that
+//! it misses. [`commits`] counts every record up to each group's commit, and [`follow`] takes weighted samples
+//! through the probes. These run in a [`session`], share one [`state`], and end in a [`report`].
 
+mod commits;
 mod follow;
+mod lookups;
 mod metrics;
-mod sample;
+mod report;
+mod session;
+mod state;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use towpath_api::{FamilyFreshness, FreshnessProblem};
+use tokio::sync::broadcast;
 use towpath_env::Problem;
-use towpath_plans::model::{GroupPlan, format_count, format_rounded};
-use towpath_plans::readiness::{Check, FreshnessStage, GroupFreshness, Measurement, Shortfall, Trace};
+use towpath_plans::model::GroupPlan;
+use towpath_plans::readiness::freshness::Trace;
+use towpath_plans::readiness::{Check, FreshnessStage, Measurement};
 use towpath_plans::{Plan, Side};
 
 pub(crate) use self::metrics::FreshnessMetrics;
+use self::state::State;
 use super::MeasuredFamily;
 use super::probes::{Fields, Probe};
 
-/// The traces that are kept per group, whatever the window is.
-const TRACES_MAX: usize = 10_000;
-/// The shortest time between two updates of the gauges.
-const PUBLISH_EVERY_MS: u64 = 1_000;
-const PUBLISH_EVERY_MS_MAX: u64 = 60_000;
+/// The shortest time between two entries about a failure that grows.
+const RECORD_FAILURE_EVERY_MS: u64 = 5_000;
+/// A receiver of the groups' progress that is further behind misses polls.
+const PROGRESS_MAX: usize = 64;
 
 /// The freshness of one family under one plan.
 pub(crate) struct Freshness {
     family: MeasuredFamily,
     fields: Arc<Fields>,
+    /// The smallest budget of any group.
+    budget_ms_min: u64,
     /// By name.
     probes: BTreeMap<String, Arc<Probe>>,
     metrics: FreshnessMetrics,
     state: Mutex<State>,
+    progress: broadcast::Sender<GroupProgress>,
+    has_drill: AtomicBool,
 }
 
-#[derive(Default)]
-struct State {
-    /// By group, oldest first.
-    traces: BTreeMap<String, VecDeque<Arc<Mutex<Followed>>>>,
-    /// By group and stage; without a group, sampling itself fails.
-    problems: BTreeMap<(Option<String>, FreshnessStage), Problem>,
-    sampled_ms: Option<i64>,
+/// One successful poll of a group's committed offsets. All offsets are those of `side`, by topic and partition.
+#[derive(Clone, Debug)]
+pub struct GroupProgress {
+    pub group: String,
+    pub side: Side,
+    pub at_ms: i64,
+    pub committed: BTreeMap<(String, i32), i64>,
+    pub ends: BTreeMap<(String, i32), i64>,
 }
 
-struct Followed {
-    trace: Trace,
-    /// When the last stage had ended, or the service had stopped waiting for it.
-    ended_ms: Option<i64>,
-    /// Whether the record was late only during a recovery drill that passed.
-    is_delayed_by_drill: bool,
+/// While this lives, the service records no freshness by itself, because the drill may explain a failure.
+pub(crate) struct DrillInProgress<'a>(&'a Freshness);
+
+impl Drop for DrillInProgress<'_> {
+    fn drop(&mut self) {
+        self.0.has_drill.store(false, Ordering::Relaxed);
+    }
 }
 
 /// The groups that have a budget.
 fn measured_groups(plan: &Plan) -> impl Iterator<Item = &GroupPlan> {
     plan.groups.iter().filter(|group| group.freshness_budget_ms > 0)
-}
-
-/// `followed`: the group's sampled records, of which none has reached the last stage or exceeded the budget.
-fn why_without_samples(group: &GroupPlan, followed: usize) -> FreshnessProblem {
-    let (name, records, budget) =
-        (&group.name, format_count(followed, "sampled record"), format_rounded(group.freshness_budget_ms));
-    let probes = Vec::from_iter(
-        group.feature_store.iter().chain(&group.ranker).map(|probe| format!("probes.{probe}")),
-    )
-    .join(" and ");
-    let (cause, fix) = match (followed, probes.is_empty()) {
-        (0, true) => ("no new record of its topics has been sampled".to_owned(), "produce to the group's topics".to_owned()),
-        (0, false) => (
-            format!("no new record of its topics has matched {probes}"),
-            format!("produce to the group's topics, and check `topics` and `only` of {probes}"),
-        ),
-        (_, true) => (format!("it has not committed {records}, which will be late after {budget}"), "check that its consumers run".to_owned()),
-        (_, false) => (
-            format!("{probes} returned an earlier time, or none, for {records}, which will be late after {budget}"),
-            "check that the application stores the time that freshness.event_time names (by default the record's timestamp)".to_owned(),
-        ),
-    };
-    FreshnessProblem {
-        group: Some(name.clone()),
-        message: format!("group {name} has no samples: {cause}"),
-        fix,
-    }
 }
 
 impl Freshness {
@@ -95,12 +80,23 @@ impl Freshness {
             Some((name.clone(), Arc::new(Probe::new(name, family.config.probes.get(name)?, fields.clone())?)))
         };
         let probes = names.filter_map(probe).collect();
-        Arc::new(Freshness { family, fields, probes, metrics, state: Mutex::default() })
+        Arc::new(Freshness {
+            budget_ms_min: family.plan.burst_budget_ms(),
+            fields,
+            probes,
+            metrics,
+            state: Mutex::new(State::new(&family.plan, family.origin())),
+            progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
+            has_drill: AtomicBool::new(false),
+            family,
+        })
     }
 
     /// Runs until it is dropped.
     pub async fn run(self: &Arc<Self>) {
-        tokio::join!(Box::pin(sample::run(self)), self.publish());
+        if measured_groups(&self.family.plan).next().is_some() {
+            Box::pin(session::run(self)).await;
+        }
     }
 
     /// Removes the family's metrics after `run` was dropped.
@@ -108,137 +104,89 @@ impl Freshness {
         self.metrics.remove(&self.family.plan);
     }
 
+    /// Reports each successful poll of a group's committed offsets. An idle family has no polls.
+    pub fn progress(&self) -> broadcast::Receiver<GroupProgress> {
+        self.progress.subscribe()
+    }
+
+    /// Drops what has left the window, and returns the time.
+    fn expire(&self) -> i64 {
+        let (family, now_ms) = (&self.family, self.family.env().now_ms());
+        self.state.lock().expire(family.plan.freshness.window_ms, now_ms, |group, trace| {
+            self.metrics.observe(family.name(), group, trace, now_ms);
+        });
+        now_ms
+    }
+
+    /// Updates the gauges and the evidence. A failure is recorded at once, so that it survives a restart.
     async fn publish(&self) {
-        let (family, env) = (&self.family, self.family.env());
-        loop {
-            self.metrics.publish(&family.plan, &self.report());
-            let pause_ms = family.plan.freshness.interval_ms.clamp(PUBLISH_EVERY_MS, PUBLISH_EVERY_MS_MAX);
-            env.sleep(Duration::from_millis(pause_ms)).await;
+        let report = self.report();
+        self.metrics.publish(&self.family.plan, &report);
+        if self.has_drill.load(Ordering::Relaxed) {
+            return;
+        }
+        if report.groups.iter().any(|group| group.is_late()) {
+            let mut failures = self.measurements();
+            failures.retain(|measurement| self.is_worse_failure(measurement));
+            self.record(failures).await;
         }
     }
 
-    /// A group's traces within the window.
-    pub fn traces(&self, group: &str) -> Vec<Trace> {
-        let since_ms =
-            self.family.env().now_ms().saturating_sub_unsigned(self.family.plan.freshness.window_ms);
-        let mut state = self.state.lock();
-        let Some(traces) = state.traces.get_mut(group) else { return Vec::new() };
-        traces.retain(|followed| followed.lock().ended_ms.is_none_or(|ended_ms| ended_ms >= since_ms));
-        traces.iter().map(|followed| followed.lock().trace.clone()).collect()
+    /// A raised budget applies to the recorded figure, so that figure must follow a failure that grows.
+    fn is_worse_failure(&self, new: &Measurement) -> bool {
+        let group = self.family.plan.group(&new.subject);
+        let Some(budget_ms) = group.and_then(GroupPlan::freshness_budget) else { return false };
+        let recorded_ms = self.family.ledger.with_measurements(|recorded| {
+            recorded.get(Check::Freshness, &new.subject, new.side)?.measurement.value
+        });
+        let limit_ms = match recorded_ms {
+            Some(recorded_ms) if recorded_ms > budget_ms => recorded_ms + recorded_ms / 4,
+            _ => budget_ms,
+        };
+        new.value.is_some_and(|p99_ms| p99_ms > limit_ms)
     }
 
-    pub fn report(&self) -> FamilyFreshness {
-        let (plan, now_ms) = (&self.family.plan, self.family.env().now_ms());
-        let (mut groups, mut waiting) = (Vec::new(), Vec::new());
-        for group @ GroupPlan { name, freshness_budget_ms, .. } in measured_groups(plan) {
-            let (traces, current) = (self.traces(name), self.family.side_of(name, 0));
-            if traces.iter().all(|trace| trace.total_ms(*freshness_budget_ms, now_ms).is_none()) {
-                waiting.push(why_without_samples(group, traces.len()));
-            }
-            let sides = [Side::Source, Side::Target].into_iter();
-            let sides =
-                sides.filter(|side| *side == current || traces.iter().any(|trace| trace.side == *side));
-            groups.extend(
-                sides.map(|side| GroupFreshness::of(name, side, *freshness_budget_ms, &traces, now_ms)),
+    async fn record(&self, measurements: Vec<Measurement>) {
+        if let Err(error) = Box::pin(self.family.record_news(measurements, RECORD_FAILURE_EVERY_MS)).await {
+            tracing::info!(
+                family = self.family.name(),
+                error = error.one_line(),
+                "cannot record the freshness; retrying"
             );
         }
-        let state = self.state.lock();
-        waiting.retain(|one| state.problems.keys().all(|(group, _)| group.is_some() && *group != one.group));
-        let problems = state.problems.iter().map(|((group, _), problem)| FreshnessProblem {
-            group: group.clone(),
-            message: problem.message.clone(),
-            fix: problem.fix().unwrap_or_default(),
-        });
-        let window_ms = plan.freshness.window_ms;
-        let is_sampling = state.problems.keys().all(|(group, _)| group.is_some());
-        FamilyFreshness {
-            family: plan.family.clone(),
-            window_ms,
-            is_idle: is_sampling
-                && state.sampled_ms.is_none_or(|at_ms| at_ms < now_ms.saturating_sub_unsigned(window_ms)),
-            groups,
-            waiting,
-            problems: problems.collect(),
-            observed_ms: now_ms,
-        }
     }
 
-    /// A group without samples and without a problem has none, so its earlier measurement stays in effect:
-    /// idle is not stale.
-    pub fn measurements(&self) -> Vec<Measurement> {
-        let report = self.report();
-        let each = report.groups.iter().filter_map(|group| {
-            let is_current = group.side == self.family.side_of(&group.group, 0);
-            let mut problems = report
-                .problems
-                .iter()
-                .filter(|problem| problem.group.as_ref().is_none_or(|name| *name == group.group));
-            let shortfall = problems
-                .next()
-                .filter(|_| is_current)
-                .map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
-            let unobserved =
-                || Measurement::new(Check::Freshness, Some(group.side), "not observed").about(&group.group);
-            Some(
-                self.measurement(group, report.observed_ms)
-                    .or_else(|| shortfall.is_some().then(unobserved))?
-                    .lacking(shortfall),
-            )
-        });
-        each.collect()
+    /// A group's samples within the window, oldest first.
+    pub fn traces(&self, group: &str) -> Vec<Trace> {
+        self.expire();
+        let state = self.state.lock();
+        let groups = state.groups.iter().filter(|known| known.plan.name == group);
+        groups.flat_map(|group| &group.samples).map(|sample| sample.lock().trace.clone()).collect()
+    }
+
+    pub fn begin_drill(&self) -> DrillInProgress<'_> {
+        self.has_drill.store(true, Ordering::Relaxed);
+        DrillInProgress(self)
     }
 
     /// Removes the records that a recovery drill has delayed from the scorecard's freshness, because the
     /// recovery budget applies to them. The report and the metrics still include them.
     pub fn attribute_to_drill(&self, group: &GroupPlan, outage_ms: &RangeInclusive<i64>) {
-        let now_ms = self.family.env().now_ms();
-        let state = self.state.lock();
-        for followed in state.traces.get(&group.name).into_iter().flatten() {
-            let mut followed = followed.lock();
-            if followed.trace.was_late_only_during(outage_ms, group.freshness_budget_ms, now_ms) {
-                followed.is_delayed_by_drill = true;
+        let (budget_ms, now_ms) = (group.freshness_budget_ms, self.family.env().now_ms());
+        let mut state = self.state.lock();
+        let Some(group) = state.groups.iter_mut().find(|known| known.plan.name == group.name) else { return };
+        for window in &mut group.committed {
+            window.excuse(outage_ms, budget_ms);
+        }
+        for sample in &group.samples {
+            let mut sample = sample.lock();
+            if sample.trace.was_late_only_during(outage_ms, budget_ms, now_ms) {
+                sample.is_delayed_by_drill = true;
             }
         }
-    }
-
-    /// The measurement of a reported group, without the records that a recovery drill has delayed.
-    fn measurement(&self, reported: &GroupFreshness, now_ms: i64) -> Option<Measurement> {
-        let mut counted = Vec::new();
-        let mut omitted = 0_u64;
-        for followed in self.state.lock().traces.get(&reported.group)? {
-            let followed = followed.lock();
-            if !followed.is_delayed_by_drill {
-                counted.push(followed.trace.clone());
-            } else if followed.trace.side == reported.side {
-                omitted += 1;
-            }
-        }
-        let freshness =
-            GroupFreshness::of(&reported.group, reported.side, reported.budget_ms, &counted, now_ms);
-        let mut measurement = freshness.measurement()?;
-        if omitted > 0 {
-            let samples = format_count(omitted, "sample");
-            measurement.details.push(format!("not counted: {samples} that a recovery drill delayed"));
-        }
-        Some(measurement)
     }
 
     fn set_problem(&self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {
-        let (key, problems) = ((group.map(str::to_owned), stage), &mut self.state.lock().problems);
-        match problem {
-            Some(problem) => drop(problems.insert(key, problem)),
-            None => drop(problems.remove(&key)),
-        }
-    }
-
-    fn add(&self, group: &str, trace: Trace) -> Arc<Mutex<Followed>> {
-        let followed = Arc::new(Mutex::new(Followed { trace, ended_ms: None, is_delayed_by_drill: false }));
-        let mut state = self.state.lock();
-        let traces = state.traces.entry(group.to_owned()).or_default();
-        if traces.len() == TRACES_MAX {
-            traces.pop_front();
-        }
-        traces.push_back(followed.clone());
-        followed
+        self.state.lock().set_problem(group, stage, problem);
     }
 }

@@ -170,7 +170,7 @@ fn reading(report: &FamilyFreshness, seen: &GroupFreshness, is_conclusive: bool)
         Some(total) if is_conclusive || total.p99_ms > seen.budget_ms => Reading::Measured {
             p99_ms: total.p99_ms,
             is_lower_bound: total.is_lower_bound(total.p99_ms),
-            records: seen.samples,
+            records: seen.records,
             window_ms: report.window_ms,
         },
         None if report.is_idle && !has_problem => Reading::Idle,

@@ -1,0 +1,169 @@
+//! Keeps the offsets and times of the batches that the mirror has fetched, until the measurement of freshness
+//! takes them. Only the batches' headers are read.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use towpath_plans::Side;
+use towpath_plans::readiness::freshness::{Span, between};
+use towpath_wire::batch::{self, Batch, ControlKind, TimestampType};
+use towpath_wire::client::TopicPartition;
+
+/// For each partition. The oldest spans are dropped, and the measurement then looks their offsets up.
+const SPANS_MAX: usize = 256;
+/// Batches share a span if their times differ by at most this, or by a twentieth of their age.
+const BLUR_MS: u64 = 20;
+
+/// The batches of one mirror.
+#[derive(Default)]
+pub struct Arrivals {
+    is_watched: AtomicBool,
+    pending: Mutex<Pending>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct Pending {
+    /// The side whose offsets these are.
+    origin: Option<Side>,
+    partitions: BTreeMap<TopicPartition, VecDeque<Arrival>>,
+}
+
+struct Arrival {
+    span: Span,
+    /// The producer ID, while the transaction is open.
+    transaction: Option<i64>,
+}
+
+/// The offsets and times of a batch that consumers could read at `readable_ms`.
+pub fn span_of<B: AsRef<[u8]>>(batch: &Batch<B>, readable_ms: i64) -> Span {
+    let offsets = Span::empty(batch.base_offset()..batch.next_offset());
+    if batch.is_control() {
+        return offsets;
+    }
+    let last_ms = if batch.max_timestamp_ms() > 0 { batch.max_timestamp_ms() } else { readable_ms };
+    let has_base = batch.base_timestamp_ms() > 0 && !batch.has_delete_horizon();
+    let created_ms = if has_base { batch.base_timestamp_ms().min(last_ms) } else { last_ms };
+    // With LogAppendTime, only the base timestamp can still show that the batch has waited in its producer.
+    let first_ms = if batch.timestamp_type() == TimestampType::LogAppendTime { last_ms } else { created_ms };
+    let records = u64::try_from(batch.record_count()).unwrap_or(0);
+    Span { records, first_ms, last_ms, hidden_ms: between(created_ms, first_ms), readable_ms, ..offsets }
+}
+
+impl Arrivals {
+    /// Takes in the batches of a fetch from `origin` at the offset `from`.
+    pub(crate) fn record(
+        &self,
+        origin: Side,
+        id: &TopicPartition,
+        mut from: i64,
+        records: &[u8],
+        now_ms: i64,
+    ) {
+        if records.is_empty() || !self.is_watched.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut pending = self.pending.lock();
+        if pending.origin.replace(origin) != Some(origin) {
+            pending.partitions.clear();
+        }
+        let queue = pending.partitions.entry(id.clone()).or_default();
+        for batch in batch::views(records).map_while(Result::ok) {
+            if from < batch.base_offset() {
+                push(queue, Arrival { span: Span::empty(from..batch.base_offset()), transaction: None });
+            }
+            from = batch.next_offset();
+            let mut transaction = batch.is_transactional().then(|| batch.producer_id());
+            if batch.is_control()
+                && let Some(producer) = transaction.take()
+            {
+                end_transaction(queue, producer, batch.control_kind() == Some(ControlKind::Abort), now_ms);
+            }
+            push(queue, Arrival { span: span_of(&batch, now_ms), transaction });
+        }
+        self.arrived.notify_one();
+    }
+
+    /// Returns the spans that a `read_committed` consumer can read on `origin`. Nothing is kept before the first
+    /// call.
+    pub fn take(&self, origin: Side) -> Vec<(TopicPartition, Vec<Span>)> {
+        self.is_watched.store(true, Ordering::Relaxed);
+        let mut pending = self.pending.lock();
+        let mut taken = Vec::new();
+        if pending.origin == Some(origin) {
+            pending.partitions.retain(|id, queue| {
+                let stable = queue.iter().take_while(|arrival| arrival.transaction.is_none()).count();
+                if stable > 0 {
+                    taken.push((
+                        id.clone(),
+                        Vec::from_iter(queue.drain(..stable).map(|arrival| arrival.span)),
+                    ));
+                }
+                !queue.is_empty()
+            });
+        }
+        taken
+    }
+
+    /// Resolves if a batch has arrived since this last resolved.
+    pub async fn arrived(&self) {
+        self.arrived.notified().await;
+    }
+}
+
+fn push(queue: &mut VecDeque<Arrival>, new: Arrival) {
+    let blur_ms = (between(new.span.last_ms, new.span.readable_ms) / 20).max(BLUR_MS);
+    if let Some(last) = queue.back_mut()
+        && last.transaction == new.transaction
+        && (last.span.records > 0) == (new.span.records > 0)
+        && let Some(both) = last.span.join(&new.span, blur_ms)
+    {
+        last.span = both;
+        return;
+    }
+    if queue.len() == SPANS_MAX {
+        queue.pop_front();
+    }
+    queue.push_back(new);
+}
+
+/// The transaction has also hidden the later records of other producers.
+fn end_transaction(queue: &mut VecDeque<Arrival>, producer: i64, is_aborted: bool, now_ms: i64) {
+    for arrival in queue.iter_mut().skip_while(|arrival| arrival.transaction != Some(producer)) {
+        arrival.span.readable_ms = now_ms;
+        if arrival.transaction == Some(producer) {
+            arrival.transaction = None;
+            if is_aborted {
+                arrival.span.records = 0;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::batch::BatchBuilder;
+
+    use super::*;
+
+    fn batch(mut builder: BatchBuilder, at_ms: i64) -> Vec<u8> {
+        builder.append(at_ms, None, Some(b"value"), &[]);
+        builder.build().unwrap().to_vec()
+    }
+
+    #[test]
+    fn an_open_transaction_hides_later_records_and_aborted_ones_do_not_count() {
+        let (arrivals, id) = (Arrivals::default(), TopicPartition::new("views", 0));
+        assert!(arrivals.take(Side::Source).is_empty());
+        let open = batch(BatchBuilder::new(2).producer(7, 0, 0).transactional(), 1_000);
+        arrivals.record(Side::Source, &id, 2, &[open, batch(BatchBuilder::new(3), 1_000)].concat(), 1_010);
+        assert!(arrivals.take(Side::Source).is_empty());
+        let abort = BatchBuilder::end_transaction(4, ControlKind::Abort, 7, 0, 0, 5_000).build().unwrap();
+        arrivals.record(Side::Source, &id, 4, &abort, 5_000);
+        let (_, spans) = arrivals.take(Side::Source).remove(0);
+        let seen = Vec::from_iter(spans.iter().map(|span| (span.from, span.records)));
+        assert_eq!((seen, spans[1].readable_ms), (vec![(2, 0), (3, 1), (4, 0)], 5_000));
+    }
+}

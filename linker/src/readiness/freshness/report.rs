@@ -1,0 +1,245 @@
+//! The report of a family's freshness, and its measurements for the scorecard.
+
+use towpath_api::{FamilyFreshness, FreshnessProblem};
+use towpath_plans::Side;
+use towpath_plans::model::{GroupPlan, format_count, format_rounded};
+use towpath_plans::readiness::freshness::{Coverage, Tally, Timing, between};
+use towpath_plans::readiness::{
+    Check, CheckScore, FreshnessStage, GroupFreshness, Measurement, Readiness, Shortfall,
+};
+
+use super::state::State;
+use super::{Freshness, measured_groups};
+
+const SIDES: [Side; 2] = [Side::Source, Side::Target];
+
+/// The records of one group on one side.
+#[derive(Default)]
+struct Records {
+    counted: Tally,
+    /// The records that a recovery drill has delayed.
+    excused: Tally,
+    /// The number of records that may still arrive within the budget.
+    pending: u64,
+}
+
+/// The figures of one group on one side.
+struct Figures {
+    reported: GroupFreshness,
+    /// Without the records that a recovery drill has delayed.
+    scored: GroupFreshness,
+    pending: u64,
+    is_current: bool,
+}
+
+/// `pending`: the group's records, of which none has reached the last stage or exceeded the budget.
+fn why_without_samples(group: &GroupPlan, pending: u64) -> FreshnessProblem {
+    let (name, records, budget) =
+        (&group.name, format_count(pending, "sampled record"), format_rounded(group.freshness_budget_ms));
+    let probes = Vec::from_iter(
+        group.feature_store.iter().chain(&group.ranker).map(|probe| format!("probes.{probe}")),
+    )
+    .join(" and ");
+    let (cause, fix) = match (pending, probes.is_empty()) {
+        (0, true) => ("no new record of its topics has been sampled".to_owned(), "produce to the group's topics".to_owned()),
+        (0, false) => (
+            format!("no new record of its topics has matched {probes}"),
+            format!("produce to the group's topics, and check `topics` and `only` of {probes}"),
+        ),
+        (_, true) => (format!("it has not committed {records}, which will be late after {budget}"), "check that its consumers run".to_owned()),
+        (_, false) => (
+            format!("{probes} returned an earlier time, or none, for {records}, which will be late after {budget}"),
+            "check that the application stores the time that freshness.event_time names (by default the record's timestamp)".to_owned(),
+        ),
+    };
+    FreshnessProblem {
+        group: Some(name.clone()),
+        message: format!("group {name} has no samples: {cause}"),
+        fix,
+    }
+}
+
+impl State {
+    /// All records up to the commit, including those that still wait.
+    fn committed_records(&self, index: usize, now_ms: i64) -> [Records; 2] {
+        let group = &self.groups[index];
+        let mut sides = group.committed.each_ref().map(|window| Records {
+            counted: window.counted(),
+            excused: window.excused(),
+            pending: 0,
+        });
+        for partition in self.partitions.values() {
+            let Some(cursor) = partition.cursors.get(&index) else { continue };
+            cursor.uncounted(&partition.timeline, |trace, records| {
+                let side = &mut sides[trace.side as usize];
+                match trace.timing(group.plan.freshness_budget_ms, now_ms) {
+                    Some(timing) => side.counted.add(&timing, records, records),
+                    None => side.pending += records,
+                }
+            });
+            // Recent offsets are about to be reported or looked up.
+            for gap in partition.timeline.gaps(cursor.counted_to()..partition.overdue_end) {
+                let offsets = between(gap.start, gap.end);
+                sides[cursor.side() as usize].counted.add(&Timing::unobserved(now_ms), offsets, 0);
+            }
+        }
+        sides
+    }
+
+    fn sampled_records(&self, index: usize, now_ms: i64) -> [Records; 2] {
+        let group = &self.groups[index];
+        let mut sides = [Records::default(), Records::default()];
+        for sample in &group.samples {
+            let sample = sample.lock();
+            let side = &mut sides[sample.trace.side as usize];
+            match sample.trace.timing(group.plan.freshness_budget_ms, now_ms) {
+                // Its event time is still being read.
+                Some(_) if sample.has_task && !group.has_probe() => side.pending += 1,
+                Some(timing) if sample.is_delayed_by_drill => side.excused.add(&timing, sample.records, 1),
+                Some(timing) => side.counted.add(&timing, sample.records, 1),
+                None => side.pending += 1,
+            }
+        }
+        sides
+    }
+}
+
+impl Freshness {
+    /// The window of a group's recorded measurement, if that fails.
+    fn failed_window_ms(&self, group: &str, side: Side) -> Option<u64> {
+        self.family.ledger.with_measurements(|recorded| {
+            let measurement = &recorded.get(Check::Freshness, group, Some(side))?.measurement;
+            let has_failed = CheckScore::of(&self.family.plan, measurement).result == Readiness::Fail;
+            has_failed.then(|| measurement.figures.get("window_ms").copied().unwrap_or(0))
+        })
+    }
+
+    /// One entry for each side on which the group consumes or has records.
+    fn figures(&self, index: usize, plan: &GroupPlan, now_ms: i64) -> Vec<Figures> {
+        let options = &self.family.plan.freshness;
+        let current = self.family.side_of(&plan.name, 0);
+        let failed_window_ms = SIDES.map(|side| self.failed_window_ms(&plan.name, side));
+        let since_ms = now_ms.saturating_sub_unsigned(options.window_ms);
+        let state = self.state.lock();
+        let group = &state.groups[index];
+        let committed = state.committed_records(index, now_ms);
+        let sampled = group.is_sampled.then(|| state.sampled_records(index, now_ms));
+        let mut figures = Vec::new();
+        for side in SIDES {
+            let records = &sampled.as_ref().unwrap_or(&committed)[side as usize];
+            let mut all = records.counted.clone();
+            all.merge(&records.excused);
+            if side != current && all.records() == 0 {
+                continue;
+            }
+            let periods = &group.watched_ms[side as usize];
+            let open = periods.last().filter(|period| period.end == i64::MAX);
+            let coverage = Coverage {
+                covered_ms: periods
+                    .iter()
+                    .map(|it| between(it.start.max(since_ms), it.end.min(now_ms)))
+                    .sum(),
+                watched_ms: open.map_or(0, |period| between(period.start, now_ms)),
+                failed_window_ms: failed_window_ms[side as usize],
+            };
+            let mirror = state.mirrored.counted().stages().pop().filter(|_| side == state.origin);
+            let commit = committed[side as usize].counted.total().filter(|_| group.has_probe());
+            let of = |tally: &Tally| {
+                let mut freshness =
+                    GroupFreshness::of(&plan.name, side, plan.freshness_budget_ms, tally, coverage, options);
+                for stage in &mut freshness.stages {
+                    // The samples divide the total, but the time of the commit is known for all records.
+                    if let (FreshnessStage::Commit, Some(commit)) = (stage.stage, commit) {
+                        stage.since_event = commit;
+                    }
+                }
+                if let Some(mut mirror) = mirror.clone()
+                    && freshness.stages.get(1).is_some_and(|next| next.stage != FreshnessStage::Mirror)
+                {
+                    mirror.is_parallel = true;
+                    freshness.stages.insert(1, mirror);
+                }
+                freshness
+            };
+            figures.push(Figures {
+                reported: of(&all),
+                scored: of(&records.counted),
+                pending: records.pending,
+                is_current: side == current,
+            });
+        }
+        figures
+    }
+
+    fn problems(&self) -> Vec<FreshnessProblem> {
+        let state = self.state.lock();
+        let problems = state.problems.iter().map(|((group, _), problem)| FreshnessProblem {
+            group: group.clone(),
+            message: problem.message.clone(),
+            fix: problem.fix().unwrap_or_default(),
+        });
+        problems.collect()
+    }
+
+    pub fn report(&self) -> FamilyFreshness {
+        let (plan, now_ms) = (&self.family.plan, self.expire());
+        let problems = self.problems();
+        let (mut groups, mut waiting) = (Vec::new(), Vec::new());
+        for (index, group) in measured_groups(plan).enumerate() {
+            let figures = self.figures(index, group, now_ms);
+            if figures.iter().all(|side| side.reported.records == 0) && problem_of(&problems, group).is_none()
+            {
+                waiting.push(why_without_samples(group, figures.iter().map(|side| side.pending).sum()));
+            }
+            groups.extend(figures.into_iter().map(|side| side.reported));
+        }
+        let window_ms = plan.freshness.window_ms;
+        let arrived_ms = self.state.lock().arrived_ms;
+        let is_idle = arrived_ms.is_none_or(|at_ms| between(at_ms, now_ms) > window_ms)
+            && problems.iter().all(|problem| problem.group.is_some());
+        FamilyFreshness {
+            family: plan.family.clone(),
+            window_ms,
+            is_idle,
+            groups,
+            waiting,
+            problems,
+            observed_ms: now_ms,
+        }
+    }
+
+    /// A group with too few records and without a problem has none, so its earlier measurement stays in effect:
+    /// idle is not stale. Only another failure, or a pass over a whole window, replaces a failure.
+    pub fn measurements(&self) -> Vec<Measurement> {
+        let (plan, now_ms) = (&self.family.plan, self.expire());
+        let problems = self.problems();
+        let mut measurements = Vec::new();
+        for (index, group) in measured_groups(plan).enumerate() {
+            for Figures { reported, scored, is_current, .. } in self.figures(index, group, now_ms) {
+                let problem = if is_current { problem_of(&problems, group) } else { None };
+                let shortfall = problem.map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
+                let mut measurement = match scored.measurement() {
+                    Some(measurement) => measurement.with_figures([("window_ms", plan.freshness.window_ms)]),
+                    None if shortfall.is_none() => continue,
+                    None => Measurement::new(Check::Freshness, Some(scored.side), "not observed")
+                        .about(&group.name),
+                };
+                measurement = measurement.lacking(shortfall);
+                let is_unknown = measurement.shortfall.is_some() && !scored.is_late();
+                if is_unknown && self.failed_window_ms(&group.name, scored.side).is_some() {
+                    continue;
+                }
+                if reported.records > scored.records {
+                    let records = format_count(reported.records - scored.records, "record");
+                    measurement.details.push(format!("not counted: {records} that a recovery drill delayed"));
+                }
+                measurements.push(measurement);
+            }
+        }
+        measurements
+    }
+}
+
+fn problem_of<'a>(problems: &'a [FreshnessProblem], group: &GroupPlan) -> Option<&'a FreshnessProblem> {
+    problems.iter().find(|problem| problem.group.as_ref().is_none_or(|name| *name == group.name))
+}
