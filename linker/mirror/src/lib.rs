@@ -180,6 +180,8 @@ pub struct Mirror {
     /// Changes when a partition is added.
     pub grown: watch::Sender<()>,
     in_flight: Arc<Semaphore>,
+    /// One permit for each core, which the merges of all writers share.
+    merge_threads: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
     /// The results of [`Mirror::placed_on`]. Locked before `partitions`, and cleared after each change of them.
     by_broker: Mutex<BTreeMap<(Side, i32), Vec<Placed>>>,
@@ -236,6 +238,7 @@ impl Mirror {
             acknowledged: watch::Sender::new(0),
             grown: watch::Sender::new(()),
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
+            merge_threads: Arc::new(Semaphore::new(cores::available())),
             limits: spec.limits,
             partitions: RwLock::default(),
             by_broker: Mutex::default(),

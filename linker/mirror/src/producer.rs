@@ -53,6 +53,8 @@ pub(crate) const ACKS: i16 = -1;
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader is assumed to keep the producer's state for this long after an acknowledgement.
 const KNOWN_FOR: Duration = Duration::from_secs(1);
+/// How long the responses of the other connections are awaited after one connection has failed.
+const REMAINING_RESPONSES_WITHIN: Duration = Duration::from_secs(2);
 
 /// Writes what arrives on `chunks` to `broker` until `stop`.
 pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
@@ -68,10 +70,11 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>
         connections: Connections::default(),
         transactions: PaddingRounds::default(),
         congestion: Congestion::default(),
-        merges: Merges::new(),
+        merges: Merges::new(mirror.merge_threads.clone()),
     };
     loop {
         let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
+        stop.run_until_cancelled(writer.settle_remaining()).await;
         // The broker may have lost its leadership. The same batches are then sent to the new leaders.
         writer.give_up();
         let Some(Err(error)) = result else { return };
@@ -183,19 +186,9 @@ impl Writer<'_> {
                     self.transactions.idle = Some(producers);
                     self.settle_empty_transactions(written);
                 }
-                Some(()) = self.merges.jobs.next() => {}
+                Some(_) = self.merges.jobs.join_next() => {}
                 (index, response) = self.connections.next_response() => {
-                    let throttle = match response? {
-                        Response::Records { response, bytes, sent_at } => {
-                            let now = self.mirror.env.elapsed();
-                            self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes));
-                            self.settle(index, response)
-                        }
-                        Response::Padding(response) => {
-                            self.settle_padding(index, &response);
-                            Duration::ZERO
-                        }
-                    };
+                    let throttle = self.settle(index, response?);
                     delays.reset();
                     if !throttle.is_zero() {
                         self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
@@ -469,6 +462,40 @@ impl Writer<'_> {
         }
     }
 
+    /// Processes the response to the oldest request of a connection, and returns the throttle time.
+    fn settle(&mut self, index: usize, response: Response) -> Duration {
+        match response {
+            Response::Records { response, bytes, sent_at } => {
+                let now = self.mirror.env.elapsed();
+                self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes));
+                self.settle_records(index, response)
+            }
+            Response::Padding(response) => {
+                self.settle_padding(index, &response);
+                Duration::ZERO
+            }
+        }
+    }
+
+    /// Awaits the requests of the intact connections. A broker still handles requests that it has received
+    /// on a closed connection, possibly after [`crate::tail`] has checked the log. Padding is not idempotent,
+    /// and would then be written twice.
+    async fn settle_remaining(&mut self) {
+        let mirror = self.mirror;
+        let deadline = mirror.env.elapsed() + REMAINING_RESPONSES_WITHIN;
+        while self.connections.awaits_responses() {
+            tokio::select! {
+                biased;
+                (index, response) = self.connections.next_response() => {
+                    if let Ok(response) = response {
+                        self.settle(index, response);
+                    }
+                }
+                () = mirror.env.sleep(deadline.saturating_sub(mirror.env.elapsed())) => return,
+            }
+        }
+    }
+
     fn settle_padding(&mut self, index: usize, response: &WriteTxnMarkersResponse) {
         let (mirror, mut results) = (self.mirror, padding::results(response));
         let sent = self.connections.open[index].padding.pop_front().unwrap_or_default();
@@ -497,8 +524,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Processes the response to the oldest request of a connection, and returns the throttle time.
-    fn settle(&mut self, index: usize, answer: ProduceResponse) -> Duration {
+    fn settle_records(&mut self, index: usize, answer: ProduceResponse) -> Duration {
         let mut partitions: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
         for topic in &answer.responses {
             partitions.extend(
@@ -523,7 +549,7 @@ impl Writer<'_> {
 
     /// Marks the outcome of all batches in flight as unknown, after a connection was lost or closed.
     fn give_up(&mut self) {
-        self.merges = Merges::new();
+        self.merges.jobs.abort_all();
         let mut unknown = Vec::new();
         // This closes the other connections too, before a partition can be sent again.
         for pipeline in std::mem::take(&mut self.connections).open {

@@ -186,6 +186,28 @@ mod tests {
     }
 
     #[test]
+    fn the_lag_stays_short_under_a_steady_load_that_only_merged_batches_can_carry() {
+        const PRODUCED_PER_STEP: u32 = 80_000;
+        for steps_per_fetch in [1, 100] {
+            let mut congestion = Congestion::default();
+            let mut backlog = 0_u32;
+            for step in 0..STEPS {
+                let sent_at = STEP * step;
+                backlog += PRODUCED_PER_STEP;
+                if (step + 1).is_multiple_of(steps_per_fetch) {
+                    congestion.produced(u64::from(PRODUCED_PER_STEP * steps_per_fetch));
+                }
+                let lag = STEP * (backlog / PRODUCED_PER_STEP);
+                assert!(lag < Duration::from_secs(2), "{lag:?} after {sent_at:?}");
+                let written = backlog.min(if congestion.merges(sent_at) { 400_000 } else { 50_000 });
+                backlog -= written;
+                congestion.sent(lag);
+                congestion.acknowledged(written as usize, sent_at, sent_at + STEP, || u64::from(backlog));
+            }
+        }
+    }
+
+    #[test]
     fn a_quota_or_an_idle_period_ends_the_spreading() {
         let (mut congestion, _) = run(Load { backlog_mb: 200, ..BACKLOG });
         let now = STEP * STEPS;

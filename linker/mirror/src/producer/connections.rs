@@ -103,7 +103,14 @@ impl Connections {
         self.open.len() > 1 || !self.opening.is_empty()
     }
 
+    pub(super) fn awaits_responses(&self) -> bool {
+        self.open.iter().any(|pipeline| !pipeline.responses.is_empty())
+    }
+
     /// The next response, with the index of its connection. The future may be dropped at any time.
+    ///
+    /// A connection returns nothing after its first error, because its next response would be taken for that of
+    /// the failed request.
     pub(super) async fn next_response(&mut self) -> (usize, Result<Response, ClientError>) {
         poll_fn(|context| {
             while let Poll::Ready(Some(opened)) = self.opening.poll_next_unpin(context) {
@@ -116,6 +123,9 @@ impl Connections {
                 let index = (self.last_served + step) % self.open.len();
                 if let Poll::Ready(Some(response)) = self.open[index].responses.poll_next_unpin(context) {
                     self.last_served = index;
+                    if response.is_err() {
+                        self.open[index].responses = FuturesOrdered::new();
+                    }
                     return Poll::Ready((index, response));
                 }
             }

@@ -5,9 +5,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 use towpath_env::simulation::spawn_blocking;
 use towpath_linker_base::error::Side;
 
@@ -23,15 +22,15 @@ pub(super) struct Merge {
     pub(super) result: Arc<OnceLock<Option<Piece>>>,
 }
 
-/// The jobs of one writer, which begin in the order of their creation.
+/// The jobs of one writer. Each is a task, so that a throttled writer withholds no permit from other writers.
 pub(super) struct Merges {
-    pub(super) jobs: FuturesUnordered<BoxFuture<'static, ()>>,
+    pub(super) jobs: JoinSet<()>,
     threads: Arc<Semaphore>,
 }
 
 impl Merges {
-    pub(super) fn new() -> Merges {
-        Merges { jobs: FuturesUnordered::new(), threads: Arc::new(Semaphore::new(cores::available())) }
+    pub(super) fn new(threads: Arc<Semaphore>) -> Merges {
+        Merges { jobs: JoinSet::new(), threads }
     }
 
     fn begin(&mut self, group: Vec<Piece>) -> Merge {
@@ -43,11 +42,15 @@ impl Merges {
         let result = Arc::new(OnceLock::new());
         let merge = Merge { count, result: result.clone() };
         let threads = self.threads.clone();
-        self.jobs.push(Box::pin(async move {
+        self.jobs.spawn(async move {
             let _thread = threads.acquire_owned().await;
+            // The partition was rewound or halted while the job waited.
+            if Arc::strong_count(&result) == 1 {
+                return;
+            }
             let merged = spawn_blocking(move || Piece::merged(&group)).await;
             let _ = result.set(merged.ok().flatten());
-        }));
+        });
         merge
     }
 }
@@ -91,5 +94,34 @@ impl Lane {
             }
             from += count;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::batch::{Batch, BatchBuilder, Codec};
+
+    use super::*;
+
+    fn piece(offset: i64) -> Piece {
+        let mut builder = BatchBuilder::new(offset).codec(Codec::Zstd);
+        builder.append(5, None, Some(b"value"), &[]);
+        Piece { offsets: offset..offset + 1, batch: Batch::new(builder.build().unwrap().freeze()).unwrap() }
+    }
+
+    #[tokio::test]
+    async fn writers_share_the_threads_and_do_not_wait_for_each_other() {
+        let threads = Arc::new(Semaphore::new(0));
+        let mut throttled = Merges::new(threads.clone());
+        let mut active = Merges::new(threads.clone());
+        let first = throttled.begin(vec![piece(0), piece(1)]);
+        let second = active.begin(vec![piece(7), piece(8)]);
+        tokio::task::yield_now().await;
+        assert!(first.result.get().is_none() && second.result.get().is_none());
+
+        threads.add_permits(1);
+        active.jobs.join_next().await.unwrap().unwrap();
+        let offsets = |merge: &Merge| merge.result.get().cloned().flatten().map(|piece| piece.offsets);
+        assert_eq!((offsets(&first), offsets(&second)), (Some(0..2), Some(7..9)));
     }
 }

@@ -9,13 +9,17 @@ use towpath_wire::batch::{BatchBuilder, Codec, RecordView};
 use towpath_wire::client::admin::{NewTopic, create_topic};
 use towpath_wire::client::{Records, To, TopicPartition};
 
-use super::proxy::Cluster;
-use super::{Estate, FAMILY, LIMIT, assert_done, request};
+use super::proxy::{Cluster, Rules};
+use super::{Estate, FAMILY, LIMIT, assert_done, request, serve};
 
 const ORDERS: &str = "orders";
 const PARTITIONS: i32 = 4;
 /// Each has one record.
-const BATCHES: usize = 60;
+const BATCHES: usize = 100;
+/// The backlog lasts 10 s at this speed, and the partitions are spread after less than 2 s.
+const PRODUCE_DELAY: Duration = Duration::from_millis(100);
+/// After this many concurrent requests, the writer has had time to decide against merging.
+const SPREAD_REQUESTS: usize = 30;
 
 async fn estate_with_backlog() -> Estate {
     let estate = Estate::start(&[]).await;
@@ -43,10 +47,24 @@ fn records(log: &RawLog) -> Vec<RecordView> {
     log.views().flat_map(|batch| batch.records(1 << 20).unwrap()).map(Result::unwrap).collect()
 }
 
-/// Mirrors the backlog, checks the records of each partition, and returns the number of batches on the target.
-async fn mirror(estate: &Estate) -> usize {
+async fn link(estate: &Estate) {
     let plan = format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{ORDERS}]\n");
     assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+}
+
+/// Links the family, and keeps the target slow until its rules meet `condition`.
+async fn link_slowly_until(estate: &Estate, condition: fn(&Rules) -> bool) {
+    let rules = &estate.target.rules;
+    rules.lock().produce_delay = PRODUCE_DELAY;
+    link(estate).await;
+    wait::until("concurrent requests", LIMIT, async || Ok(condition(&rules.lock()).then_some(())))
+        .await
+        .unwrap();
+    rules.lock().produce_delay = Duration::ZERO;
+}
+
+/// Waits for the backlog, checks the records of each partition, and returns the number of batches on the target.
+async fn mirrored_batches(estate: &Estate) -> usize {
     wait::until("the mirror", LIMIT, async || {
         let ends = ends(&estate.target.client, ORDERS).await?;
         Ok(ends.iter().all(|end| *end >= BATCHES as i64).then_some(()))
@@ -66,16 +84,30 @@ async fn mirror(estate: &Estate) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_target_is_written_through_several_connections_without_merging() {
     let estate = estate_with_backlog().await;
-    estate.target.rules.lock().produce_delay = Duration::from_millis(50);
-    assert_eq!(mirror(&estate).await, BATCHES * PARTITIONS as usize);
-    assert!(estate.target.rules.lock().delayed_produces_max > 1);
+    link_slowly_until(&estate, |rules| rules.concurrent_produces >= SPREAD_REQUESTS).await;
+    assert_eq!(mirrored_batches(&estate).await, BATCHES * PARTITIONS as usize);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_record_is_written_once_and_in_order_if_one_of_several_connections_fails() {
+    let estate = estate_with_backlog().await;
+    estate.target.rules.lock().lost_produce_responses = 2;
+    link_slowly_until(&estate, |rules| rules.lost_produce_responses == 0).await;
+    mirrored_batches(&estate).await;
     estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_target_gets_merged_batches() {
-    let estate = estate_with_backlog().await;
-    estate.target.rules.lock().round_trip = Duration::from_millis(15);
-    assert!(mirror(&estate).await < BATCHES);
+    let Estate { source, target, service, folder } = estate_with_backlog().await;
+    // A connection from before the delay would show that the target is near.
+    service.close().await;
+    drop(service);
+    target.rules.lock().round_trip = Duration::from_millis(15);
+    let service = serve(&folder, &source, &target).await;
+    let estate = Estate { source, target, service, folder };
+    link(&estate).await;
+    assert!(mirrored_batches(&estate).await < BATCHES);
     estate.stop().await;
 }

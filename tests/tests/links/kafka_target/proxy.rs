@@ -82,9 +82,12 @@ pub struct Rules {
     pub round_trip: Duration,
     /// The additional delay of each Produce request.
     pub produce_delay: Duration,
-    /// The number of Produce requests that are in that delay, and its highest value.
-    pub delayed_produces: usize,
-    pub delayed_produces_max: usize,
+    /// Each Produce request in that delay has a clone, so a connection that ends is no longer counted.
+    pub delayed_produces: Arc<()>,
+    /// The number of Produce requests that arrived while another connection had one in that delay.
+    pub concurrent_produces: usize,
+    /// This many further ones of those are written, and their connection is closed instead of a response.
+    pub lost_produce_responses: usize,
     /// The `max_bytes` of all Fetch requests.
     pub fetch_sizes: BTreeSet<i32>,
     /// The number of further fetches that are throttled.
@@ -211,10 +214,12 @@ impl Relay {
             if !round_trip.is_zero() {
                 tokio::time::sleep(round_trip).await;
             }
-            if api == Some(ApiKey::Produce) {
-                self.delay_produce().await;
-            }
+            let is_concurrent = api == Some(ApiKey::Produce) && self.delay_produce().await;
             write_frame(&mut broker, vec![request]).await?;
+            if is_concurrent && self.loses_response() {
+                response_of(&mut broker).await?;
+                return Ok(());
+            }
             let reads_ahead = api == Some(ApiKey::JoinGroup) && self.rules.lock().reads_ahead;
             let response =
                 if reads_ahead && timeout(JOIN_HANDLED_WITHIN, broker.peek(&mut [0])).await.is_err() {
@@ -233,17 +238,28 @@ impl Relay {
         Ok(())
     }
 
-    async fn delay_produce(&self) {
-        let delay = {
+    /// Returns whether the request arrived while another one was delayed.
+    async fn delay_produce(&self) -> bool {
+        let (delay, is_concurrent, _delayed) = {
             let rules = &mut *self.rules.lock();
-            rules.delayed_produces += 1;
-            rules.delayed_produces_max = rules.delayed_produces_max.max(rules.delayed_produces);
-            rules.produce_delay
+            if rules.produce_delay.is_zero() {
+                return false;
+            }
+            let is_concurrent = Arc::strong_count(&rules.delayed_produces) > 1;
+            rules.concurrent_produces += usize::from(is_concurrent);
+            (rules.produce_delay, is_concurrent, rules.delayed_produces.clone())
         };
-        if !delay.is_zero() {
-            tokio::time::sleep(delay).await;
+        tokio::time::sleep(delay).await;
+        is_concurrent
+    }
+
+    fn loses_response(&self) -> bool {
+        let rules = &mut *self.rules.lock();
+        let is_lost = rules.lost_produce_responses > 0;
+        if is_lost {
+            rules.lost_produce_responses -= 1;
         }
-        self.rules.lock().delayed_produces -= 1;
+        is_lost
     }
 
     async fn append_marker(&self) -> Result<()> {
