@@ -28,8 +28,8 @@ mod vacate;
 mod withdraw;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,7 +45,7 @@ use towpath_env::Env;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{GroupMember, GroupType};
-use towpath_wire::client::{Client, ClientError, Connection, Pending, To};
+use towpath_wire::client::{BrokerContact, Client, ClientError, Connection, Pending, To};
 use towpath_wire::consumer::streams::{Task, VERSION_MIN, passive_subscription};
 use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, STREAMS, can_own_nothing};
 
@@ -148,8 +148,8 @@ struct HolderState {
     returned_at: Duration,
     /// When a group with opaque assignments needs its next generation, on the monotonic clock.
     generation_due: Duration,
-    /// The shared connection to the coordinator that knows all of the holder's assignors.
-    coordinator: Weak<Connection>,
+    /// The latest contact with the coordinator that knows all of the holder's assignors.
+    coordinator: Option<BrokerContact>,
 }
 
 impl Holder {
@@ -257,9 +257,9 @@ impl Holder {
         if !self.sync(connection, &hold, assignments).await? {
             return Ok(None);
         }
-        let coordinator = self.client.shared_connection(&self.coordinator()).await;
+        let coordinator = self.client.contact(&self.coordinator()).await;
         let mut kept = self.kept.lock();
-        kept.coordinator = coordinator.as_ref().map(Arc::downgrade).unwrap_or_default();
+        kept.coordinator = coordinator.ok();
         kept.owners.retain(|id| assignment.members.contains(id));
         kept.owners.extend(assignment.assigned.iter().cloned());
         (kept.hold, kept.assignment) = (Some(hold.clone()), Some(assignment));

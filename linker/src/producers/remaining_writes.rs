@@ -183,7 +183,7 @@ impl Producers {
         let env = &self.link.env;
         let rate = async {
             loop {
-                env.sleep_until_tick(SAMPLE_INTERVAL).await;
+                self.link.mirror.next_check(SAMPLE_INTERVAL).await;
                 let now_ms = env.now_ms();
                 let copied = &mut self.remaining_writes.lock().copied;
                 copied.retain(|(at_ms, _)| now_ms - at_ms < RECENT_MS);
@@ -192,7 +192,7 @@ impl Producers {
         };
         let periods = async {
             loop {
-                env.sleep_until_tick(SAMPLE_INTERVAL).await;
+                self.link.mirror.next_check(SAMPLE_INTERVAL).await;
                 if let Some(moved) = self.last_move()
                     && let Err(error) = self.sample_periods(&moved).await
                 {

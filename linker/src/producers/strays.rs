@@ -104,7 +104,7 @@ impl Producers {
         let (env, mirror) = (&self.link.env, &self.link.mirror);
         let mut recorded = 0;
         loop {
-            env.sleep_until_tick(CHECK_INTERVAL).await;
+            mirror.next_check(CHECK_INTERVAL).await;
             let copied = mirror.continuously_copied();
             // The offset maps are saved first, because a restart would count unsaved copies again.
             if copied > recorded
@@ -121,7 +121,7 @@ impl Producers {
     async fn keep_recording_order(&self) {
         let (link, mut recorded) = (&self.link, BTreeSet::new());
         loop {
-            link.env.sleep_until_tick(CHECK_INTERVAL).await;
+            link.mirror.next_check(CHECK_INTERVAL).await;
             let totals = BTreeSet::from_iter(self.key_order());
             let mut bodies = Vec::new();
             for order in totals.difference(&recorded) {
@@ -141,7 +141,7 @@ impl Producers {
         let link = &self.link;
         let mut reported: BTreeSet<AlarmKey> = BTreeSet::new();
         loop {
-            link.env.sleep_until_tick(CHECK_INTERVAL).await;
+            link.mirror.next_check(CHECK_INTERVAL).await;
             let alarms = self.direct_write_alarms();
             link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
             let order_alarms = self.reorder_alarms().len() + self.unchecked_order_alarms().len();

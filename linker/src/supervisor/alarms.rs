@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use towpath_plans::alarms::{Alarm, AlarmKey, ENDED_AFTER_MS};
 use towpath_plans::evidence::Body;
 
 use crate::family::Running;
+use crate::link::Link;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for the last write when the family stops.
@@ -21,19 +23,23 @@ const UNWRITTEN_MAX: usize = 1_000;
 /// has returned.
 pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let (link, history) = (&running.link, Mutex::new(AlarmHistory::default()));
+    let has_unwritten = Notify::new();
     let poll = async {
-        while stop.run_until_cancelled(link.env.sleep_until_tick(POLL_INTERVAL)).await.is_some() {
+        while stop.run_until_cancelled(next_poll(link, &history)).await.is_some() {
             // Counting the open files takes too long to do for every family. The service exports that alarm.
             let alarms = running.alarms_with(None);
             link.mirror.metrics.alarms.observe(&alarms);
             let alarms = alarms.into_iter().map(|alarm| running.without_hosts(alarm)).collect();
             history.lock().observe(alarms, link.env.now_ms());
+            if !history.lock().unwritten.is_empty() {
+                has_unwritten.notify_one();
+            }
         }
         link.env.sleep(LAST_WRITE_MAX).await;
     };
     let write = async {
         loop {
-            let is_last = stop.run_until_cancelled(link.env.sleep_until_tick(POLL_INTERVAL)).await.is_none();
+            let is_last = stop.run_until_cancelled(has_unwritten.notified()).await.is_none();
             if is_last {
                 history.lock().end_absent(i64::MAX);
             }
@@ -53,6 +59,16 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     tokio::select! {
         () = poll => {}
         () = write => {}
+    }
+}
+
+/// Only a family without alarms is polled less often during a rest.
+async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
+    let has_alarms = !history.lock().active.is_empty();
+    if has_alarms {
+        link.env.sleep_until_tick(POLL_INTERVAL).await;
+    } else {
+        link.mirror.next_check(POLL_INTERVAL).await;
     }
 }
 

@@ -18,14 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`.
 pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
-    let env = running.link.env.clone();
     while !stop.is_cancelled() {
         if let Err(error) = record_changes(&running).await {
             tracing::info!(family = running.link.family(), %error, "cannot record halted partitions; retrying");
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = env.sleep_until_tick(POLL_INTERVAL) => {}
+            () = running.link.mirror.next_check(POLL_INTERVAL) => {}
         }
     }
 }

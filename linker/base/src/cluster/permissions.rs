@@ -1,9 +1,8 @@
 //! The service's principal on a cluster, and the error for a permission that the principal lacks.
 
-use futures::FutureExt;
-use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use towpath_plans::gates::{Condition, Permission, Resource, Right, Stage};
-use towpath_wire::client::{Client, ClientConfig, ClientError, To};
+use towpath_wire::client::ClientConfig;
+pub use towpath_wire::client::admin::cluster_operations;
 
 use crate::error::{LinkerError, Side};
 
@@ -44,26 +43,5 @@ pub fn lacking_at(
         side,
         problem: format!("{} lacks {what} ({purpose})", principal(cluster)),
         fix: grant,
-    }
-}
-
-/// The operations that the client has on the cluster itself, as a bit field (KIP-430).
-pub async fn cluster_operations(cluster: &Client) -> Result<i32, ClientError> {
-    let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-    match cluster.send(To::Any, request).await {
-        Ok(answer) => Ok(answer.cluster_authorized_operations),
-        Err(error) if error.is_unsupported() => {
-            /// Later versions of Metadata leave these operations to DescribeCluster (KIP-700).
-            const METADATA_MAX: i16 = 10;
-            let request = MetadataRequest::default()
-                .with_topics(Some(Vec::new()))
-                .with_include_cluster_authorized_operations(true);
-            Ok(cluster
-                .send_up_to(To::Any, request, METADATA_MAX)
-                .boxed()
-                .await?
-                .cluster_authorized_operations)
-        }
-        Err(error) => Err(error),
     }
 }

@@ -1,6 +1,5 @@
 //! Keeps a group held, and releases it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -49,18 +48,16 @@ impl Holder {
 
     /// Rejoins if the holder is alone, and the coordinator may have loaded the group again. A coordinator
     /// stores only the selected assignor of each member, and would then reject every consumer that uses
-    /// another one. No response reports that load, so a new connection to the coordinator stands for it.
+    /// another one. No response reports that load, so a break in the contact with the coordinator stands for it.
     async fn offer_assignors_again(&self, present: &FenceHold) -> Result<Membership, LinkerError> {
-        let coordinator = self.client.shared_connection(&self.coordinator()).await;
+        let coordinator = self.client.contact(&self.coordinator()).await;
         let coordinator = coordinator.map_err(|error| self.failed("reach its coordinator", error))?;
-        let coordinator = Arc::downgrade(&coordinator);
-        if self.kept.lock().coordinator.ptr_eq(&coordinator) {
-            return Ok(Membership::Present);
-        }
+        let is_same =
+            self.kept.lock().coordinator.as_ref().is_some_and(|earlier| coordinator.continues(earlier));
         // When the last other member leaves, the holder rejoins anyway.
-        let is_alone = self.describe_group(&self.instance_ids()).await?.live.is_empty();
-        let membership = if is_alone { self.renew(present).await? } else { Membership::Present };
-        self.kept.lock().coordinator = coordinator;
+        let must_rejoin = !is_same && self.describe_group(&self.instance_ids()).await?.live.is_empty();
+        let membership = if must_rejoin { self.renew(present).await? } else { Membership::Present };
+        self.kept.lock().coordinator = Some(coordinator);
         Ok(membership)
     }
 

@@ -24,6 +24,9 @@ use crate::{Mirror, Running};
 /// its own high watermark (KIP-392).
 const LEADER_ONLY_FETCH_VERSION: i16 = 10;
 
+/// The longest interval of [`Mirror::next_check`].
+const RESTING_CHECK_MAX: Duration = Duration::from_secs(5);
+
 /// The end offsets of the offset maps, for the partitions that one broker of the written side leads.
 type WrittenEnds = Vec<(TopicPartition, i64)>;
 
@@ -60,6 +63,21 @@ impl Mirror {
         } else {
             self.env.sleep(interval).await;
         }
+    }
+
+    /// The wait of a loop that reads only the service's memory. While the mirror rests and no move is in
+    /// progress, news comes from the polls of the clusters, so the loop runs at their interval.
+    pub async fn next_check(&self, interval: Duration) {
+        if self.is_resting() {
+            let polls = Duration::from_millis(self.limits.topic_check_ms).min(RESTING_CHECK_MAX);
+            tokio::select! {
+                biased;
+                () = self.awake() => {}
+                () = self.source.guarded() => {}
+                () = self.env.sleep_until_tick(polls.max(interval)) => return,
+            }
+        }
+        self.env.sleep_until_tick(interval).await;
     }
 
     /// The wait between two checks of the tails: a rest if the family is idle, and otherwise `interval`.

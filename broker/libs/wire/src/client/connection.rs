@@ -45,6 +45,8 @@ pub struct Connection {
     queue: mpsc::UnboundedSender<Outgoing>,
     slots: Arc<Semaphore>,
     pub(super) client_id: String,
+    /// On the monotonic clock.
+    pub(super) opened_at: Duration,
     in_flight_max: usize,
     attempt_timeout: Duration,
     env: Env,
@@ -89,6 +91,7 @@ impl Connection {
             queue,
             slots: Arc::new(Semaphore::new(config.in_flight_max)),
             client_id: config.client_id.clone(),
+            opened_at: env.elapsed(),
             in_flight_max: config.in_flight_max,
             attempt_timeout: config.attempt_timeout,
             env: env.clone(),

@@ -18,6 +18,7 @@ mod cluster;
 mod codec;
 mod config;
 mod connection;
+mod contact;
 mod credentials;
 mod dial;
 mod downgrade;
@@ -51,6 +52,7 @@ pub use config::{
     ClientConfig, InlinePem, Mechanism, Network, Protocol, Secret, Security, Tls, split_address,
 };
 pub use connection::{Connection, DISTANT_ROUND_TRIP, Pending, PendingRaw};
+pub use contact::BrokerContact;
 pub use credentials::{AccessToken, AwsIam, Credentials, Kerberos, OauthClient, Redactor, Sasl};
 pub use error::{ClientError, code_name};
 pub use fetch_size::FetchSize;

@@ -22,10 +22,7 @@ use super::routed::{Client, To};
 
 impl Client {
     /// The shared connection to the broker that `to` names.
-    ///
-    /// # Errors
-    /// The broker is unknown or unreachable.
-    pub fn shared_connection<'a>(
+    pub(super) fn shared_connection<'a>(
         &'a self,
         to: &'a To,
     ) -> BoxFuture<'a, Result<Arc<Connection>, ClientError>> {

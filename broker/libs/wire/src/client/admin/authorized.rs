@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use futures::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiKey, EndTxnRequest, MetadataRequest, ProducerId, TransactionalId};
+use kafka_protocol::messages::{
+    ApiKey, DescribeClusterRequest, EndTxnRequest, MetadataRequest, ProducerId, TransactionalId,
+};
 
 use super::{name, text};
 use crate::client::{Capability, Client, ClientError, To};
@@ -58,6 +61,33 @@ pub async fn topic_operations(
         Some((topic.name.as_ref()?.to_string(), TopicOperations { allowed, exists: topic.error_code == 0 }))
     });
     Ok(each.collect())
+}
+
+/// The operations that the client has on the cluster itself, as a bit field (KIP-430).
+///
+/// # Errors
+/// The cluster does not respond.
+pub async fn cluster_operations(client: &Client) -> Result<i32, ClientError> {
+    if let Some(observer) = client.observer()
+        && let Some(mut batched) = observer.cluster_operations().await
+        && let Some(outcome) = batched.remove(&())
+    {
+        return outcome;
+    }
+    let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    match client.send(To::Any, request).await {
+        Ok(response) => Ok(response.cluster_authorized_operations),
+        Err(error) if error.is_unsupported() => {
+            /// Later versions of Metadata leave these operations to DescribeCluster (KIP-700).
+            const METADATA_MAX: i16 = 10;
+            let request = MetadataRequest::default()
+                .with_topics(Some(Vec::new()))
+                .with_include_cluster_authorized_operations(true);
+            let response = client.send_up_to(To::Any, request, METADATA_MAX).boxed().await?;
+            Ok(response.cluster_authorized_operations)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Whether the client has IdempotentWrite on the cluster; `None` where producers do not need it. The release

@@ -22,8 +22,8 @@ mod users;
 use std::collections::BTreeMap;
 
 pub use authorized::{
-    OPERATIONS_NOT_REPORTED, TopicOperations, has_idempotent_write, may_write_transactional_ids,
-    topic_operations,
+    OPERATIONS_NOT_REPORTED, TopicOperations, cluster_operations, has_idempotent_write,
+    may_write_transactional_ids, topic_operations,
 };
 pub use batches::{ReadBatches, committed, fetch_request, first_batch, read_batches};
 pub use configs::describe_topic_configs;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -30,6 +30,10 @@ pub(super) struct BatchClient {
 impl BatchClient {
     pub(super) fn new(client: Client) -> Arc<BatchClient> {
         Arc::new(BatchClient { client, suspended_until: Mutex::default() })
+    }
+
+    fn is_suspended(&self) -> bool {
+        self.client.env().elapsed() < *self.suspended_until.lock()
     }
 }
 
@@ -72,8 +76,7 @@ where
         keys: Vec<K>,
         linger: Duration,
     ) -> Option<oneshot::Receiver<Each<K, V>>> {
-        let is_suspended = self.sender.client.env().elapsed() < *self.sender.suspended_until.lock();
-        if is_suspended || keys.is_empty() || keys.len() > self.keys_max {
+        if self.sender.is_suspended() || keys.is_empty() || keys.len() > self.keys_max {
             return None;
         }
         let (reply, result) = oneshot::channel();
@@ -89,11 +92,14 @@ where
     fn send_waiting(self: Arc<Self>, linger: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.sender.client.env().sleep(linger).await;
-            let mut requests = Vec::new();
+            // A broker handles them in turn anyway. If they were sent together, the wait for the earlier ones
+            // would count towards `RESPONSE_MAX`, and a large estate would look like a broker that hangs.
             for batch in self.take_batches() {
-                requests.push(self.send(batch));
+                if self.sender.is_suspended() {
+                    return;
+                }
+                self.send(batch).await;
             }
-            join_all(requests).await;
         })
     }
 

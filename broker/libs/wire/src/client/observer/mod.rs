@@ -27,9 +27,8 @@ const LANES_MAX: usize = 8;
 const LINGER_PER_CLIENT: Duration = Duration::from_micros(100);
 const LINGER_MIN: Duration = Duration::from_millis(2);
 const LINGER_MAX: Duration = Duration::from_millis(50);
-/// A broker responds to these requests from its memory, so they do not block a shared connection.
-const SHORT_APIS: [ApiKey; 6] = [
-    ApiKey::Heartbeat,
+/// These responses can be large, or slow with a custom authorizer. Heartbeats must not wait behind them.
+const SLOW_APIS: [ApiKey; 5] = [
     ApiKey::Metadata,
     ApiKey::DescribeCluster,
     ApiKey::DescribeAcls,
@@ -67,9 +66,10 @@ struct Shared {
 }
 
 struct Lane {
+    /// For heartbeats, and other requests to which a broker responds immediately.
     short: Client,
-    /// For listings of all topics, and for polls that a Towpath broker passes on to its peers. The latter take
-    /// seconds during a takeover.
+    /// For listings of topics, ACLs and users, and for polls that a Towpath broker passes on to its peers. The
+    /// latter take seconds during a takeover.
     slow: Client,
 }
 
@@ -163,6 +163,14 @@ impl Client {
         OwnConnections(guards)
     }
 
+    /// Resolves when an [`OwnConnections`] guard exists; never for a client without an observer.
+    pub async fn guarded(&self) {
+        match self.inner.observer.get() {
+            Some(member) => member.guarded().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// A connection for polls that may take seconds. No urgent request uses it.
     ///
     /// # Errors
@@ -183,7 +191,13 @@ impl Client {
 
     /// The client that sends a request of this API.
     pub(super) fn for_api(&self, api_key: i16) -> &Client {
-        if SHORT_APIS.iter().any(|api| *api as i16 == api_key) { self.for_short_request() } else { self }
+        if api_key == ApiKey::Heartbeat as i16 {
+            self.for_short_request()
+        } else if SLOW_APIS.iter().any(|api| *api as i16 == api_key) {
+            self.for_slow_request()
+        } else {
+            self
+        }
     }
 
     pub(super) fn for_short_request(&self) -> &Client {

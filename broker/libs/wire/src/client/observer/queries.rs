@@ -11,8 +11,8 @@ use super::Member;
 use super::batcher::{BatchClient, Batcher, Outcomes};
 use crate::client::admin::{
     CommittedOffset, ConfigValue, Each, GroupDescription, ListedOffset, OffsetSpec, TopicOperations,
-    describe_groups, describe_topic_configs, group_operations, list_offsets, offset_fetch_groups,
-    topic_operations,
+    cluster_operations, describe_groups, describe_topic_configs, group_operations, list_offsets,
+    offset_fetch_groups, topic_operations,
 };
 use crate::client::{Client, ClusterMetadata, TopicPartition};
 
@@ -31,6 +31,7 @@ pub(super) struct Batchers {
     /// Each topic gets the whole response.
     metadata: Arc<Batcher<String, Arc<ClusterMetadata>>>,
     all_topics: Arc<Batcher<(), Arc<ClusterMetadata>>>,
+    cluster_operations: Arc<Batcher<(), i32>>,
     topic_configs: Arc<Batcher<String, Configs>>,
     topic_operations: Arc<Batcher<String, TopicOperations>>,
     log_starts: Arc<Batcher<TopicPartition, ListedOffset>>,
@@ -47,6 +48,7 @@ impl Batchers {
         Batchers {
             metadata: Batcher::new(sender, TOPICS_MAX, request_metadata),
             all_topics: Batcher::new(sender, 1, request_all_topics),
+            cluster_operations: Batcher::new(sender, 1, request_cluster_operations),
             topic_configs: Batcher::new(sender, CONFIGURED_TOPICS_MAX, request_topic_configs),
             topic_operations: Batcher::new(sender, TOPICS_MAX, request_topic_operations),
             log_starts: Batcher::new(sender, PARTITIONS_MAX, |client, partitions| {
@@ -109,6 +111,10 @@ impl Member {
                 topics,
             })
         })
+    }
+
+    pub(in crate::client) fn cluster_operations(&self) -> Batched<'_, (), i32> {
+        self.query(&self.shared.batchers.cluster_operations, vec![()])
     }
 
     pub(in crate::client) fn topic_configs<T: AsRef<str>>(
@@ -177,6 +183,13 @@ fn request_all_topics(client: Client, _: Vec<()>) -> Outcomes<(), Arc<ClusterMet
     Box::pin(async move {
         let all = Arc::new(client.metadata_all_uncached().await?);
         Ok(BTreeMap::from([((), Ok(all))]))
+    })
+}
+
+fn request_cluster_operations(client: Client, _: Vec<()>) -> Outcomes<(), i32> {
+    Box::pin(async move {
+        let allowed = cluster_operations(&client).await?;
+        Ok(BTreeMap::from([((), Ok(allowed))]))
     })
 }
 

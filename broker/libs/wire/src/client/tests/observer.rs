@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, HeartbeatRequest, HeartbeatResponse, MetadataRequest};
 
 use super::admin::offsets;
-use super::mock::{Call, Mock};
-use crate::client::admin::{OffsetSpec, list_offset};
-use crate::client::{Client, ClientError, ClusterObserver, TopicPartition, Urgency};
+use super::mock::{Call, Mock, answer};
+use crate::client::admin::{OffsetSpec, cluster_operations, list_offset};
+use crate::client::{Client, ClientError, ClusterObserver, To, TopicPartition, Urgency};
 
 async fn clients(mock: &Mock) -> [Client; 3] {
     let observer = ClusterObserver::default();
@@ -65,4 +65,48 @@ async fn urgent_requests_and_the_polls_of_a_guarded_client_are_not_batched() {
     )
     .unwrap();
     assert_eq!(mock.count(ApiKey::ListOffsets), 3);
+}
+
+#[tokio::test]
+async fn clients_share_the_query_for_their_operations_on_the_cluster() {
+    let mock = Mock::start(|_: &Call| None).await;
+    let [first, second, _third] = clients(&mock).await;
+    let queries = async { tokio::try_join!(cluster_operations(&first), cluster_operations(&second)) };
+    Urgency::Periodic.scope(queries).await.unwrap();
+    // The mock has no DescribeCluster.
+    let mut calls = mock.calls(ApiKey::Metadata);
+    calls.retain(|call| call.read::<MetadataRequest>().include_cluster_authorized_operations);
+    assert_eq!(calls.len(), 1);
+}
+
+#[tokio::test]
+async fn heartbeats_share_a_connection_that_no_listing_uses() {
+    let mock = Mock::start(|call: &Call| {
+        (call.api == ApiKey::Heartbeat)
+            .then(|| answer::<HeartbeatRequest>(call.version, &HeartbeatResponse::default()))
+    })
+    .await;
+    let [first, second, third] = clients(&mock).await;
+    let polls = async {
+        first.send(To::Coordinator("a".into()), HeartbeatRequest::default()).await.unwrap();
+        second.send(To::Coordinator("b".into()), HeartbeatRequest::default()).await.unwrap();
+        third.send(To::Any, MetadataRequest::default()).await.unwrap();
+    };
+    Urgency::Periodic.scope(polls).await;
+    let heartbeats = mock.calls(ApiKey::Heartbeat);
+    assert_eq!(heartbeats[0].connection, heartbeats[1].connection);
+    assert_ne!(mock.calls(ApiKey::Metadata).last().unwrap().connection, heartbeats[0].connection);
+}
+
+#[tokio::test]
+async fn a_contact_continues_on_another_open_connection_but_not_on_a_new_one() {
+    let mock = Mock::start(|_: &Call| None).await;
+    let [first, _second, _third] = clients(&mock).await;
+    let coordinator = To::Coordinator("a".into());
+    let shared = Urgency::Periodic.scope(first.contact(&coordinator)).await.unwrap();
+    assert!(first.contact(&coordinator).await.unwrap().continues(&shared));
+
+    first.close();
+    assert!(Urgency::Periodic.scope(first.contact(&coordinator)).await.unwrap().continues(&shared));
+    assert!(!first.contact(&coordinator).await.unwrap().continues(&shared));
 }
