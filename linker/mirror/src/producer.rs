@@ -75,6 +75,9 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>
     loop {
         let result = stop.run_until_cancelled(writer.write_until_error(&mut delays)).await;
         stop.run_until_cancelled(writer.settle_remaining()).await;
+        if matches!(result, Some(Ok(()))) {
+            writer.connections.return_idle(mirror.client(side));
+        }
         // The broker may have lost its leadership. The same batches are then sent to the new leaders.
         writer.give_up();
         let Some(Err(error)) = result else { return };

@@ -50,10 +50,14 @@ pub async fn run(
                 delays.reset();
                 let waiting = FuturesOrdered::new();
                 let mut writer = Writer { mirror: &mirror, connection, waiting, not_before: Duration::ZERO };
-                tokio::select! {
+                let result = tokio::select! {
                     () = stop.cancelled() => return,
                     result = writer.run(&mut chunks) => result,
+                };
+                if result.is_ok() {
+                    mirror.target.return_connection(writer.connection);
                 }
+                result
             }
             Err(error) => Err(error),
         };

@@ -146,6 +146,15 @@ impl Diff {
                 mirror.share.set_rank(self.is_moving(), estimator.backlog_bytes);
             }
             *self.catch_up.lock() = catch_up;
+            if estimator.backlog_bytes == 0 && mirror.is_resting() {
+                tokio::select! {
+                    biased;
+                    () = mirror.awake() => {}
+                    () = self.has_records.notified() => {}
+                }
+                // The time of the rest would count as the age of the next backlog.
+                estimator = Estimator::default();
+            }
         }
     }
 

@@ -96,6 +96,9 @@ impl Diff {
         let limit = Limit::of(&self.link.plan, brokers.len());
         let terms = Terms { bytes_per_s: self.bytes_per_s(&held, limit), stop: cancel_round.clone() };
         let (mut partition_ranges, whole) = self.partition_ranges(&held, limit);
+        if !partition_ranges.is_empty() {
+            self.has_records.notify_one();
+        }
         let is_deferred = self.fit_into_budget(&mut partition_ranges);
         if !partition_ranges.is_empty() {
             let compared = self.compare(&partition_ranges, &terms).await;

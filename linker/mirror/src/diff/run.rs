@@ -87,6 +87,8 @@ pub struct Diff {
     pub(super) writing: tokio::sync::Mutex<()>,
     /// Notified when a partition with unwritten ranges has changed.
     pub(super) has_unwritten: tokio::sync::Notify,
+    /// Notified when a round has records to compare, which `towpath diff` can cause during the mirror's rest.
+    pub(super) has_records: tokio::sync::Notify,
     /// Cancels the round in progress.
     pub(super) current_round: Mutex<CancellationToken>,
     /// By source broker.
@@ -126,6 +128,7 @@ impl Diff {
             urgent: AtomicUsize::new(0),
             writing: tokio::sync::Mutex::default(),
             has_unwritten: tokio::sync::Notify::new(),
+            has_records: tokio::sync::Notify::new(),
             current_round: Mutex::default(),
             allowances: Mutex::default(),
             delays: Mutex::default(),

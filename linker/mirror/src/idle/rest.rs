@@ -84,6 +84,7 @@ impl Mirror {
     /// `not_before` is the earliest time of the next rest, on the monotonic clock.
     pub(crate) async fn rest_or_sleep(self: &Arc<Self>, interval: Duration, not_before: &mut Duration) {
         let mut parked_fetchers = self.idleness.parked_fetchers.subscribe();
+        let mut grown = self.grown.subscribe();
         let are_all_parked = self.are_all_parked(&self.running.lock());
         let has_chunks = self.in_flight.available_permits() < self.limits.mirror_in_flight_bytes_max;
         let may_rest = are_all_parked && !has_chunks && self.env.elapsed() >= *not_before;
@@ -104,6 +105,8 @@ impl Mirror {
             biased;
             Some(_) = woken.next() => {}
             _ = parked_fetchers.changed() => {}
+            // A new partition is not fetched before its tail is checked, and no session may watch its leader.
+            _ = grown.changed() => {}
             () = resting => {}
         }
         *not_before = self.env.elapsed() + self.idle_after();

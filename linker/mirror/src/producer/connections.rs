@@ -99,6 +99,13 @@ impl Connections {
         }
     }
 
+    /// Makes the connections without requests in flight spares. The writer must end, because indexes change.
+    pub(super) fn return_idle(&mut self, client: &Client) {
+        for pipeline in self.open.extract_if(.., |pipeline| pipeline.responses.is_empty()) {
+            client.return_connection(pipeline.connection);
+        }
+    }
+
     pub(super) fn has_additional(&self) -> bool {
         self.open.len() > 1 || !self.opening.is_empty()
     }

@@ -51,7 +51,9 @@ impl SpareConnections {
         let mut state = self.state.lock();
         let spares = state.by_address.get_mut(address)?;
         spares.retain(|spare| spare.connection.is_usable());
-        spares.pop().map(|spare| spare.connection)
+        // A connection that is being checked awaits a response, and is closed if that does not arrive.
+        let index = spares.iter().rposition(|spare| spare.connection.is_unused())?;
+        Some(spares.remove(index).connection)
     }
 
     fn put(&self, connection: Arc<Connection>, now: Duration) {
@@ -109,15 +111,16 @@ impl SpareConnections {
 
     /// Sends a request on each connection that is kept, and opens a connection to each broker whose spares are
     /// all borrowed.
-    async fn check(&self) {
-        let (mut kept, mut exhausted) = (Vec::new(), Vec::new());
+    pub(super) async fn check(&self) {
+        let (mut stocked, mut exhausted) = (Vec::new(), Vec::new());
         let inner = {
             let mut state = self.state.lock();
             for (address, spares) in &state.by_address {
                 if spares.is_empty() {
                     exhausted.push(address.clone());
+                } else {
+                    stocked.push(address.clone());
                 }
-                kept.extend(spares.iter().rev().take(KEPT_PER_ADDRESS).map(|spare| spare.connection.clone()));
             }
             // An address that cannot be reached is not tried again until a client has connected to it.
             state.by_address.retain(|_, spares| !spares.is_empty());
@@ -128,8 +131,8 @@ impl SpareConnections {
         let brokers = client.brokers();
         exhausted.retain(|address| brokers.iter().any(|broker| broker.address == *address));
         let (mut checks, mut logins) = (Vec::new(), Vec::new());
-        for connection in kept {
-            checks.push(close_unless_alive(connection, &client));
+        for address in &stocked {
+            checks.push(self.check_address(address, &client));
         }
         for address in &exhausted {
             logins.push(dial::open(address, client.config(), client.env()));
@@ -139,12 +142,23 @@ impl SpareConnections {
             self.put(Arc::new(connection), client.env().elapsed());
         }
     }
-}
 
-async fn close_unless_alive(connection: Arc<Connection>, client: &Client) {
-    let response = fetch_metadata(&connection, Some(&[]), &client.config().pin);
-    if !matches!(tokio::time::timeout(CHECK_TIMEOUT, response).await, Ok(Ok(_))) {
-        connection.close();
+    /// Checks one connection at a time, so that the others can be borrowed. After a failure, all are closed.
+    async fn check_address(&self, address: &str, client: &Client) {
+        for rank in 0..KEPT_PER_ADDRESS {
+            let Some(connection) = self.nth_latest(address, rank) else { return };
+            let response = fetch_metadata(&connection, Some(&[]), &client.config().pin);
+            if !matches!(tokio::time::timeout(CHECK_TIMEOUT, response).await, Ok(Ok(_))) {
+                self.state.lock().by_address.insert(address.to_owned(), Vec::new());
+                return;
+            }
+        }
+    }
+
+    fn nth_latest(&self, address: &str, rank: usize) -> Option<Arc<Connection>> {
+        let state = self.state.lock();
+        let spare = state.by_address.get(address)?.iter().rev().nth(rank)?;
+        Some(spare.connection.clone())
     }
 }
 

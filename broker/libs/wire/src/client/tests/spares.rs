@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use kafka_protocol::messages::ApiKey;
 use towpath_env::Env;
 
@@ -38,4 +39,22 @@ async fn an_idle_client_lends_its_connection_and_remembers_the_brokers_versions(
     busy.return_connection(borrowed);
     idle.metadata(&["t"]).await.unwrap();
     assert_eq!(mock.count(ApiKey::ApiVersions), logins);
+}
+
+#[tokio::test]
+async fn a_spare_is_not_lent_during_its_check_and_the_others_are() {
+    let mock = Mock::start(|_: &Call| None).await;
+    let client = mock.client().await;
+    let spares = Arc::<SpareConnections>::default();
+    client.use_spares(&spares);
+    for _ in 0..2 {
+        let connection = client.connection(To::Broker(client.brokers()[0].id)).await.unwrap();
+        client.return_connection(connection);
+    }
+    let mut checking = Box::pin(spares.check());
+    assert!(checking.as_mut().now_or_never().is_none());
+    assert!(spares.take(&mock.address).unwrap().is_unused());
+    assert!(spares.take(&mock.address).is_none());
+    checking.await;
+    assert!(spares.take(&mock.address).is_some());
 }
