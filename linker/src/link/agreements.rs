@@ -11,7 +11,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::changes::Agreed;
 use towpath_plans::model::Security;
@@ -31,6 +31,16 @@ pub(crate) struct AgreedTopic {
     /// The topic's IDs on the source and on the target. A topic that is created again begins from scratch.
     pub(super) ids: [String; 2],
     pub(super) configs: AgreedValues,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) uncopied_deletions: Vec<UncopiedDeletion>,
+}
+
+/// A deletion that still waited for a group on `side` when the producers moved there.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct UncopiedDeletion {
+    pub(super) side: Side,
+    pub(super) partition: i32,
+    pub(super) before: i64,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ use towpath_wire::batch::views;
 use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offset, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
+use super::agreements::UncopiedDeletion;
 use super::alarms::one_for_each_topic;
 use super::follow::Follow;
 use super::settings::value;
@@ -43,9 +44,19 @@ pub(super) struct Deletions {
 struct Delay {
     /// The end of the oldest deletion that waits.
     before: i64,
+    /// The end of the latest deletion that waits.
+    latest_before: i64,
     /// When the waiting records are next examined, on the monotonic clock.
     examine_at: Duration,
+    /// This group is polled first, so a stopped group costs one request, however many groups the family has.
+    slowest_group: Option<String>,
     alarm: Option<Alarm>,
+}
+
+impl Delay {
+    fn new(before: i64, examine_at: Duration) -> Delay {
+        Delay { before, latest_before: before, examine_at, slowest_group: None, alarm: None }
+    }
 }
 
 /// The group that delays a deletion most.
@@ -107,15 +118,18 @@ impl Follow {
             let approved = self.deletions.approved.lock().get(&key).copied().unwrap_or(0);
             let mut limit = approved.max(log_start).min(before);
             if limit < before {
-                let groups = journal.with(|recorded| readers(recorded, &self.mirror.link, side, &id));
-                match self.slowest(side, &id, groups, &mut polled).await {
+                let earlier = self.deletions.delays.lock().get(&key).cloned();
+                let mut groups = journal.with(|recorded| readers(recorded, &self.mirror.link, side, &id));
+                if let Some(slowest) = earlier.as_ref().and_then(|delay| delay.slowest_group.as_ref()) {
+                    groups.sort_by_key(|group| group != slowest);
+                }
+                match self.slowest(side, &id, groups, limit, &mut polled).await {
                     None => limit = before,
                     Some(obstacle) => {
                         limit =
                             obstacle.needed.as_ref().map_or(limit, |needed| (*needed).clamp(limit, before));
-                        let earlier = self.deletions.delays.lock().get(&key).cloned();
                         let earlier = earlier.filter(|delay| limit < delay.before);
-                        let mut delay = earlier.unwrap_or(Delay { before, examine_at, alarm: None });
+                        let mut delay = earlier.unwrap_or_else(|| Delay::new(before, examine_at));
                         if delay.examine_at <= now {
                             if obstacle.needed.is_ok() {
                                 limit = Box::pin(self.first_kept(side, &id, limit..before)).await;
@@ -123,7 +137,12 @@ impl Follow {
                             delay.examine_at = examine_at;
                             delay.alarm = Some(self.delay_alarm(side, &id, limit..before, &obstacle));
                         }
-                        if limit < delay.before {
+                        if limit >= delay.before {
+                            delay = Delay::new(before, examine_at);
+                        }
+                        if limit < before {
+                            delay.latest_before = before;
+                            delay.slowest_group = Some(obstacle.group);
                             delays.insert(key.clone(), delay);
                         }
                     }
@@ -140,10 +159,37 @@ impl Follow {
         allowed
     }
 
+    /// The topic's deletions that no longer follow, because the producers have moved. No cluster can report them
+    /// after a restart, so the caller stores the result. `stored` is its previous result.
+    pub(super) fn uncopied_deletions(
+        &self,
+        topic: &str,
+        stored: &[UncopiedDeletion],
+    ) -> Vec<UncopiedDeletion> {
+        let side = self.mirror.origin();
+        let key = |partition| (side, TopicPartition::new(topic, partition));
+        let mut delays = self.deletions.delays.lock();
+        for deletion in stored.iter().filter(|deletion| deletion.side == side) {
+            delays
+                .entry(key(deletion.partition))
+                .or_insert_with(|| Delay::new(deletion.before, Duration::ZERO));
+        }
+        let mut uncopied = Vec::new();
+        for ((_, id), delay) in delays.range(key(0)..=key(i32::MAX)) {
+            uncopied.push(UncopiedDeletion { side, partition: id.partition, before: delay.latest_before });
+        }
+        drop(delays);
+        uncopied.retain(|deletion| {
+            let id = TopicPartition::new(topic, deletion.partition);
+            self.log_start(side, &id).is_none_or(|start| start < deletion.before)
+        });
+        uncopied
+    }
+
     pub(super) fn deletion_alarms(&self) -> Vec<Alarm> {
         let delays = self.deletions.delays.lock().clone();
         let mut alarms = Vec::new();
-        for ((side, id), Delay { before, alarm, .. }) in delays {
+        for ((side, id), Delay { latest_before: before, alarm, .. }) in delays {
             if side != self.mirror.origin() {
                 alarms.extend(alarm);
             } else if self.log_start(side, &id).is_some_and(|start| start < before) {
@@ -166,12 +212,13 @@ impl Follow {
         Some(self.mirror.partition(id)?.replicator.positions().of(side).start)
     }
 
-    /// `None` if none of `groups` consumes the topic.
+    /// `None` if none of `groups` consumes the topic. The search ends at a group that needs the offset `approved`.
     async fn slowest(
         &self,
         side: Side,
         id: &TopicPartition,
         groups: Vec<String>,
+        approved: i64,
         polled: &mut PolledGroups,
     ) -> Option<Obstacle> {
         let mut slowest: Option<(i64, String)> = None;
@@ -193,6 +240,9 @@ impl Follow {
                 && slowest.as_ref().is_none_or(|(lowest, _)| needed < *lowest)
             {
                 slowest = Some((needed, group));
+                if needed <= approved {
+                    break;
+                }
             }
         }
         slowest.map(|(needed, group)| Obstacle { group, needed: Ok(needed) })
@@ -236,7 +286,8 @@ impl Follow {
                 format!(
                     "let the group consume these records; to delete them at once, stop its consumers, and skip them \
                      in each such partition: `kafka-consumer-groups.sh --bootstrap-server {} {} {} --reset-offsets \
-                     --to-offset {} --execute`",
+                     --to-offset {} --execute`; if the group is abandoned, run that tool with `--delete-offsets` for \
+                     the topic instead",
                     self.mirror.client(side).config().bootstrap.join(","),
                     shell_option("--group", group),
                     shell_option("--topic", &format!("{}:{}", id.topic, id.partition)),

@@ -54,9 +54,15 @@ impl Follow {
             let copy = target.topics.get(name).filter(|copy| copy.error.is_none());
             let (Some(topic), Some(copy)) = (selected.get(name), copy) else { continue };
             let ids = [topic.topic_id, copy.topic_id].map(|id| id.to_string());
-            let mut state = agreed.remove(name).filter(|known| known.ids == ids).map(|known| known.configs);
+            let known = agreed.remove(name).filter(|known| known.ids == ids);
+            let stored = known.as_ref().map(|known| known.uncopied_deletions.as_slice());
+            let uncopied_deletions = self.uncopied_deletions(name, stored.unwrap_or_default());
+            let mut state = known.map(|known| known.configs);
             let decisions = self.decide_configs(name, configs, moved.as_ref(), &mut state);
-            agreed.insert(name.clone(), AgreedTopic { ids, configs: state.unwrap_or_default() });
+            agreed.insert(
+                name.clone(),
+                AgreedTopic { ids, configs: state.unwrap_or_default(), uncopied_deletions },
+            );
             let mut raised = BTreeMap::new();
             if self.mirror.features.relies_on_replicas && moved.is_none() {
                 raised = SourceDurability::of(topic, &configs.source).raised_configs(copy, &configs.target);

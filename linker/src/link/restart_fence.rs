@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::topics::restart::{Restart, TargetAction};
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, ConfigSource, alter_configs, describe_topic_configs,
 };
 
 use super::follow::Follow;
-use super::settings::{MESSAGE_BYTES, value};
+use super::settings::MESSAGE_BYTES;
 
 const REJECTS_ALL: &str = "0";
 /// Each broker applies a config shortly after the controller has acknowledged it, and then replicates the batches
@@ -17,19 +18,50 @@ const REJECTS_ALL: &str = "0";
 const EFFECTIVE_WITHIN: Duration = Duration::from_secs(2);
 
 impl Follow {
-    /// The change that ends [`Follow::reject_writes`]. After a crash, writes may already be rejected, and the
-    /// earlier value is unknown; the link's comparison of configs then sets it again.
+    /// Ends a [`Follow::reject_writes`] that a crash or a stop has interrupted. The next attempt may never reach
+    /// the deletion, and the link does not compare the configs of a topic that awaits its restart.
+    pub(super) async fn end_earlier_rejection(
+        &self,
+        name: &str,
+        restart: &Restart,
+    ) -> Result<(), LinkerError> {
+        let TargetAction::Replace { deleted_id: Some(deleted_id), .. } = &restart.target else {
+            return Ok(());
+        };
+        let found = self.find_topic(Side::Target, name).await?;
+        if found.is_some_and(|topic| topic.topic_id == *deleted_id)
+            && self.own_message_bytes(name).await?.as_deref() == Some(REJECTS_ALL)
+        {
+            self.change_target_config(name, self.change_to_agreed_bytes(name)).await?;
+        }
+        Ok(())
+    }
+
+    /// The change that ends [`Follow::reject_writes`].
     pub(super) async fn change_that_admits_writes(&self, name: &str) -> Result<ConfigChange, LinkerError> {
+        Ok(match self.own_message_bytes(name).await? {
+            // A broker may still describe the value that `end_earlier_rejection` has replaced.
+            Some(bytes) if bytes == REJECTS_ALL => self.change_to_agreed_bytes(name),
+            Some(bytes) => ConfigChange::Set(MESSAGE_BYTES.to_owned(), bytes),
+            None => ConfigChange::Unset(MESSAGE_BYTES.to_owned()),
+        })
+    }
+
+    fn change_to_agreed_bytes(&self, name: &str) -> ConfigChange {
+        let agreed = self.agreed.get().remove(name).and_then(|mut topic| topic.configs.remove(MESSAGE_BYTES));
+        match agreed.and_then(|agreed| agreed.values().target.clone()) {
+            Some(bytes) => ConfigChange::Set(MESSAGE_BYTES.to_owned(), bytes),
+            None => ConfigChange::Unset(MESSAGE_BYTES.to_owned()),
+        }
+    }
+
+    /// `None` if the target's topic inherits its value.
+    async fn own_message_bytes(&self, name: &str) -> Result<Option<String>, LinkerError> {
         let failed = || LinkerError::cluster(Side::Target, format!("describe topic {name}"));
         let mut described = describe_topic_configs(&self.mirror.target, &[name]).await.map_err(failed())?;
-        let configs = described.remove(name).transpose().map_err(failed())?.unwrap_or_default();
-        let is_own = configs.get(MESSAGE_BYTES).is_some_and(|config| config.source == ConfigSource::Resource);
-        Ok(match value(&configs, MESSAGE_BYTES) {
-            Some(bytes) if is_own && bytes != REJECTS_ALL => {
-                ConfigChange::Set(MESSAGE_BYTES.to_owned(), bytes.to_owned())
-            }
-            Some(_) | None => ConfigChange::Unset(MESSAGE_BYTES.to_owned()),
-        })
+        let mut configs = described.remove(name).transpose().map_err(failed())?.unwrap_or_default();
+        let own = configs.remove(MESSAGE_BYTES).filter(|config| config.source == ConfigSource::Resource);
+        Ok(own.and_then(|config| config.value))
     }
 
     pub(super) async fn reject_writes(&self, name: &str) -> Result<(), LinkerError> {

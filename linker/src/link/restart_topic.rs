@@ -79,10 +79,13 @@ impl Follow {
                         }
                     }
                 }
-                TopicPhase::Restarting(_)
-                | TopicPhase::Mirrored
-                | TopicPhase::SourceGone
-                | TopicPhase::Retired => Vec::new(),
+                TopicPhase::Restarting(restart) => {
+                    if let Err(error) = Box::pin(self.end_earlier_rejection(name, &restart)).await {
+                        tracing::warn!(topic = name, %error, "the target's topic may still reject all writes");
+                    }
+                    Vec::new()
+                }
+                TopicPhase::Mirrored | TopicPhase::SourceGone | TopicPhase::Retired => Vec::new(),
             };
             if !evidence.is_empty() {
                 self.mirror.maps.save().await?;
@@ -106,6 +109,7 @@ impl Follow {
         omitted: Option<&OmittedTopic>,
     ) -> Result<(LinkedTopic, Vec<Body>), LinkerError> {
         let mirror = &self.mirror;
+        Box::pin(self.end_earlier_rejection(name, restart)).await?;
         let source = self.existing_topic(Side::Source, name).await?;
         let unexpected = if restart.is_source_recreated { SourceTopic::Same } else { SourceTopic::Recreated };
         if SourceTopic::of(linked.source_id, Some(&source)) == unexpected {
@@ -255,21 +259,25 @@ impl Follow {
             self.check_not_grown(&ids, ends).await?;
             return self.send_deletion(name).await;
         }
+        // The first check spares running producers the rejections.
+        self.check_not_grown(&ids, ends).await?;
         let admit_writes = self.change_that_admits_writes(name).await?;
         let deletion = async {
-            // The first check spares running producers the rejections.
-            self.check_not_grown(&ids, ends).await?;
             self.reject_writes(name).await?;
             self.check_not_grown(&ids, ends).await?;
             self.send_deletion(name).await
         };
-        let deleted = deletion.await;
-        if deleted.is_err()
-            && let Err(error) = self.change_target_config(name, admit_writes).await
-        {
-            tracing::warn!(topic = name, %error, "the target's topic may still reject all writes");
+        let Err(error) = deletion.await else { return Ok(()) };
+        if self.change_target_config(name, admit_writes).await.is_ok() {
+            return Err(error);
         }
-        deleted
+        let (problem, fix) = error.message_and_fix();
+        Err(LinkerError::refused(
+            format!(
+                "{problem}; until the next attempt, max.message.bytes may be 0, which rejects all writes"
+            ),
+            fix,
+        ))
     }
 
     async fn check_not_grown(&self, ids: &[TopicPartition], ends: &[i64]) -> Result<(), LinkerError> {

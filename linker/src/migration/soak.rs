@@ -29,12 +29,8 @@ impl Waves {
         }
         let link = &self.running.link;
         let (env, plan) = (&link.env, &link.plan);
-        let on_target: Vec<_> = self
-            .running
-            .movers
-            .values()
-            .filter(|mover| mover.record().state == GroupState::OnTarget)
-            .collect();
+        let on_target: Vec<_> =
+            self.running.movers.values().filter(|mover| mover.state() == GroupState::OnTarget).collect();
         let records: Vec<_> = on_target.iter().map(|mover| mover.record()).collect();
         let Some(until_ms) = waves::soaks_until_ms(plan, &records) else { return Ok(()) };
         let canary = plan.waves.canary.as_deref();

@@ -195,8 +195,11 @@ impl Scans {
                 .is_ok_and(|running| running.movers.values().any(|mover| !mover.record().state.is_at_rest()))
         };
         let is_busy = || {
-            let running = self.operations.views(Some(OperationState::Running));
-            running.iter().any(|view| view.request.when_ready_ms.is_none() || is_moving(&view.family))
+            let running = self.operations.map(|view| {
+                let is_armed = view.request.when_ready_ms.is_some();
+                (view.state == OperationState::Running).then(|| (is_armed, view.family.clone()))
+            });
+            running.into_iter().flatten().any(|(is_armed, family)| !is_armed || is_moving(&family))
         };
         let hooks = ScanHooks { must_wait: &is_busy, ..ScanHooks::default() };
         let inventory = scan(cluster, scan_client(&self.config, cluster)?, &self.env, options, hooks).await?;

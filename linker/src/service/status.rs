@@ -28,9 +28,9 @@ pub fn status(service: &Service) -> ServiceStatus {
         alarm_details: alarms,
         under_way: service
             .operations()
-            .views(Some(OperationState::Running))
-            .iter()
-            .map(UnderWay::from)
+            .map(|view| (view.state == OperationState::Running).then(|| UnderWay::from(view)))
+            .into_iter()
+            .flatten()
             .collect(),
         ended: service
             .journal()

@@ -166,8 +166,9 @@ pub fn returning_offsets(
     let at_start: BTreeSet<(&str, i32)> = at_start.map(|at| (at.topic.as_str(), at.partition)).collect();
     let mut at_end = record.given();
     at_end.retain(|at| !at_start.contains(&(at.topic.as_str(), at.partition)));
+    let at_end = Position::by_partition(&at_end);
     for at in committed {
-        if at.is_among(&at_end) {
+        if at_end.get(&at.key()).is_some_and(|given| given.offset == at.offset) {
             returning.withheld.push(at);
         } else {
             returning.copied.push(at);

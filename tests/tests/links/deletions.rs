@@ -1,14 +1,16 @@
 //! The link copies a deletion only when the groups on the other cluster have consumed the records.
 
+use towpath_linker::producers::Direct;
 use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::transition::MoveKind;
 use towpath_tests::wait;
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{
     CommitAs, CommittedOffset, OffsetSpec, delete_records, list_offset, offset_commit,
 };
 
-use crate::LIMIT;
-use crate::starvation::{Estate, Target, ended, partition, raised};
+use crate::starvation::{Estate, Target, done, ended, partition, raised};
+use crate::{FAMILY, LIMIT, request};
 
 async fn commit(client: &Client, offset: i64) {
     let offsets = [(partition("views"), CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
@@ -42,4 +44,23 @@ async fn a_deletion_on_the_source_waits_for_the_group_on_the_target() {
         ended(&estate.service, is_delay).await;
         estate.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deletions_that_wait_at_the_producer_cutover_are_reported_after_a_restart() {
+    let estate = Estate::with_moved_group(Target::Kafka).await;
+    let id = partition("views");
+    commit(&estate.target.client, 3).await;
+    for before in [6, 8] {
+        assert!(delete_records(&estate.source.client, &[(id.clone(), before)]).await.unwrap()[&id].is_ok());
+        let kept = format!("keeps offsets 3 to {}", before - 1);
+        raised(&estate.service, |alarm: &Alarm| alarm.cause.contains(&kept)).await;
+    }
+    let request = request();
+    let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request).await;
+    done(moved.unwrap().ended().await);
+    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    let estate = estate.restarted().await;
+    raised(&estate.service, |alarm: &Alarm| alarm.fix.text.contains("before offset 8")).await;
+    estate.stop().await;
 }

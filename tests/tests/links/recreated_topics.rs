@@ -13,8 +13,8 @@ use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{
-    CommitAs, CommittedOffset, NewTopic, OffsetSpec, create_topic, delete_topics, describe_topic_configs,
-    list_offset, offset_commit, offset_fetch_all,
+    CommitAs, CommittedOffset, ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs,
+    create_topic, delete_topics, describe_topic_configs, list_offset, offset_commit, offset_fetch_all,
 };
 
 use crate::starvation::{Estate, Target, done, ended, partition, raised};
@@ -177,6 +177,18 @@ async fn records_that_arrive_after_the_command_are_not_deleted() {
     await_end(&estate.target.client, 13).await;
     let blocked = resume(&estate, request()).await;
     assert_eq!(blocked.overrides, [Risk::Loss.of("views-0")], "{blocked:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_target_admits_writes_again_if_a_crashed_restart_cannot_continue() {
+    let estate = with_interrupted_restart().await;
+    estate.service.close().await;
+    let rejection = [ConfigChange::Set("max.message.bytes".into(), "0".into())];
+    alter_configs(&estate.target.client, &ConfigResource::Topic("views".into()), &rejection).await.unwrap();
+    delete(&estate.source.client).await;
+    let estate = estate.restarted().await;
+    produce(&estate.target.client, &partition("views"), 1).await.unwrap();
     estate.stop().await;
 }
 

@@ -40,7 +40,7 @@ impl Readers {
             let now = link.env.elapsed();
             *fresh_until = now + SURVEY_AGE_MAX.max((now - began) * 4);
         }
-        let others = self.survey.unplanned(&held_groups(link), |_| true, Duration::ZERO);
+        let others = self.survey.unplanned(&held_groups(link, self.survey.names()), |_| true, Duration::ZERO);
         if !others.incomplete.is_empty() {
             return Err(LinkerError::refused(
                 "cannot describe all groups of the target, one of which could receive filler records",
@@ -64,17 +64,16 @@ impl Readers {
     }
 }
 
-fn held_groups(link: &Link) -> BTreeSet<String> {
+/// The `groups` whose members a link holds on the target.
+fn held_groups(link: &Link, groups: Vec<String>) -> BTreeSet<String> {
     link.journal.with(|recorded| {
-        let mut held = BTreeSet::new();
-        for family in recorded.families.values() {
-            if family.is_over() || family.linked.target_cluster_id != link.target.id {
-                continue;
-            }
-            let is_held =
-                |name: &&String| family.groups.get(*name).is_none_or(|it| it.state == GroupState::OnSource);
-            held.extend(family.linked.plan.groups.iter().map(|group| &group.name).filter(is_held).cloned());
-        }
-        held
+        let is_held = |name: &String| {
+            recorded.with_group(name).any(|family| {
+                !family.is_over()
+                    && family.linked.target_cluster_id == link.target.id
+                    && family.groups.get(name).is_none_or(|it| it.state == GroupState::OnSource)
+            })
+        };
+        groups.into_iter().filter(is_held).collect()
     })
 }
