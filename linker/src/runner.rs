@@ -110,16 +110,27 @@ async fn record_if_blocked(
     group: Option<String>,
 ) -> CommandResult {
     let result = work.await;
-    if matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
-        let checks: BTreeSet<String> =
-            result.overrides.iter().map(|offered| offered.risk.spec().name.to_owned()).collect();
-        let blocked = Body::Blocked { verb, group, checks: Vec::from_iter(checks) };
-        let write = ledger.record_signed(Some(actor), vec![blocked]);
-        if !matches!(tokio::time::timeout(RECORD_BLOCKED_MAX, write).await, Ok(Ok(()))) {
-            tracing::info!("cannot record a blocked command in the evidence");
-        }
+    if let Some(entry) = blocked(&verb, group.as_deref(), &result) {
+        record_blocked(ledger, actor, vec![entry]).await;
     }
     result
+}
+
+/// The evidence entry for `result`, if a gate or a check has blocked the command.
+pub(crate) fn blocked<T>(verb: &str, group: Option<&str>, result: &CommandResult<T>) -> Option<Body> {
+    if !matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
+        return None;
+    }
+    let checks: BTreeSet<String> =
+        result.overrides.iter().map(|offered| offered.risk.spec().name.to_owned()).collect();
+    Some(Body::Blocked { verb: verb.into(), group: group.map(str::to_owned), checks: Vec::from_iter(checks) })
+}
+
+pub(crate) async fn record_blocked(ledger: Ledger, actor: Actor, entries: Vec<Body>) {
+    let write = ledger.record_signed(Some(actor), entries);
+    if !matches!(tokio::time::timeout(RECORD_BLOCKED_MAX, write).await, Ok(Ok(()))) {
+        tracing::info!("cannot record a blocked command in the evidence");
+    }
 }
 
 /// The first evidence entry of every command.

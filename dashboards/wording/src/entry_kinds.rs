@@ -57,6 +57,9 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
         Body::Straggler { .. } => ("straggler", ALARMS),
         Body::Completed { .. } => ("completed", Noted),
         Body::ProducersChanged { .. } => ("producers_changed", Noted),
+        Body::Measured(measurement) if !measurement.periods.is_empty() => {
+            ("measured", Shown("Freshness before and after the move"))
+        }
         Body::Measured(_) => ("measured", Omitted("the failures, the attestations and the latest results")),
         Body::Table(_) => ("table", Noted),
         Body::Checkpoint { .. } => ("checkpoint", Omitted("the result of their verification")),

@@ -74,7 +74,7 @@ impl FailedChecks {
     pub fn take(&mut self, entry: &Entry, at: At, plan: Option<&Plan>) {
         let mut evaluations = Vec::new();
         match &entry.body {
-            Body::Measured(measurement) => {
+            Body::Measured(measurement) if measurement.periods.is_empty() => {
                 let title = on_side(measurement.check.title(&measurement.subject), measurement.side);
                 evaluations.push((title, Evaluation::of_measurement(measurement, plan)));
             }

@@ -1,12 +1,12 @@
 //! A group's freshness before and after its move, as sentences and as a chart.
 
-use std::collections::BTreeSet;
-
 use towpath_dashboards::freshness::{FreshnessChart, Span};
 use towpath_dashboards::quantity::{At, Count, Millis};
+use towpath_plans::evidence::Body;
 use towpath_plans::model::{format_rounded, noun_for};
 use towpath_plans::readiness::Measurements;
 use towpath_plans::readiness::history::{FreshnessSummary, GroupHistory, Period};
+use towpath_plans::transition::LinkState;
 
 /// The sentences list only this many moves, the latest ones.
 const MOVES_MAX: usize = 4;
@@ -54,24 +54,80 @@ pub fn chart(history: &GroupHistory) -> FreshnessChart {
     }
 }
 
-/// A chart for each group that has a history, or that the latest plan measures.
-pub(crate) fn charts(recorded: &Measurements, now_ms: i64) -> Vec<FreshnessChart> {
-    let mut groups = BTreeSet::from_iter(recorded.history().groups());
-    if let Some(plan) = recorded.plan().filter(|plan| plan.measures_freshness()) {
-        let measured = plan.groups.iter().filter(|group| group.freshness_budget_ms > 0);
-        groups.extend(measured.map(|group| group.name.as_str()));
+/// The report's freshness, over all links of the family.
+#[derive(Default)]
+pub(crate) struct Histories {
+    /// The histories that [`Measurements`] has discarded, because their link has ended.
+    earlier: Vec<GroupHistory>,
+    is_completed: bool,
+}
+
+impl Histories {
+    /// `recorded` has not followed `body` yet.
+    pub(crate) fn take(&mut self, body: &Body, at: At, recorded: &Measurements) {
+        match body {
+            Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
+            Body::LinkChanged { to: LinkState::Cancelled, .. } => self.keep(recorded, at),
+            Body::PlanAdopted { .. } if self.is_completed => self.keep(recorded, at),
+            _ => {}
+        }
     }
-    let of_group = |group: &str| match recorded.history().of(group, &[], now_ms) {
-        Some(history) => chart(&history),
-        None => FreshnessChart {
-            group: group.to_owned(),
-            sentences: vec![
-                "The evidence has no figures, because the group was idle or not measured.".into(),
-            ],
-            ..FreshnessChart::default()
-        },
-    };
-    groups.into_iter().map(of_group).collect()
+
+    fn keep(&mut self, recorded: &Measurements, at: At) {
+        self.earlier.extend(histories(recorded, at));
+        self.is_completed = false;
+    }
+
+    /// A chart for each history, and for each other group that the latest plan measures.
+    pub(crate) fn charts(&self, recorded: &Measurements, now: At) -> Vec<FreshnessChart> {
+        let mut charts = Vec::new();
+        for history in &self.earlier {
+            let mut ended = chart(history);
+            ended.sentences.push("This link has ended.".into());
+            charts.push(ended);
+        }
+        charts.extend(histories(recorded, now).iter().map(chart));
+        let Some(plan) = recorded.plan().filter(|plan| plan.measures_freshness()) else { return charts };
+        for group in &plan.groups {
+            if group.freshness_budget_ms > 0 && !recorded.history().has_periods(&group.name) {
+                let sentence = "The evidence has no figures, because the group was idle or not measured.";
+                charts.push(FreshnessChart {
+                    group: group.name.clone(),
+                    sentences: vec![sentence.into()],
+                    ..FreshnessChart::default()
+                });
+            }
+        }
+        charts
+    }
+
+    /// The time over a budget, for the first page. The scorecard excuses the delays during a drill, and records
+    /// only some results of a group that flaps, so its failed checks can lack that time.
+    pub(crate) fn over_budget(&self, recorded: &Measurements, now: At) -> Option<String> {
+        let current = histories(recorded, now);
+        let mut parts = Vec::new();
+        for history in self.earlier.iter().chain(&current) {
+            for summary in history.summaries().iter().filter(|summary| summary.over_budget_ms > 0) {
+                parts.push(format!(
+                    "{} on the {} for {} (worst p99 {}{})",
+                    history.group,
+                    summary.side,
+                    format_rounded(summary.over_budget_ms),
+                    if summary.is_lower_bound { "at least " } else { "" },
+                    format_rounded(summary.worst_p99_ms.unwrap_or(0))
+                ));
+            }
+        }
+        if parts.is_empty() {
+            return None;
+        }
+        Some(format!("Freshness was over its budget, including any drills: {}.", parts.join("; ")))
+    }
+}
+
+fn histories(recorded: &Measurements, now: At) -> Vec<GroupHistory> {
+    let history = recorded.history();
+    history.groups().filter_map(|group| history.of(group, &[], now.0)).collect()
 }
 
 fn span(period: &Period) -> Span {

@@ -4,6 +4,7 @@ use towpath_dashboards::quantity::{At, Count, Millis};
 use towpath_dashboards::report::{Alarm, Final, Gate, Move, Pause, Request, State, Tone};
 use towpath_plans::evidence::{Body, Entry, GateRecord, Translation};
 use towpath_plans::gates::Verdict;
+use towpath_plans::readiness::DRILL_HOLD;
 use towpath_plans::transition::{GroupState, MoveKind};
 
 use super::sentence;
@@ -25,6 +26,8 @@ struct Attempt {
     last: Option<GroupState>,
     /// Whether something had changed and was put back.
     undone: bool,
+    /// Whether a drill has stopped the group, with no intent to move it.
+    is_hold: bool,
     shown: Move,
 }
 
@@ -40,6 +43,13 @@ impl Moves {
             Body::GroupChanged { group, attempt, verb: Some(verb), to, because, at_ms, .. } => {
                 let at = At(*at_ms);
                 let index = self.attempt(group, *verb, *attempt, at);
+                if *to == GroupState::Undoing && because.starts_with(DRILL_HOLD) {
+                    let drill = self.asked.iter().rfind(|(asked, _, _)| asked == "drill-burst");
+                    let hold = &mut self.moves[index];
+                    hold.is_hold = true;
+                    hold.shown.title = format!("Hold of {group} by a drill");
+                    hold.shown.asked = drill.map(|(_, _, request)| request.clone());
+                }
                 self.moves[index].change(*to, because, entry.sequence, at);
             }
             Body::GatesEvaluated { group, verb, gates, .. } => {
@@ -76,7 +86,7 @@ impl Moves {
             }
             Body::Resumed { group, attempt, alarms, .. } => {
                 let tone = if alarms.is_empty() { Tone::Good } else { Tone::Bad };
-                let sentence = sentence::of(&entry.body);
+                let sentence = sentence::without_fixes(&entry.body);
                 if let Some(shown) = self.find(group, *attempt) {
                     shown.resumed.push(Alarm { at, tone, sentence, entry: entry.sequence });
                 }
@@ -121,7 +131,15 @@ impl Moves {
             None => self.asked[index].2.clone(),
         });
         let shown = Move { title, attempt, began: at, asked, ..Move::default() };
-        self.moves.push(Attempt { group: group.to_owned(), verb, number, last: None, undone: false, shown });
+        self.moves.push(Attempt {
+            group: group.to_owned(),
+            verb,
+            number,
+            last: None,
+            undone: false,
+            is_hold: false,
+            shown,
+        });
         self.moves.len() - 1
     }
 }
@@ -130,6 +148,7 @@ impl Attempt {
     fn change(&mut self, to: GroupState, because: &str, entry: u64, at: At) {
         let after = Millis(at.0 - self.shown.began.0);
         let tone = match to {
+            _ if self.is_hold => Tone::Plain,
             GroupState::Undoing => Tone::Bad,
             _ if to == self.verb.destination_state() => Tone::Good,
             _ if to == self.verb.origin_state() => Tone::Caution,
@@ -158,6 +177,9 @@ impl Attempt {
             }
             None => (Tone::Caution, "gates would not pass".into()),
             Some(state) if state == self.verb.destination_state() => (Tone::Good, "done".to_owned()),
+            Some(state) if state == self.verb.origin_state() && self.is_hold => {
+                (Tone::Plain, "released as planned".into())
+            }
             Some(state) if state == self.verb.origin_state() && self.undone => {
                 (Tone::Caution, "undone, nothing moved".into())
             }

@@ -23,6 +23,7 @@ use super::alarm_rows::{AlarmList, AlarmRows};
 use super::decisions::Decisions;
 use super::entry_kinds::{EntryKinds, Treatment, kind_of};
 use super::failed_checks::FailedChecks;
+use super::freshness::Histories;
 use super::moves::Moves;
 use super::sentence;
 use super::summary::{Summary, add_findings};
@@ -62,6 +63,7 @@ pub struct ReportBuilder {
     decisions: Decisions,
     entry_kinds: EntryKinds,
     measurements: Measurements,
+    freshness: Histories,
     tally: Tally,
     accounts: Accounts,
     /// The number of offsets before the plan's start, by topic.
@@ -86,6 +88,7 @@ impl ReportBuilder {
         }
         self.model.to = at;
         self.moves.take(entry, at);
+        self.freshness.take(&entry.body, at, &self.measurements);
         self.measurements.follow(entry);
         self.alarms.take(entry, at);
         self.failed_checks.take(entry, at, self.measurements.plan());
@@ -298,7 +301,7 @@ impl ReportBuilder {
             return self.model;
         }
         self.account_rows();
-        self.model.freshness = super::freshness::charts(&self.measurements, self.model.to.0);
+        self.model.freshness = self.freshness.charts(&self.measurements, self.model.to);
         self.model.moves = self.moves.finished();
         // A move compares only the topics of its group.
         let covers_all = self.model.compared.partitions.len() as i64
@@ -323,6 +326,8 @@ impl ReportBuilder {
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());
         add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
+        let over_budget = self.freshness.over_budget(&self.measurements, self.model.to);
+        self.model.verdict.because.extend(over_budget);
         self.model
     }
 }

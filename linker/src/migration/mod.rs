@@ -43,7 +43,7 @@ use crate::family::{Families, Running};
 use crate::handles::Handles;
 use crate::producers::Direct;
 use crate::readiness::measuring::Measuring;
-use crate::runner::{Runner, requested};
+use crate::runner::{Runner, blocked, record_blocked, requested};
 use crate::status;
 use crate::tasks::Tasks;
 
@@ -266,6 +266,11 @@ impl ArmedMove {
         let options = self.options();
         if self.recorded(|_| ()).is_some() {
             self.journal(Entry::Disarmed { id: armed.id.clone() }).await?;
+        }
+        if let Some(entry) = blocked(&armed.command(), armed.scope.group(), &result)
+            && let Some(running) = migrations.families.find(&armed.family)
+        {
+            record_blocked(running.link.ledger.clone(), armed.request.actor.clone(), vec![entry]).await;
         }
         let how = result.problem.as_ref().map_or("it has finished", |problem| problem.message.as_str());
         self.note(format!("{} is no longer armed: {how}", armed.id)).await;

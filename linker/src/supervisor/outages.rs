@@ -16,10 +16,13 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_rounded;
 
-use super::short_outages::{self, ShortOutages};
+use super::short_outages::{self, Extent, ShortOutages};
 use crate::family::Families;
 use crate::handles::Handles;
 use crate::tasks::Tasks;
+
+/// How long a stopping service waits for the entries of its last short outages.
+const LAST_WRITE_MAX: Duration = Duration::from_secs(2);
 
 /// Owns the probes of the clusters, and the gauges of their outages.
 pub(crate) struct ClusterWatch {
@@ -66,9 +69,20 @@ impl ClusterWatch {
         for cluster in self.config.clusters.keys() {
             let (watch, cluster) = (self.clone(), cluster.clone());
             self.tasks.spawn(async move {
+                let mut of_cluster = ShortOutages::new(Extent::Cluster);
+                let mut of_brokers = ShortOutages::new(Extent::Broker);
                 tokio::select! {
                     () = watch.tasks.stop().cancelled() => {}
-                    () = watch.watch_cluster(&cluster) => {}
+                    () = watch.watch_cluster(&cluster, &mut of_cluster, &mut of_brokers) => {}
+                }
+                for mut outages in [of_cluster, of_brokers] {
+                    let Some(entry) = outages.take_last_entry(&cluster) else { continue };
+                    let names = watch.families_of(&cluster);
+                    let writes =
+                        short_outages::record(watch.families.clone(), watch.env.clone(), names, entry);
+                    if tokio::time::timeout(LAST_WRITE_MAX, Box::pin(writes)).await.is_err() {
+                        tracing::info!("cannot record a short outage in the evidence");
+                    }
                 }
             });
         }
@@ -93,8 +107,12 @@ impl ClusterWatch {
         }
     }
 
-    async fn watch_cluster(&self, cluster: &str) {
-        let mut short = ShortOutages::default();
+    async fn watch_cluster(
+        &self,
+        cluster: &str,
+        of_cluster: &mut ShortOutages,
+        of_brokers: &mut ShortOutages,
+    ) {
         loop {
             super::pins::pin_cluster(&self.config, &self.journal, cluster);
             let change = match self.used_clusters().contains(cluster) {
@@ -120,10 +138,16 @@ impl ClusterWatch {
                         format_rounded(after_ms)
                     );
                 }
-                Some(Change::Interrupted { since_ms, until_ms }) => short.add(since_ms, until_ms),
+                Some(Change::Interrupted { since_ms, until_ms }) => of_cluster.add(since_ms, until_ms),
                 None => {}
             }
-            if let Some(entry) = short.take_entry(cluster, self.env.elapsed()) {
+            for (since_ms, until_ms) in self.reachability.take_broker_absences(cluster) {
+                of_brokers.add(since_ms, until_ms);
+            }
+            let now = self.env.elapsed();
+            for entry in
+                of_cluster.take_entry(cluster, now).into_iter().chain(of_brokers.take_entry(cluster, now))
+            {
                 self.record_for_families(cluster, entry);
             }
             self.outage_gauges.observe(self.used_clusters(), &outages);
@@ -132,14 +156,19 @@ impl ClusterWatch {
         }
     }
 
-    /// Writes in a task of its own, so that a slow store delays no probe.
-    fn record_for_families(&self, cluster: &str, entry: Body) {
-        let names: Vec<String> = self.journal.with(|recorded| {
+    /// The linked families that are mirrored from or to the cluster.
+    fn families_of(&self, cluster: &str) -> Vec<String> {
+        self.journal.with(|recorded| {
             let linked = recorded.families.values().filter(|family| !family.is_over());
             let plans = linked.map(|family| &family.linked.plan);
             let affected = plans.filter(|plan| plan.source == cluster || plan.target == cluster);
             affected.map(|plan| plan.family.clone()).collect()
-        });
+        })
+    }
+
+    /// Writes in a task of its own, so that a slow store delays no probe.
+    fn record_for_families(&self, cluster: &str, entry: Body) {
+        let names = self.families_of(cluster);
         let writes = short_outages::record(self.families.clone(), self.env.clone(), names, entry);
         let stop = self.tasks.stop().clone();
         self.tasks.spawn(async move {

@@ -181,6 +181,17 @@ mod tests {
     }
 
     #[test]
+    fn deciding_a_budget_loosens_nothing_but_withdrawing_it_does() {
+        let with_budget = |budget: &str| {
+            plan(&format!("topics: [views]\ngroups: [{{ name: ranker, freshness_budget: {budget} }}]"))
+        };
+        let (undecided, decided) = (with_budget("undecided"), with_budget("1m"));
+        assert!(decided.loosened_since(&undecided).is_empty());
+        let withdrawn = ["groups[ranker].freshness_budget changed from 1m to undecided"];
+        assert_eq!(undecided.loosened_since(&decided), withdrawn);
+    }
+
+    #[test]
     fn any_change_of_a_key_without_a_rule_counts() {
         assert!(Looser::of("gates.added_later").applies("2s", "1s"));
     }

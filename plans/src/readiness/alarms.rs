@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::scorecard::UNDECIDED;
 use super::{Check, CheckScore, Readiness, Scorecard};
 use crate::alarms::{Alarm, AlarmKind};
 use crate::gates::shell_word;
@@ -25,7 +26,8 @@ impl FailedChecks {
                 let key = (check.check, check.subject.clone(), check.side);
                 let has_failed = match check.result {
                     Readiness::Pass => false,
-                    Readiness::Unknown => earlier.contains(&key),
+                    // Without a budget, no later pass could end the alarm.
+                    Readiness::Unknown => earlier.contains(&key) && check.budget != UNDECIDED,
                     Readiness::Fail => true,
                 };
                 if !has_failed {
@@ -123,6 +125,15 @@ mod tests {
         assert_eq!(raised(unobserved(), Side::Target), [AlarmKind::FreshnessExceeded]);
         assert!(raised(freshness().with_value(5_870), Side::Source).is_empty());
         assert!(raised(freshness().with_value(300), Side::Target).is_empty());
+    }
+
+    #[test]
+    fn the_alarm_ends_when_the_budget_becomes_undecided() {
+        let (mut plan, mut failed) = (plan(""), FailedChecks::default());
+        let late = [on_target(Check::Freshness).about("ranker").with_value(5_870)];
+        assert_eq!(failed.alarms(&scorecard(&plan, &late, 0), |_| Side::Target).len(), 1);
+        plan.groups[0].is_budget_undecided = true;
+        assert!(failed.alarms(&scorecard(&plan, &late, 0), |_| Side::Target).is_empty());
     }
 
     #[test]

@@ -21,5 +21,8 @@ pub use measurements::{Measurements, RecordedMeasurement};
 pub use regions::{Place, region_shortfall};
 pub use scorecard::{Attestation, CheckScore, DomainScore, Scorecard};
 
+/// The evidence has a drill's hold as a move that is undone for a reason that begins with these words.
+pub const DRILL_HOLD: &str = "the drill's hold";
+
 #[cfg(test)]
 mod tests;

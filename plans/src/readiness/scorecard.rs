@@ -14,6 +14,9 @@ use crate::gates::quoted;
 use crate::model::{GroupPlan, format_duration, format_rounded};
 use crate::{Plan, Side};
 
+/// The budget of a check that can neither pass nor fail.
+pub(super) const UNDECIDED: &str = "undecided";
+
 /// The readiness of a family.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Scorecard {
@@ -219,7 +222,7 @@ impl Budget {
                 format!("the budget of {} is undecided", group.name),
                 group.how_to_decide(),
             );
-            return Budget { undecided: Some(shortfall), ..condition("undecided") };
+            return Budget { undecided: Some(shortfall), ..condition(UNDECIDED) };
         }
         match (check, plan.group(subject)) {
             (Check::Freshness | Check::Burst, Some(group)) => {

@@ -19,6 +19,8 @@ steps:
   - towpath: { run: "cutover views" }
   - towpath: { run: "cutover views --producers --accept-direct" }
   - kill: legacy
+  - towpath: { run: "complete views", exit: 3 }
+  - towpath: { run: "evidence list views", says: ["complete was blocked"] }
   - repeat:
       times: ${restarts}
       steps: [{ kill: service }, { start: service }]

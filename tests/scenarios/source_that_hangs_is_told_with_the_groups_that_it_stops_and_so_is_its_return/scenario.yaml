@@ -40,3 +40,8 @@ steps:
   - shell: { run: 'grep -c "INFO.*legacy is reachable again after" ${service.dir}/service.log', says: ["1"] }
   - produce: { on: legacy, topic: views, as: later, records: { count: 100, seed: 2, bytes_max: 2000 } }
   - await_ends: { on: target, reach: legacy, topics: [views] }
+  # The time is the length of the fault, which is too short for an alarm.
+  - pause: legacy
+  - shell: { run: "sleep 4.5" }
+  - resume: legacy
+  - towpath: { run: "evidence list views --json", within_s: 15, says: ["legacy did not respond to the linking service"] }

@@ -5,7 +5,7 @@
 //!
 //! An established connection survives the rotation of its password, so some probes also log in again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -101,6 +101,32 @@ struct ProbeHistory {
     /// When a probe last logged in although it had a connection.
     login_at: Duration,
     brokers: Option<ObservedBrokers>,
+    listed: ListedBrokers,
+}
+
+/// The brokers in the probes' metadata. A cluster omits a broker that has stopped, while the others respond.
+#[derive(Default)]
+struct ListedBrokers {
+    latest: BTreeSet<i32>,
+    latest_ms: i64,
+    /// When each missing broker was last listed.
+    missing: BTreeMap<i32, i64>,
+    ended_absences: Vec<(i64, i64)>,
+}
+
+impl ListedBrokers {
+    fn observe(&mut self, listed: BTreeSet<i32>, now_ms: i64) {
+        for id in self.latest.difference(&listed) {
+            self.missing.insert(*id, self.latest_ms);
+        }
+        for id in &listed {
+            if let Some(since_ms) = self.missing.remove(id) {
+                self.ended_absences.push((since_ms, now_ms));
+            }
+        }
+        self.latest = listed;
+        self.latest_ms = now_ms;
+    }
 }
 
 impl Reachability {
@@ -137,6 +163,14 @@ impl Reachability {
                 history.record_failure((at, at_ms), self.env.elapsed(), failure)
             }
         }
+    }
+
+    /// For each broker that has returned to the cluster's metadata since the last call, when it was listed
+    /// before and after its absence, in ms since the epoch.
+    pub fn take_broker_absences(&self, cluster: &str) -> Vec<(i64, i64)> {
+        let Some(probed) = self.clusters.get(cluster) else { return Vec::new() };
+        let mut history = probed.history.lock();
+        std::mem::take(&mut history.listed.ended_absences)
     }
 
     /// Updates the status of a bundled broker. Call this after [`Reachability::ask`].
@@ -261,7 +295,8 @@ impl Probed {
         let mut client = self.client.lock().await;
         let mut addresses = self.config.bootstrap.clone();
         if let Some(known) = client.take() {
-            if let Ok(Ok(_)) = timeout(PROBE_TIMEOUT, known.metadata::<&str>(&[])).await {
+            if let Ok(Ok(metadata)) = timeout(PROBE_TIMEOUT, known.metadata::<&str>(&[])).await {
+                self.history.lock().listed.observe(metadata.brokers.keys().copied().collect(), env.now_ms());
                 // After a rejection the connection is dropped, so that every later probe has to log in.
                 self.check_login(&known, login_interval).await?;
                 *client = Some(known);
@@ -354,6 +389,17 @@ mod tests {
         let restarts = |password: Secret| login_fix(Some(&password), "check the user").contains("restart");
         assert!(!restarts(Secret::File("password".into())) && !restarts(Secret::Literal("pencil".into())));
         assert!(restarts(Secret::Env("PASSWORD".into())));
+    }
+
+    #[test]
+    fn a_broker_that_returns_was_absent_and_a_new_one_was_not() {
+        let mut listed = ListedBrokers::default();
+        for (now_ms, ids) in
+            [(0, vec![1, 2]), (2, vec![1, 2, 3]), (4, vec![1, 3]), (6, vec![1]), (8, vec![1, 2])]
+        {
+            listed.observe(BTreeSet::from_iter(ids), now_ms);
+        }
+        assert_eq!(listed.ended_absences, [(2, 8)]);
     }
 
     fn answered(history: &mut ProbeHistory, at_s: u64) -> Option<Change> {

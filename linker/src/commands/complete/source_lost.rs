@@ -24,7 +24,7 @@ use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 use super::checks::has_moved;
 use super::completed_outcome;
 use crate::commands::tables::move_tables;
-use crate::runner::requested;
+use crate::runner::{self, requested};
 use crate::service::Service;
 
 const BECAUSE: &str = "the source was lost";
@@ -54,7 +54,16 @@ pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Reques
             ));
         }
         let command = SourceLost { service: &service, request: &request, operation: &progress };
-        CommandResult::of(Box::pin(command.end_without_source(&record)).await)
+        let result = CommandResult::of(Box::pin(command.end_without_source(&record)).await);
+        // Opening the evidence here would take it over from a family that is starting.
+        if !request.dry_run
+            && let Some(blocked) = runner::blocked("complete", None, &result)
+            && let Some(ledger) = service.evidence.last_ledger(&record.linked.plan.family)
+        {
+            let entries = vec![requested("complete", None, &request, record.linked.plan_hash), blocked];
+            runner::record_blocked(ledger, request.actor.clone(), entries).await;
+        }
+        result
     });
     Some(operation)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::{GateName, GateReport};
 use towpath_plans::model::{StopMode, format_rounded};
+use towpath_plans::readiness::DRILL_HOLD;
 use towpath_plans::transition::{Event, GroupMove};
 
 use crate::moves::group::LinkedGroup;
@@ -58,6 +59,6 @@ impl LinkedGroup {
         run.step(format!("the consumers stay stopped for {time}"));
         run.pause.set_max(self.target.pause_limit.duration() + duration + MARGIN);
         self.until(run.interrupted(record.state), self.link.env.sleep(duration)).await?;
-        Ok(Event::Abort { reason: format!("the drill's hold of {time} has ended") })
+        Ok(Event::Abort { reason: format!("{DRILL_HOLD} of {time} has ended") })
     }
 }

@@ -3,8 +3,9 @@
 use towpath_dashboards::report::{FindingKind, ReportModel, Tone};
 use towpath_plans::alarms::AlarmKind;
 use towpath_plans::evidence::{Body, Line, verify};
-use towpath_plans::readiness::{Check, Measurement};
-use towpath_plans::transition::LinkState;
+use towpath_plans::readiness::history::{self, Period, Periods};
+use towpath_plans::readiness::{Check, DRILL_HOLD, Measurement};
+use towpath_plans::transition::{GroupState, LinkState, MoveKind};
 use towpath_plans::{Plan, Side};
 use towpath_wording::report::report_model;
 
@@ -122,4 +123,39 @@ fn an_auditor_gets_no_instructions_for_operators() {
         .report_after(9);
     assert_eq!(report.alarms.len(), 3);
     assert!(rows(&report).iter().all(|row| !row.contains("fix:")), "{:?}", report.alarms);
+}
+
+#[test]
+fn time_over_the_budget_is_on_the_first_page_and_in_a_chart_after_the_link_is_cancelled() {
+    let period = Period {
+        from_ms: BEGAN_MS + 1,
+        until_ms: BEGAN_MS + 60_001,
+        side: Side::Source,
+        budget_ms: Some(2_000),
+        worst_p99_ms: Some(7_100),
+        is_lower_bound: false,
+        records: 600,
+        measured_ms: 60_000,
+        over_budget_ms: 60_000,
+        idle_ms: 0,
+    };
+    let recorded = history::entries(Periods::from([("<i>ranker".to_owned(), vec![period])])).remove(0);
+    let mut pen = Pen::new();
+    pen.after(1, adopted("2s")).after(60_000, Body::Measured(Box::new(recorded)));
+    let (from, to) = (LinkState::Mirroring, LinkState::Cancelled);
+    let page = page(&pen.after(1, Body::LinkChanged { from, to, reason: String::new() }).bundle(), None);
+    let verdict = between(&page, "<section class=\"verdict ", "</section>");
+    assert!(verdict.contains("ranker on the source for 1 min (worst p99 7.1 s)"), "{verdict}");
+    assert!(page.contains(r#"<path class="f-late""#) && !page.contains("<i>ranker"), "{page}");
+}
+
+#[test]
+fn a_drills_hold_is_no_undone_cutover() {
+    let (mut pen, verb) = (Pen::new(), MoveKind::Cutover);
+    pen.linked().requested(1, "cutover", "a rehearsal", true).requested(1, "drill-burst", "capacity", false);
+    pen.changed(1, 1, verb, GroupState::Preflight, "").changed(1, 1, verb, GroupState::Draining, "");
+    pen.changed(10_000, 1, verb, GroupState::Undoing, &format!("{DRILL_HOLD} of 10 s has ended"));
+    let hold = pen.changed(1, 1, verb, GroupState::OnSource, "").report_after(9).moves.remove(0);
+    assert_eq!((hold.title.as_str(), hold.tone), ("Hold of session-ranker by a drill", Tone::Plain));
+    assert_eq!(hold.asked.unwrap().reason, "capacity");
 }
