@@ -107,6 +107,13 @@ impl Arrivals {
         taken
     }
 
+    /// Whether spans of `origin` wait for the end of a transaction.
+    pub fn has_open_transaction(&self, origin: Side) -> bool {
+        let pending = self.pending.lock();
+        pending.origin == Some(origin)
+            && pending.partitions.values().flatten().any(|arrival| arrival.transaction.is_some())
+    }
+
     /// Resolves if a batch has arrived since this last resolved.
     pub async fn arrived(&self) {
         self.arrived.notified().await;
@@ -160,8 +167,10 @@ mod tests {
         let open = batch(BatchBuilder::new(2).producer(7, 0, 0).transactional(), 1_000);
         arrivals.record(Side::Source, &id, 2, &[open, batch(BatchBuilder::new(3), 1_000)].concat(), 1_010);
         assert!(arrivals.take(Side::Source).is_empty());
+        assert!(arrivals.has_open_transaction(Side::Source));
         let abort = BatchBuilder::end_transaction(4, ControlKind::Abort, 7, 0, 0, 5_000).build().unwrap();
         arrivals.record(Side::Source, &id, 4, &abort, 5_000);
+        assert!(!arrivals.has_open_transaction(Side::Source));
         let (_, spans) = arrivals.take(Side::Source).remove(0);
         let seen = Vec::from_iter(spans.iter().map(|span| (span.from, span.records)));
         assert_eq!((seen, spans[1].readable_ms), (vec![(2, 0), (3, 1), (4, 0)], 5_000));

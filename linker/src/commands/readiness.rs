@@ -34,9 +34,6 @@ impl Service {
         check_options(&options)?;
         let family = self.measuring.measured(name).await?;
         let exclusive = Exclusive::of(&self.measuring, &family)?;
-        if options.kind == DrillKind::Recovery {
-            exclusive.expect_outage();
-        }
         let verb = format!("drill-{:?}", options.kind).to_lowercase();
         let operation = self.begin(&family, &verb, options.group.as_deref(), &request).await?;
         let drill = Drill {

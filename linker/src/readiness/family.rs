@@ -1,5 +1,6 @@
 //! A running or completed family, as its measurements see it.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_plans::cost::CostEstimate;
 use towpath_plans::evidence::Body;
 use towpath_plans::readiness::{Check, CheckScore, Measurement, Readiness};
-use towpath_plans::transition::Route;
+use towpath_plans::transition::{GroupMove, Route};
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
 
@@ -121,16 +122,19 @@ impl MeasuredFamily {
 
     /// Where a group consumes a partition, or has consumed it last.
     pub fn side_of(&self, group: &str, partition: i32) -> Side {
+        self.with_group(group, |record| side_of(record, partition))
+    }
+
+    /// For each of the partitions, whether the group consumes it on `side`.
+    pub fn consumes_on(&self, group: &str, side: Side, partitions: RangeInclusive<i32>) -> Vec<bool> {
+        self.with_group(group, |record| {
+            partitions.map(|partition| side_of(record, partition) == side).collect()
+        })
+    }
+
+    fn with_group<T>(&self, group: &str, read: impl FnOnce(Option<&GroupMove>) -> T) -> T {
         self.journal.with(|recorded| {
-            let Some(record) = recorded.families.get(self.name()).and_then(|family| family.groups.get(group))
-            else {
-                return Side::Source;
-            };
-            match record.route() {
-                Route::Target if record.is_of_target(partition) => Side::Target,
-                Route::Draining => record.verb.map_or(Side::Source, |verb| verb.leaving()),
-                _ => Side::Source,
-            }
+            read(recorded.families.get(self.name()).and_then(|family| family.groups.get(group)))
         })
     }
 
@@ -229,17 +233,6 @@ impl MeasuredFamily {
         RECORD_AGAIN_MS.min(self.plan.readiness.age_ms_max / 2)
     }
 
-    /// The measurement's result, if the evidence has another one, or if this is the check's first figure.
-    pub fn changed_result(&self, new: &Measurement) -> Option<Readiness> {
-        let result = CheckScore::of(&self.plan, new).result;
-        let recorded = self.ledger.with_measurements(|recorded| {
-            let old = &recorded.get(new.check, &new.subject, new.side)?.measurement;
-            Some((CheckScore::of(&self.plan, old).result, old.value.is_some()))
-        });
-        let (recorded_result, has_figure) = recorded.unwrap_or((Readiness::Unknown, false));
-        (result != recorded_result || (new.value.is_some() && !has_figure)).then_some(result)
-    }
-
     /// Records and signs the measurements, if there are any.
     pub async fn record(&self, measurements: Vec<Measurement>) -> Result<(), LinkerError> {
         if measurements.is_empty() {
@@ -248,6 +241,15 @@ impl MeasuredFamily {
         self.ledger
             .record_signed(None, measurements.into_iter().map(|one| Body::Measured(Box::new(one))).collect())
             .await
+    }
+}
+
+fn side_of(record: Option<&GroupMove>, partition: i32) -> Side {
+    let Some(record) = record else { return Side::Source };
+    match record.route() {
+        Route::Target if record.is_of_target(partition) => Side::Target,
+        Route::Draining => record.verb.map_or(Side::Source, |verb| verb.leaving()),
+        _ => Side::Source,
     }
 }
 

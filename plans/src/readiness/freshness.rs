@@ -15,6 +15,7 @@ pub use self::stride::{Choice, DENSITY_OF_OLD_RECORDS, Stride};
 pub use self::tally::{Tally, Window};
 pub use self::timeline::{Cursor, Span, Timeline};
 pub use self::trace::{Milestone, Timeliness, Timing, Trace, between};
+use super::history::Reading;
 use super::{Check, Measurement, Shortfall};
 use crate::Side;
 use crate::model::{FreshnessOptions, format_count, format_rounded};
@@ -163,6 +164,23 @@ pub struct Coverage {
     pub failed_window_ms: Option<u64>,
 }
 
+/// Why a p99 over the budget on one of a group's `sides` is no failure. Right after a move, the new side has
+/// little more than the records that waited for the move, so the window of both sides decides.
+pub fn excuse_of_move<'a>(sides: impl IntoIterator<Item = &'a GroupFreshness>) -> Option<Shortfall> {
+    let (mut records, mut late_records, mut is_late) = (0, 0, false);
+    for side in sides {
+        records += side.records;
+        late_records += side.late_records;
+        is_late |= side.is_late();
+    }
+    (is_late && late_records * 100 <= records).then(|| {
+        Shortfall::unknown(
+            "records were late since the group's move, but not more than 1% of the window on both sides",
+            "keep the group running on this side for freshness.window",
+        )
+    })
+}
+
 impl GroupFreshness {
     pub fn of(
         group: &str,
@@ -222,6 +240,28 @@ impl GroupFreshness {
     /// Whether the records that nobody has observed could put the p99 over the budget.
     fn is_obscured(&self) -> bool {
         self.unobserved_records > 0 && (self.late_records + self.unobserved_records) * 100 > self.records
+    }
+
+    /// For a group whose budget is undecided. The default budget has decided only how long its records may stay
+    /// unobserved.
+    #[must_use]
+    pub fn without_budget(self) -> GroupFreshness {
+        GroupFreshness { budget_ms: 0, over_budget: 0, late_records: 0, ..self }
+    }
+
+    /// The window for the history. Unlike a pass, a reading needs no minimum of records or time: otherwise every
+    /// move would be followed by a gap.
+    pub fn reading(&self, is_idle: bool, has_problem: bool) -> Reading {
+        match self.total {
+            Some(total) if self.is_late() || !(has_problem || self.is_obscured()) => Reading::Measured {
+                p99_ms: total.p99_ms,
+                is_lower_bound: total.is_lower_bound(total.p99_ms),
+                records: self.records,
+                covered_ms: self.covered_ms,
+            },
+            None if is_idle && !has_problem => Reading::Idle,
+            _ => Reading::Unobserved,
+        }
     }
 
     /// `None` if there are only too few records or too little time for a result.

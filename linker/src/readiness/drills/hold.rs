@@ -101,6 +101,7 @@ impl Drill {
         let hold = Hold { drill: self, group: name, side, client, partitions };
         self.operation.step(Some(name), format!("holding the group with a {verb} that is always undone"));
         let (request, began_ms) = (self.hold_request(), family.env().now_ms());
+        let _drill = self.freshness.as_ref().map(|freshness| freshness.begin_drill());
         let mut stopped = Stopped::default();
         // The move reacts to an abort by itself, and returns only after it has released the group.
         let held = tokio::select! {

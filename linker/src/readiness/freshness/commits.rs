@@ -113,9 +113,7 @@ impl Session {
         let highest = freshness.state.lock().partitions.keys().map(|id| id.partition).max().unwrap_or(0);
         // By group and partition index: whether the group consumes the partition on this side.
         let routes: Vec<Vec<bool>> = measured_groups(&family.plan)
-            .map(|group| {
-                Vec::from_iter((0..=highest).map(|index| family.side_of(&group.name, index) == side))
-            })
+            .map(|group| family.consumes_on(&group.name, side, 0..=highest))
             .collect();
         let mut polled = BTreeMap::new();
         for (index, group) in freshness.state.lock().groups.iter_mut().enumerate() {

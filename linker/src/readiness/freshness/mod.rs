@@ -19,17 +19,16 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use towpath_env::Problem;
 use towpath_plans::model::GroupPlan;
+use towpath_plans::readiness::FreshnessStage;
 use towpath_plans::readiness::freshness::Trace;
-use towpath_plans::readiness::{Check, FreshnessStage, Measurement};
 use towpath_plans::{Plan, Side};
 
 pub(crate) use self::metrics::FreshnessMetrics;
+pub(crate) use self::report::Findings;
 use self::state::State;
 use super::MeasuredFamily;
 use super::probes::{Fields, Probe};
 
-/// The shortest time between two entries about a failure that grows.
-const RECORD_FAILURE_EVERY_MS: u64 = 5_000;
 /// A receiver of the groups' progress that is further behind misses polls.
 const PROGRESS_MAX: usize = 64;
 
@@ -45,6 +44,9 @@ pub(crate) struct Freshness {
     state: Mutex<State>,
     progress: broadcast::Sender<GroupProgress>,
     has_drill: AtomicBool,
+    /// Whether the family is idle and its window has neither records nor problems, so that nothing needs to be
+    /// evaluated before the next record.
+    is_dormant: AtomicBool,
 }
 
 /// One successful poll of a group's committed offsets. All offsets are those of `side`, by topic and partition.
@@ -57,7 +59,7 @@ pub struct GroupProgress {
     pub ends: BTreeMap<(String, i32), i64>,
 }
 
-/// While this lives, the service records no freshness by itself, because the drill may explain a failure.
+/// While this lives, late records make the result unknown, because the drill may explain them.
 pub(crate) struct DrillInProgress<'a>(&'a Freshness);
 
 impl Drop for DrillInProgress<'_> {
@@ -88,6 +90,7 @@ impl Freshness {
             state: Mutex::new(State::new(&family.plan, family.origin())),
             progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
             has_drill: AtomicBool::new(false),
+            is_dormant: AtomicBool::new(false),
             family,
         })
     }
@@ -118,42 +121,11 @@ impl Freshness {
         now_ms
     }
 
-    /// Updates the gauges and the evidence. A failure is recorded at once, so that it survives a restart.
-    async fn publish(&self) {
+    /// Updates the gauges. Returns whether the window has neither records nor problems.
+    fn publish(&self) -> bool {
         let report = self.report();
         self.metrics.publish(&self.family.plan, &report);
-        if self.has_drill.load(Ordering::Relaxed) {
-            return;
-        }
-        if report.groups.iter().any(|group| group.is_late()) {
-            let mut failures = self.measurements();
-            failures.retain(|measurement| self.is_worse_failure(measurement));
-            self.record(failures).await;
-        }
-    }
-
-    /// A raised budget applies to the recorded figure, so that figure must follow a failure that grows.
-    fn is_worse_failure(&self, new: &Measurement) -> bool {
-        let group = self.family.plan.group(&new.subject);
-        let Some(budget_ms) = group.and_then(GroupPlan::freshness_budget) else { return false };
-        let recorded_ms = self.family.ledger.with_measurements(|recorded| {
-            recorded.get(Check::Freshness, &new.subject, new.side)?.measurement.value
-        });
-        let limit_ms = match recorded_ms {
-            Some(recorded_ms) if recorded_ms > budget_ms => recorded_ms + recorded_ms / 4,
-            _ => budget_ms,
-        };
-        new.value.is_some_and(|p99_ms| p99_ms > limit_ms)
-    }
-
-    async fn record(&self, measurements: Vec<Measurement>) {
-        if let Err(error) = Box::pin(self.family.record_news(measurements, RECORD_FAILURE_EVERY_MS)).await {
-            tracing::info!(
-                family = self.family.name(),
-                error = error.one_line(),
-                "cannot record the freshness; retrying"
-            );
-        }
+        report.is_idle && report.problems.is_empty() && report.groups.iter().all(|group| group.records == 0)
     }
 
     /// A group's samples within the window, oldest first.
@@ -169,8 +141,8 @@ impl Freshness {
         DrillInProgress(self)
     }
 
-    /// Removes the records that a recovery drill has delayed from the scorecard's freshness, because the
-    /// recovery budget applies to them. The report and the metrics still include them.
+    /// Removes the records that a drill has delayed on purpose from the scorecard's freshness. The report
+    /// and the metrics still include them.
     pub fn attribute_to_drill(&self, group: &GroupPlan, outage_ms: &RangeInclusive<i64>) {
         let (budget_ms, now_ms) = (group.freshness_budget_ms, self.family.env().now_ms());
         let mut state = self.state.lock();

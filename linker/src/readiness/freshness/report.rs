@@ -1,9 +1,12 @@
-//! The report of a family's freshness, and its measurements for the scorecard.
+//! The report of a family's freshness, and its findings for the scorecard and the history.
+
+use std::sync::atomic::Ordering;
 
 use towpath_api::{FamilyFreshness, FreshnessProblem};
 use towpath_plans::Side;
 use towpath_plans::model::{GroupPlan, format_count, format_rounded};
-use towpath_plans::readiness::freshness::{Coverage, Tally, Timing, between};
+use towpath_plans::readiness::freshness::{Coverage, Tally, Timing, between, excuse_of_move};
+use towpath_plans::readiness::history::{Observation, Reading};
 use towpath_plans::readiness::{
     Check, CheckScore, FreshnessStage, GroupFreshness, Measurement, Readiness, Shortfall,
 };
@@ -13,11 +16,21 @@ use super::{Freshness, measured_groups};
 
 const SIDES: [Side; 2] = [Side::Source, Side::Target];
 
+/// What the evidence may record of the current window.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// For the scorecard. A group with too few records and without a problem has none, so its earlier
+    /// measurement stays in effect: idle is not stale.
+    pub measurements: Vec<Measurement>,
+    /// For the history: each group on the side where it consumes now.
+    pub observations: Vec<Observation>,
+}
+
 /// The records of one group on one side.
 #[derive(Default)]
 struct Records {
     counted: Tally,
-    /// The records that a recovery drill has delayed.
+    /// The records that a drill has delayed.
     excused: Tally,
     /// The number of records that may still arrive within the budget.
     pending: u64,
@@ -26,10 +39,13 @@ struct Records {
 /// The figures of one group on one side.
 struct Figures {
     reported: GroupFreshness,
-    /// Without the records that a recovery drill has delayed.
+    /// Without the records that a drill has delayed.
     scored: GroupFreshness,
     pending: u64,
+    /// Whether the group consumes its first partition on this side.
     is_current: bool,
+    /// Whether the group consumes no partition on this side any more.
+    has_left: bool,
 }
 
 /// `pending`: the group's records, of which none has reached the last stage or exceeded the budget.
@@ -166,6 +182,7 @@ impl Freshness {
                 scored: of(&records.counted),
                 pending: records.pending,
                 is_current: side == current,
+                has_left: side != current && open.is_none(),
             });
         }
         figures
@@ -191,16 +208,14 @@ impl Freshness {
             {
                 waiting.push(why_without_samples(group, figures.iter().map(|side| side.pending).sum()));
             }
-            groups.extend(figures.into_iter().map(|side| side.reported));
+            for Figures { reported, .. } in figures {
+                groups.push(if group.is_budget_undecided { reported.without_budget() } else { reported });
+            }
         }
-        let window_ms = plan.freshness.window_ms;
-        let arrived_ms = self.state.lock().arrived_ms;
-        let is_idle = arrived_ms.is_none_or(|at_ms| between(at_ms, now_ms) > window_ms)
-            && problems.iter().all(|problem| problem.group.is_some());
         FamilyFreshness {
             family: plan.family.clone(),
-            window_ms,
-            is_idle,
+            window_ms: plan.freshness.window_ms,
+            is_idle: self.is_idle(&problems, now_ms),
             groups,
             waiting,
             problems,
@@ -208,35 +223,90 @@ impl Freshness {
         }
     }
 
-    /// A group with too few records and without a problem has none, so its earlier measurement stays in effect:
-    /// idle is not stale. Only another failure, or a pass over a whole window, replaces a failure.
-    pub fn measurements(&self) -> Vec<Measurement> {
-        let (plan, now_ms) = (&self.family.plan, self.expire());
+    fn is_idle(&self, problems: &[FreshnessProblem], now_ms: i64) -> bool {
+        let arrived_ms = self.state.lock().arrived_ms;
+        arrived_ms.is_none_or(|at_ms| between(at_ms, now_ms) > self.family.plan.freshness.window_ms)
+            && problems.iter().all(|problem| problem.group.is_some())
+    }
+
+    pub fn findings(&self) -> Findings {
+        let family = &self.family;
+        let observation = |group: &GroupPlan, side: Side, reading: Reading| Observation {
+            group: group.name.clone(),
+            side,
+            budget_ms: group.freshness_budget(),
+            reading,
+            has_history: family
+                .ledger
+                .with_measurements(|recorded| recorded.history().has_periods(&group.name)),
+        };
+        let mut findings = Findings::default();
+        if self.is_dormant.load(Ordering::Relaxed) {
+            for group in measured_groups(&family.plan) {
+                findings.observations.push(observation(group, family.side_of(&group.name, 0), Reading::Idle));
+            }
+            return findings;
+        }
+        // This is read first, because a drill sets its late records aside only just before it ends.
+        let has_drill = self.has_drill.load(Ordering::Relaxed);
+        let now_ms = self.expire();
         let problems = self.problems();
-        let mut measurements = Vec::new();
-        for (index, group) in measured_groups(plan).enumerate() {
-            for Figures { reported, scored, is_current, .. } in self.figures(index, group, now_ms) {
-                let problem = if is_current { problem_of(&problems, group) } else { None };
-                let shortfall = problem.map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
-                let mut measurement = match scored.measurement() {
-                    Some(measurement) => measurement.with_figures([("window_ms", plan.freshness.window_ms)]),
-                    None if shortfall.is_none() => continue,
-                    None => Measurement::new(Check::Freshness, Some(scored.side), "not observed")
-                        .about(&group.name),
-                };
-                measurement = measurement.lacking(shortfall);
-                let is_unknown = measurement.shortfall.is_some() && !scored.is_late();
-                if is_unknown && self.failed_window_ms(&group.name, scored.side).is_some() {
-                    continue;
+        let is_idle = self.is_idle(&problems, now_ms);
+        for (index, group) in measured_groups(&family.plan).enumerate() {
+            let sides = self.figures(index, group, now_ms);
+            let excuse = if has_drill {
+                Some(Shortfall::unknown("a drill is delaying the records", "wait until the drill has ended"))
+            } else {
+                excuse_of_move(sides.iter().map(|side| &side.scored))
+            };
+            for side in &sides {
+                let problem = if side.is_current { problem_of(&problems, group) } else { None };
+                findings.measurements.extend(self.measurement(side, problem, excuse.as_ref()));
+                if side.is_current {
+                    let reading = side.reported.reading(is_idle, problem.is_some());
+                    findings.observations.push(observation(group, side.reported.side, reading));
                 }
-                if reported.records > scored.records {
-                    let records = format_count(reported.records - scored.records, "record");
-                    measurement.details.push(format!("not counted: {records} that a recovery drill delayed"));
-                }
-                measurements.push(measurement);
             }
         }
-        measurements
+        findings
+    }
+
+    /// `excuse` says why late records are no failure yet. Only another failure, or a pass over a whole window,
+    /// replaces a failure.
+    fn measurement(
+        &self,
+        figures: &Figures,
+        problem: Option<&FreshnessProblem>,
+        excuse: Option<&Shortfall>,
+    ) -> Option<Measurement> {
+        let Figures { reported, scored, has_left, .. } = figures;
+        let (group, side) = (scored.group.as_str(), scored.side);
+        let has_failed = scored.is_late() && excuse.is_none();
+        // A window that empties after a move must neither replace that side's result, nor make that result newer
+        // than a failure on the side where the group consumes now.
+        if *has_left && !has_failed {
+            return None;
+        }
+        let without_figure =
+            |observed: &str| Measurement::new(Check::Freshness, Some(side), observed).about(group);
+        let shortfall = problem.map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
+        let measurement = match scored.measurement() {
+            Some(_) if scored.is_late() && !has_failed => without_figure("delayed").lacking(excuse.cloned()),
+            Some(measurement) => {
+                measurement.with_figures([("window_ms", self.family.plan.freshness.window_ms)])
+            }
+            None if shortfall.is_none() => return None,
+            None => without_figure("not observed"),
+        };
+        let mut measurement = measurement.lacking(shortfall);
+        if measurement.shortfall.is_some() && !has_failed && self.failed_window_ms(group, side).is_some() {
+            return None;
+        }
+        if reported.records > scored.records {
+            let records = format_count(reported.records - scored.records, "record");
+            measurement.details.push(format!("not counted: {records} that a drill delayed"));
+        }
+        Some(measurement)
     }
 }
 

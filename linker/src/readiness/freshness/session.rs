@@ -2,6 +2,7 @@
 //! has no connections and sends no requests.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -79,12 +80,15 @@ pub(super) async fn run(freshness: &Arc<Freshness>) {
     };
     loop {
         while is_idle {
-            freshness.publish().await;
+            if !freshness.is_dormant.load(Ordering::Relaxed) {
+                freshness.is_dormant.store(freshness.publish(), Ordering::Relaxed);
+            }
             let Some(arrivals) = freshness.link().map(|link| link.mirror.arrivals.clone()) else { break };
             let _ = tokio::time::timeout(IDLE_CHECK, arrivals.arrived()).await;
-            let has_records = freshness.collect();
+            let has_records = freshness.collect() || arrivals.has_open_transaction(freshness.family.origin());
             is_idle = !has_records && freshness.check_mirror() && !freshness.state.lock().is_waiting();
         }
+        freshness.is_dormant.store(false, Ordering::Relaxed);
         let session = Session::new(freshness, Clients::default(), Clients::default());
         session.active_ms.send_replace(env.now_ms());
         Box::pin(session.run()).await;
@@ -248,7 +252,7 @@ impl Session {
         let min_ms = freshness.family.plan.freshness.interval_ms.clamp(PUBLISH_MS_MIN, PUBLISH_MS_MAX);
         loop {
             self.rest(min_ms, self.pause_ms(min_ms)).await;
-            freshness.publish().await;
+            freshness.publish();
             let is_quiet = between(*self.active_ms.borrow(), self.now_ms()) >= LINGER_MS;
             self.follow_samples();
             let has_tasks = !self.tasks.lock().is_empty();

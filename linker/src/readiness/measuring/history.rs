@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use towpath_api::FamilyFreshness;
-use towpath_plans::readiness::history::{self, GroupHistory, Observation, Reading, Recorder, Scope};
-use towpath_plans::readiness::{GroupFreshness, Measurement, Readiness};
+use towpath_plans::readiness::Measurement;
+use towpath_plans::readiness::history::{self, Change, GroupHistory, Recorder, Scope};
 
 use super::Measuring;
 use crate::readiness::MeasuredFamily;
-use crate::readiness::freshness::Freshness;
+use crate::readiness::freshness::{Findings, Freshness};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A family is observed this often, or twice in a shorter window, so that no failure leaves the window unseen.
@@ -93,31 +92,32 @@ impl Measuring {
         if now_ms.abs_diff(observed_ms) < OBSERVE_EVERY_MS.min(family.plan.freshness.window_ms / 2) {
             return;
         }
-        // This is read first, because a drill removes its outage from the measurements only just before it ends.
-        let is_drilled = self.drilled_outages.lock().contains(family.name());
-        let mut measurements = freshness.measurements();
-        let observations = observations(&family, &freshness.report(), &measurements);
+        let Findings { measurements, observations } = freshness.findings();
         recording.recorder.lock().observe(now_ms, observations);
 
-        if is_drilled {
-            measurements.clear();
-        }
         let Ok(writing) = recording.writing.clone().try_lock_owned() else { return };
         let mut failed = BTreeSet::new();
-        let mut has_changed = false;
-        for measurement in &measurements {
-            match family.changed_result(measurement) {
-                Some(Readiness::Fail) => {
-                    failed.insert(measurement.subject.clone());
+        let mut changed = Vec::new();
+        let mut unchanged = Vec::new();
+        for new in measurements {
+            let change = family.ledger.with_measurements(|recorded| {
+                let old = recorded.get(new.check, &new.subject, new.side);
+                Change::of(&family.plan, old.map(|old| &old.measurement), &new)
+            });
+            match change {
+                Some(Change::Failure) => {
+                    failed.insert(new.subject.clone());
+                    changed.push(new);
                 }
-                Some(Readiness::Pass | Readiness::Unknown) => has_changed = true,
-                None => {}
+                Some(Change::Other) => changed.push(new),
+                None => unchanged.push(new),
             }
         }
-        let due = recording.recorder.lock().due(failed, has_changed, family.record_again_ms());
+        let due = recording.recorder.lock().due(failed, !changed.is_empty(), family.record_again_ms());
         let Some(scope) = due else { return };
-        measurements.retain(|measurement| scope.covers(&measurement.subject));
-        let news = family.news(measurements, if scope == Scope::All { DRIFT_MS } else { 0 });
+        let mut news = family.news(unchanged, if scope == Scope::All { DRIFT_MS } else { 0 });
+        news.extend(changed);
+        news.retain(|measurement| scope.covers(&measurement.subject));
         self.tasks.spawn(async move {
             recording.write(&family, &scope, news).await;
             drop(writing);
@@ -138,42 +138,5 @@ impl Recording {
                 "cannot record the freshness; retrying"
             ),
         }
-    }
-}
-
-/// Each group on the side where it consumes now.
-fn observations(
-    family: &MeasuredFamily,
-    report: &FamilyFreshness,
-    measurements: &[Measurement],
-) -> Vec<Observation> {
-    let conclusive = measurements.iter().filter(|measurement| measurement.shortfall.is_none());
-    let conclusive = BTreeSet::from_iter(conclusive.map(|it| (it.subject.as_str(), it.side)));
-    let budgets = BTreeMap::from_iter(family.plan.groups.iter().map(|it| (&it.name, it.freshness_budget())));
-    let current = report.groups.iter().filter(|seen| seen.side == family.side_of(&seen.group, 0));
-    let observation = |seen: &GroupFreshness| Observation {
-        group: seen.group.clone(),
-        side: seen.side,
-        budget_ms: budgets.get(&seen.group).copied().flatten(),
-        reading: reading(report, seen, conclusive.contains(&(seen.group.as_str(), Some(seen.side)))),
-        has_history: family.ledger.with_measurements(|recorded| recorded.history().has_periods(&seen.group)),
-    };
-    current.map(observation).collect()
-}
-
-/// `is_conclusive` says whether the window suffices for a result of the scorecard. Late records count in any
-/// case.
-fn reading(report: &FamilyFreshness, seen: &GroupFreshness, is_conclusive: bool) -> Reading {
-    let has_problem =
-        report.problems.iter().any(|problem| problem.group.as_ref().is_none_or(|name| *name == seen.group));
-    match seen.total {
-        Some(total) if is_conclusive || total.p99_ms > seen.budget_ms => Reading::Measured {
-            p99_ms: total.p99_ms,
-            is_lower_bound: total.is_lower_bound(total.p99_ms),
-            records: seen.records,
-            window_ms: report.window_ms,
-        },
-        None if report.is_idle && !has_problem => Reading::Idle,
-        _ => Reading::Unobserved,
     }
 }

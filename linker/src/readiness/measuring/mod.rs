@@ -52,8 +52,6 @@ pub struct Measuring {
     recordings: Mutex<BTreeMap<String, Arc<history::Recording>>>,
     /// The families with a drill or an erasure check in progress.
     busy: Mutex<BTreeSet<String>>,
-    /// The families whose drill causes an outage.
-    drilled_outages: Mutex<BTreeSet<String>>,
 }
 
 /// While this lives, the family accepts no other drill or erasure check: their loads would distort each
@@ -74,17 +72,10 @@ impl Exclusive {
             "wait until it ends (`towpath watch`), or abort it (`towpath abort`)",
         ))
     }
-
-    /// Until the drill ends, late records are recorded only in the history. The drill decides whether they
-    /// count for the scorecard.
-    pub fn expect_outage(&self) {
-        self.measuring.drilled_outages.lock().insert(self.family.clone());
-    }
 }
 
 impl Drop for Exclusive {
     fn drop(&mut self) {
-        self.measuring.drilled_outages.lock().remove(&self.family);
         self.measuring.busy.lock().remove(&self.family);
     }
 }
@@ -111,7 +102,6 @@ impl Measuring {
             samplers: Default::default(),
             recordings: Default::default(),
             busy: Default::default(),
-            drilled_outages: Default::default(),
         })
     }
 
@@ -140,7 +130,8 @@ impl Measuring {
             [source, vec![migration::diff(&running), unplanned]].concat()
         };
         let (of_link, target) = tokio::join!(of_link, of_side(Side::Target));
-        let freshness = self.sampler(&family).map(|freshness| freshness.measurements()).unwrap_or_default();
+        let freshness =
+            self.sampler(&family).map(|freshness| freshness.findings().measurements).unwrap_or_default();
         family
             .record_news(
                 [of_link, target, freshness, Vec::from_iter(tables::measure(&family))].concat(),
@@ -200,14 +191,7 @@ impl Measuring {
     /// The family is neither running nor completed, or its freshness is not measured.
     pub async fn freshness(self: &Arc<Self>, name: &str) -> Result<FamilyFreshness, LinkerError> {
         let family = self.measured(name).await?;
-        let mut report = self.sampler(&family).ok_or_else(|| family.without_freshness())?.report();
-        for seen in &mut report.groups {
-            if family.plan.group(&seen.group).is_some_and(|group| group.is_budget_undecided) {
-                seen.budget_ms = 0;
-                seen.over_budget = 0;
-            }
-        }
-        Ok(report)
+        Ok(self.sampler(&family).ok_or_else(|| family.without_freshness())?.report())
     }
 
     pub(crate) async fn measured(self: &Arc<Self>, name: &str) -> Result<MeasuredFamily, LinkerError> {

@@ -1,5 +1,5 @@
 //! Repeats the checks of required domains that need no drill, so that the evidence and the alarms show a failure
-//! and its end although nobody requests the scorecard. The samplers record freshness.
+//! and its end although nobody requests the scorecard. The history records freshness.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -144,6 +144,25 @@ fn a_pass_needs_records_and_time_and_a_whole_window_after_a_failure() {
 }
 
 #[test]
+fn a_move_is_followed_by_no_gap_and_its_pause_is_weighed_against_both_sides() {
+    let moved = Coverage { covered_ms: 3_000, watched_ms: 3_000, failed_window_ms: None };
+    let fresh = trace(Side::Target, [15, 20, 40].map(Milestone::at));
+    let first = freshness(&tally_of(&fresh, 8), moved);
+    assert!(matches!(first.reading(false, false), Reading::Measured { records: 8, covered_ms: 3_000, .. }));
+    assert_eq!(
+        [first.reading(false, true), with_pause(false).reading(false, false)],
+        [Reading::Unobserved; 2]
+    );
+
+    let before = freshness(&tally_of(&fresh, 1_000), WHOLE);
+    let late = trace(Side::Target, [15, 20, 3_000].map(Milestone::at));
+    let after = |records| freshness(&tally_of(&late, records), moved);
+    assert!(excuse_of_move([&before, &after(10)]).is_some());
+    assert!(excuse_of_move([&before, &after(11)]).is_none());
+    assert!(excuse_of_move([&after(1)]).is_none());
+}
+
+#[test]
 fn an_outage_does_not_explain_a_record_that_was_late_before_or_after_it() {
     let late = trace(Side::Source, [15, 20, 3_000].map(Milestone::at));
     for (outage_ms, explains) in [(100..=3_000, true), (2_001..=3_000, false), (100..=2_999, false)] {

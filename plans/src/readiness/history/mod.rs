@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use period::{Period, Periods};
-pub use recorder::{Observation, Reading, Recorder, Scope};
+pub use recorder::{Change, Observation, Reading, Recorder, Scope};
 
 use super::{Check, Measurement};
 use crate::Side;

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::period::{self, Period, Periods};
-use crate::Side;
+use crate::readiness::{CheckScore, Measurement, Readiness};
+use crate::{Plan, Side};
 
 /// The periods are short after a start or a move, and grow to this part of the time since then.
 const PERIOD_PART: i64 = 4;
@@ -31,7 +32,8 @@ pub enum Reading {
         p99_ms: u64,
         is_lower_bound: bool,
         records: u64,
-        window_ms: u64,
+        /// The time in which these records were observed.
+        covered_ms: u64,
     },
 }
 
@@ -45,6 +47,33 @@ pub struct Observation {
     pub reading: Reading,
     /// Whether the evidence already has periods of the group.
     pub has_history: bool,
+}
+
+/// Why the evidence needs a new measurement of freshness before the next regular write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A failure has begun or grown, which must survive a restart.
+    Failure,
+    Other,
+}
+
+impl Change {
+    /// A later plan applies its budget to the recorded figure. That figure must therefore follow a failure that
+    /// grows, and a p99 that grows while the budget is undecided.
+    pub fn of(plan: &Plan, recorded: Option<&Measurement>, new: &Measurement) -> Option<Change> {
+        let result = CheckScore::of(plan, new).result;
+        let recorded_result = recorded.map_or(Readiness::Unknown, |old| CheckScore::of(plan, old).result);
+        let exceeds_percent = |percent: u64| match (recorded.and_then(|old| old.value), new.value) {
+            (Some(old_ms), Some(new_ms)) => new_ms > old_ms.saturating_mul(percent) / 100,
+            (None, Some(_)) => true,
+            (_, None) => false,
+        };
+        if result == Readiness::Fail {
+            return (recorded_result != Readiness::Fail || exceeds_percent(125)).then_some(Change::Failure);
+        }
+        let is_undecided = plan.group(&new.subject).is_some_and(|group| group.is_budget_undecided);
+        (result != recorded_result || (is_undecided && exceeds_percent(200))).then_some(Change::Other)
+    }
 }
 
 /// The groups that one write covers.
@@ -84,8 +113,6 @@ struct Pending {
     sealed: Vec<Period>,
     open: Vec<Period>,
     side: Option<Side>,
-    /// The first observation on that side, whose window is not full until `window_ms` later.
-    side_since_ms: i64,
     is_over_budget: bool,
     /// The part of a record that the periods do not count yet.
     record_fraction: f64,
@@ -122,9 +149,6 @@ impl Recorder {
             let pending = self.groups.entry(group).or_default();
             pending.has_figures |= has_history;
             let earlier_side = pending.side.replace(side);
-            if earlier_side != Some(side) {
-                pending.side_since_ms = from_ms;
-            }
             pending.add(Period { budget_ms, ..Period::unmeasured(from_ms, now_ms, side) }, reading);
             if earlier_side == Some(side.other()) && pending.has_figures {
                 pending.has_moved = true;
@@ -202,8 +226,8 @@ impl Pending {
         match reading {
             Reading::Idle => period.idle_ms = length_ms,
             Reading::Unobserved => {}
-            Reading::Measured { p99_ms, is_lower_bound, records, window_ms } => {
-                let covered_ms = window_ms.min(period.until_ms.abs_diff(self.side_since_ms)).max(1);
+            Reading::Measured { p99_ms, is_lower_bound, records, covered_ms } => {
+                let covered_ms = covered_ms.max(length_ms);
                 let records = self.record_fraction + records as f64 * length_ms as f64 / covered_ms as f64;
                 self.record_fraction = records.fract();
                 self.has_figures = true;

@@ -26,7 +26,7 @@ struct Run {
 }
 
 fn p99(p99_ms: u64) -> Reading {
-    Reading::Measured { p99_ms, is_lower_bound: false, records: 1_250, window_ms: 10_000 }
+    Reading::Measured { p99_ms, is_lower_bound: false, records: 1_250, covered_ms: 10_000 }
 }
 
 impl Run {
@@ -138,6 +138,24 @@ fn a_result_that_flaps_costs_few_writes_and_loses_no_failure() {
     run.write(&Scope::All);
     assert!(run.writes < 150, "{} writes", run.writes);
     assert_eq!(run.history().summaries()[0].over_budget_ms, 10_000_000);
+}
+
+#[test]
+fn the_recorded_figure_follows_a_growing_p99_to_which_a_later_budget_would_apply() {
+    let change = |budget: &str, recorded_ms: u64, new_ms: u64| {
+        let groups = format!("groups: [{{ name: {GROUP}, freshness_budget: {budget} }}]");
+        let yaml = format!("family: views\nsource: a\ntarget: b\ntopics: [views]\n{groups}");
+        let of = |ms: u64| {
+            Measurement::new(Check::Freshness, Some(Side::Source), "p99").about(GROUP).with_value(ms)
+        };
+        Change::of(&Plan::from_yaml("plan", &yaml).unwrap(), Some(&of(recorded_ms)), &of(new_ms))
+    };
+    assert_eq!([change("2s", 1_900, 2_100), change("2s", 3_000, 4_000)], [Some(Change::Failure); 2]);
+    assert_eq!([change("2s", 3_000, 300), change("undecided", 300, 5_000)], [Some(Change::Other); 2]);
+    assert_eq!(
+        [change("2s", 300, 900), change("2s", 3_000, 3_100), change("undecided", 300, 400)],
+        [None; 3]
+    );
 }
 
 #[test]
