@@ -41,7 +41,7 @@ impl Drill {
         let p99_ms = self.family.ledger.with_measurements(|recorded| {
             recorded.get(Check::Freshness, &group.name, Some(side))?.measurement.value
         });
-        p99_ms.filter(|p99_ms| *p99_ms <= group.freshness_budget_ms).unwrap_or(0)
+        p99_ms.filter(|p99_ms| group.is_budget_undecided || *p99_ms <= group.freshness_budget_ms).unwrap_or(0)
     }
 
     pub(super) async fn fan_out(&self) -> Result<FanOut, LinkerError> {

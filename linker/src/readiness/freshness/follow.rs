@@ -139,7 +139,8 @@ impl Following<'_> {
         let mut queries = Vec::new();
         for (stage, probe) in probes {
             let entity = probe.entity(topic, record)?.to_vec();
-            let is_ordered = record.key.as_deref() == Some(entity.as_slice());
+            let is_ordered =
+                *probe.entity_field() == RecordField::Key || record.key.as_deref() == Some(entity.as_slice());
             queries.push((stage, Query { probe: probe.clone(), entity, is_ordered }));
         }
         Ok(queries)

@@ -122,13 +122,14 @@ impl Fields {
     /// Fetches the schemas that are needed to read the fields of these records, unless they are known. A
     /// failure is reported when a field is read.
     pub async fn learn(&self, origin: Side, topic: &str, records: &[RecordView]) {
-        let mut outage: Option<Unfetched> = None;
+        let mut failure: Option<Unfetched> = None;
         for (part, id) in self.schemas_to_fetch(origin, topic, records) {
-            let fetched = match outage.clone() {
-                Some(unfetched) => Err(unfetched),
-                None => Box::pin(self.fetch(origin, topic, part, id)).await,
+            // Each binary key may look like another ID, so one unknown ID stands for the remaining keys.
+            let fetched = match &failure {
+                Some(unfetched) if unfetched.is_outage || part == Part::Key => Err(unfetched.clone()),
+                _ => Box::pin(self.fetch(origin, topic, part, id)).await,
             };
-            outage = fetched.as_ref().err().filter(|unfetched| unfetched.is_outage).cloned();
+            failure = fetched.as_ref().err().cloned();
             self.schemas.lock().readers.insert((topic.to_owned(), part, id), fetched);
         }
     }
@@ -140,18 +141,10 @@ impl Fields {
         records: &[RecordView],
     ) -> BTreeSet<(Part, SchemaId)> {
         let mut needed = BTreeSet::new();
-        let mut has_number_key = false;
         for record in records {
             for &part in &self.parts {
                 let Some(data) = part.data(record) else { continue };
                 let Some(id) = part.schema_id(data) else { continue };
-                if part == Part::Key && may_be_number(data) {
-                    // Each number may look like another ID, so the first such key stands for all.
-                    if has_number_key {
-                        continue;
-                    }
-                    has_number_key = true;
-                }
                 if part == Part::Key || json_of(data).is_none() {
                     needed.insert((part, id));
                 }
@@ -211,7 +204,11 @@ impl Fields {
                     );
                 }
                 Ok(None) => {}
-                Err(error) => return Err(unfetched(Problem::new(error.message, error.fix), true)),
+                Err(error) => {
+                    // The path of the request ends in `ids/N` or `contentIds/N`, and N may be part of an entity.
+                    let message = error.message.replace(&format!("s/{id}"), "s/ID");
+                    return Err(unfetched(Problem::new(message, error.fix), true));
+                }
             }
         }
         Err(unfetched(problem, false))
@@ -245,18 +242,19 @@ impl Fields {
         found.map_err(|problem| problem.within(format!("cannot read {field} of a record of {topic}")))
     }
 
-    /// A key with a schema stands for its only value, and any other key for its bytes.
+    /// A key with a schema stands for its only value, and any other key for its bytes. Binary keys often begin
+    /// like a schema ID, so a key has a schema only if a registry's schema decodes it.
     fn read_key(&self, topic: &str, record: &RecordView) -> Result<Option<Bytes>, Problem> {
         let Some(data) = Part::Key.data(record) else { return Ok(None) };
         let Some(id) = Part::Key.schema_id(data) else { return Ok(record.key.clone()) };
         match self.decode(topic, Part::Key, id, data, "") {
             Ok(Some(value)) => Ok(Some(value)),
-            _ if may_be_number(data) && !self.is_registry_down(topic, id) => Ok(record.key.clone()),
-            Ok(None) => Err(Problem::new(
+            Ok(None) if !may_be_number(data) => Err(Problem::new(
                 "the key is null, or has several fields",
                 "name one of its fields, as in key:/user_id",
             )),
-            Err(problem) => Err(problem),
+            Err(problem) if self.is_registry_down(topic, id) => Err(problem),
+            Ok(None) | Err(_) => Ok(record.key.clone()),
         }
     }
 
@@ -356,21 +354,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn json_and_binary_numbers_need_no_registry() {
+    async fn json_and_binary_keys_need_no_registry() {
         let json = b"\0\0\0\0\x07{\"user\":{\"id\":42,\"name\":\"u\"}}";
         assert_eq!(read("/user/id", b"", json).await, Ok(Some("42".into())));
         assert_eq!(read("key:/user/name", json, b"").await, Ok(Some("u".into())));
         assert_eq!(read("/other", b"", json).await, Ok(None));
         let number = b"\0\0\0\0\x07\x01\x02\x03";
         assert_eq!(read("key", number, b"").await, Ok(Some(Bytes::from_static(number))));
+        let two_ints_and_a_flag = b"\0\0\0\x09\0\0\0\x02\x01";
+        assert_eq!(
+            read("key", two_ints_and_a_flag, b"").await,
+            Ok(Some(Bytes::from_static(two_ints_and_a_flag)))
+        );
     }
 
     #[tokio::test]
     async fn a_field_that_cannot_be_decoded_is_a_problem_with_its_cause() {
         let avro = b"\0\0\0\0\x07\x06ann";
         assert_eq!(
-            read("key", avro, b"").await.unwrap_err(),
-            "cannot read key of a record of t: the key names a schema, but cluster a has no schema registry"
+            read("key:/id", avro, b"").await.unwrap_err(),
+            "cannot read key:/id of a record of t: the key names a schema, but cluster a has no schema registry"
         );
         assert!(read("/at", b"", avro).await.unwrap_err().ends_with("cluster a has no schema registry"));
         assert!(read("/at", b"", b"\x06ann").await.unwrap_err().ends_with("names no schema of a registry"));

@@ -114,10 +114,12 @@ impl Probe {
     /// features.
     pub fn doubt(&self) -> Option<Problem> {
         (!self.has_found_value.load(Ordering::Relaxed)).then(|| {
-            Problem::new(
-                format!("{}: no sampled entity has been found", self.place),
-                format!("check that the application runs, and that {} describes its keys", self.place),
-            )
+            let mut fix =
+                format!("check that the application runs, and that {} describes its keys", self.place);
+            if *self.entity_field() == RecordField::Key {
+                fix.push_str("; a record key with a schema needs the cluster's schema_registry");
+            }
+            Problem::new(format!("{}: no sampled entity has been found", self.place), fix)
         })
     }
 }
