@@ -57,7 +57,12 @@ impl Waves {
         );
         let mut blocked_since_ms = None;
         loop {
-            let reports: Vec<GateReport> = soaking.iter_mut().map(|group| group.gates()).collect();
+            let mut reports: Vec<GateReport> = soaking.iter_mut().map(|group| group.gates()).collect();
+            // The gates would mistake a drill's hold for a rollback, so the soak waits for its end.
+            let has_drill = self.running.movers.values().any(|mover| mover.is_in_drill());
+            if has_drill {
+                reports.clear();
+            }
             let now_ms = env.now_ms();
             let blocking: Vec<(&str, &GateReport)> = soaking
                 .iter()
@@ -74,6 +79,7 @@ impl Waves {
                 _ => {}
             }
             match waves::soak(&reports, now_ms, until_ms, blocked_since_ms) {
+                Soak::Passed if has_drill => {}
                 Soak::Passed => break,
                 Soak::Stopped => return Err(self.soak_failed(&blocking, next).await),
                 Soak::GoesOn => {}

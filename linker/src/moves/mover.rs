@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use towpath_api::outcome::{FenceReleaseOutcome, GroupCompletion, GroupOutcome};
@@ -32,6 +33,7 @@ pub struct Mover {
     cancels: mpsc::Sender<Queued>,
     leave_target: mpsc::Sender<LeaveTarget>,
     published: watch::Receiver<Published>,
+    is_in_drill: AtomicBool,
 }
 
 /// Blocks the group's other commands until it is dropped; see [`Mover::hold`].
@@ -54,6 +56,15 @@ impl Unfinished {
     }
 }
 
+/// Removes a drill's mark from its group when it is dropped.
+pub(crate) struct InDrill<'a>(&'a Mover);
+
+impl Drop for InDrill<'_> {
+    fn drop(&mut self) {
+        self.0.is_in_drill.store(false, Ordering::SeqCst);
+    }
+}
+
 impl Mover {
     /// The handle of `group`, and the task that serves it, which the caller spawns. The group's record comes
     /// from the journal.
@@ -66,7 +77,8 @@ impl Mover {
         let inbox = Inbox { commands: on_command, cancels: on_cancel, leave_target: on_leave_target };
         let owner = Owner::new(group.clone(), inbox, publish);
         let slot = Arc::new(Semaphore::new(1));
-        (Arc::new(Mover { group, slot, commands, cancels, leave_target, published }), owner)
+        let is_in_drill = AtomicBool::new(false);
+        (Arc::new(Mover { group, slot, commands, cancels, leave_target, published, is_in_drill }), owner)
     }
 
     /// Runs a cutover or a rollback until it ends. A dry run evaluates the gates and returns the steps.
@@ -170,6 +182,17 @@ impl Mover {
     /// Consumers are held, or the target does not respond.
     pub async fn check_none_held(&self) -> Result<(), LinkerError> {
         self.group.check_none_held().await
+    }
+
+    /// Marks the group until the result is dropped.
+    pub(crate) fn begin_drill(&self) -> InDrill<'_> {
+        self.is_in_drill.store(true, Ordering::SeqCst);
+        InDrill(self)
+    }
+
+    /// Whether a drill holds the group, or watches it drain the backlog of that hold.
+    pub fn is_in_drill(&self) -> bool {
+        self.is_in_drill.load(Ordering::SeqCst)
     }
 
     /// The journal's record.

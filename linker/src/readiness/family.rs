@@ -184,7 +184,9 @@ impl MeasuredFamily {
             Check::Cost | Check::Attestation => false,
             _ => !has_target || score.side != Some(Side::Source),
         });
-        let worst = counted.filter(|score| score.result != Readiness::Pass).max_by_key(|score| score.result);
+        // Among equal results, that of the broker precedes the predictions for the groups.
+        let lacking = counted.filter(|score| score.result != Readiness::Pass);
+        let worst = lacking.max_by_key(|score| (score.result, score.subject.is_empty()));
         let exit_code = worst.map_or(exit::DONE, |score| exit_code(score.result));
         let problem =
             worst.map(|score| Problem::new(format!("{}: {}", score.title(), score.reason), &score.fix));

@@ -12,7 +12,8 @@ use serde_json::json;
 use towpath_api::{Outcome, Request, exit};
 use towpath_env::Env;
 use towpath_linker::status;
-use towpath_plans::readiness::Readiness;
+use towpath_plans::evidence::{Body, Line};
+use towpath_plans::readiness::{Check, Domain, Readiness};
 use towpath_plans::transition::GroupState;
 use towpath_tests::mirroring::connect;
 use towpath_tests::wait;
@@ -88,9 +89,24 @@ async fn a_hold_predicts_a_slow_builders_burst_and_ends_with_an_abort() {
     })
     .await
     .unwrap();
+    let has_freshness = async |result: Readiness| {
+        let checks = world.domain(Domain::Freshness).await.checks;
+        checks.iter().any(|score| score.check == Check::Freshness && score.result == result)
+    };
+    let passes = async || Ok(has_freshness(Readiness::Pass).await.then_some(()));
+    wait::until("the usual freshness", LIMIT, passes).await.unwrap();
+    let entries_before = world.evidence().await.lines().count();
     let ended = world.drill(body).await.ended().await;
+    for line in world.evidence().await.lines().skip(entries_before) {
+        if let Ok(line) = Line::parse(line)
+            && let Body::Measured(measured) = line.entry().unwrap().body
+            && measured.check == Check::Freshness
+        {
+            assert!(measured.value <= Some(1_000), "the hold's own pause counts: {measured:#?}");
+        }
+    }
     let Some(Outcome::Measured(outcome)) = &ended.outcome else { panic!("{ended:#?}") };
-    let predicted = &outcome.measurements[0];
+    let predicted = &outcome.measurements[1];
     assert_eq!((ended.exit_code, predicted.result), (Some(exit::GATE_FAILED), Readiness::Fail), "{ended:#?}");
 
     usual.abort();

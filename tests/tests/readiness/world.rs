@@ -14,7 +14,7 @@ use towpath_linker::service::Service;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
-use towpath_plans::readiness::{CheckScore, Domain, DomainScore, GroupFreshness};
+use towpath_plans::readiness::{Check, CheckScore, Domain, DomainScore, GroupFreshness};
 use towpath_tests::mirroring::connect;
 use towpath_tests::ports::Port;
 use towpath_tests::process::{Output, Process};
@@ -182,12 +182,15 @@ impl World {
     }
 }
 
-/// The last measurement of an operation that has ended with this exit code.
+/// The last measurement, other than a prediction, of an operation that has ended with this exit code.
 #[track_caller]
 pub fn measured(view: OperationView, exit_code: u8) -> CheckScore {
     match &view.outcome {
         Some(Outcome::Measured(outcome)) if view.exit_code == Some(exit_code) => {
-            outcome.measurements.last().unwrap().clone()
+            let is_prediction = |score: &CheckScore| {
+                matches!(score.check, Check::Burst | Check::Replay) && !score.subject.is_empty()
+            };
+            outcome.measurements.iter().rfind(|score| !is_prediction(score)).unwrap().clone()
         }
         _ => panic!("{view:#?}"),
     }

@@ -16,13 +16,14 @@ use crate::moves::run::{Run, StepError};
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// The gates that only protect the group on the side that it enters, which a held group never does.
-const OF_OTHER_SIDE: [GateName; 8] = [
+const OF_OTHER_SIDE: [GateName; 9] = [
     GateName::MirrorLag,
     GateName::Diff,
     GateName::DiffTail,
     GateName::MembersReady,
     GateName::WayBack,
     GateName::After,
+    GateName::Writes,
     GateName::Access,
     GateName::Schemas,
 ];

@@ -145,9 +145,15 @@ impl Drill {
                 failed_holds.insert(group.name.as_str(), error.message_and_fix());
             }
         }
-        let mut measurements = Vec::new();
+        // Scripts read the broker's result as the first measurement.
+        let mut measurements = vec![of_broker];
+        let can_measure_capacity = family.plan.measures_freshness() || self.options.hold_ms.is_some();
         for (group, demand) in demands {
             let mut prediction = self.predict(group, side, demand);
+            // The domain of such a plan is unknown in any case, and the result says that it covers only the broker.
+            if prediction.value.is_none() && !can_measure_capacity {
+                continue;
+            }
             if let Some((cause, fix)) = failed_holds.remove(group) {
                 let reason = format!("the hold has measured no capacity: {cause}");
                 if prediction.value.is_none() {
@@ -158,7 +164,6 @@ impl Drill {
             }
             measurements.push(prediction);
         }
-        measurements.push(of_broker);
         family.conclude(&self.request, measurements, None).await
     }
 

@@ -50,12 +50,6 @@ struct Stopped {
     until_ms: i64,
 }
 
-/// What was observed after the release.
-struct Drained {
-    capacity: Option<Capacity>,
-    has_caught_up: bool,
-}
-
 impl Drill {
     /// The groups that the request holds: the named one, or all with a freshness budget.
     pub(super) fn held_groups(&self) -> Result<Vec<&GroupPlan>, LinkerError> {
@@ -100,8 +94,9 @@ impl Drill {
         let (client, partitions) = connected.await?;
         let hold = Hold { drill: self, group: name, side, client, partitions };
         self.operation.step(Some(name), format!("holding the group with a {verb} that is always undone"));
-        let (request, began_ms) = (self.hold_request(), family.env().now_ms());
-        let _drill = self.freshness.as_ref().map(|freshness| freshness.begin_drill());
+        let request = self.hold_request();
+        let _excused = self.freshness.as_ref().and_then(|freshness| freshness.begin_hold(name));
+        let _in_drill = mover.begin_drill();
         let mut stopped = Stopped::default();
         // The move reacts to an abort by itself, and returns only after it has released the group.
         let held = tokio::select! {
@@ -111,12 +106,7 @@ impl Drill {
         check_held(held)?;
         self.operation.step(Some(name), "measuring how fast the group drains its backlog");
         let drained = family.interruptible(&self.operation, hold.watch_drain(stopped)).await?;
-        if drained.has_caught_up
-            && let Some(freshness) = &self.freshness
-        {
-            freshness.attribute_to_drill(group, &(began_ms..=family.env().now_ms()));
-        }
-        let Some(found) = drained.capacity else {
+        let Some(found) = drained else {
             return Err(LinkerError::refused(
                 "the group has committed too few records after the hold",
                 "check that its producers and consumers run, or hold it longer",
@@ -201,7 +191,7 @@ impl Hold<'_> {
 
     /// The estimator needs several commits within the backlog. A fast group has drained it at its first
     /// commit, so the time since the members have rejoined gives a lower bound too.
-    async fn watch_drain(&self, stopped: Stopped) -> Result<Drained, LinkerError> {
+    async fn watch_drain(&self, stopped: Stopped) -> Result<Option<Capacity>, LinkerError> {
         let env = self.drill.family.env();
         let (start, mut resumed_ms) = (stopped.ends.unwrap_or_default(), stopped.until_ms);
         let released_ms = env.now_ms();
@@ -209,7 +199,7 @@ impl Hold<'_> {
         let mut estimator = CapacityEstimator::default();
         let mut found = Vec::new();
         let mut is_rejoining = true;
-        let has_caught_up = loop {
+        loop {
             let sent_ms = env.now_ms();
             let committed = self.committed().await?;
             let at_ms = env.now_ms();
@@ -228,16 +218,14 @@ impl Hold<'_> {
             // A consumer does not commit past a transaction marker at the end of the log.
             let has_passed_backlog =
                 committed.iter().all(|(id, offset)| backlog_ends.get(id) <= Some(&(offset + 1)));
-            if has_passed_backlog && !estimator.has_backlog() {
-                break true;
-            }
-            if at_ms - released_ms >= DRAIN_MS_MAX {
-                break false;
+            let has_caught_up = has_passed_backlog && !estimator.has_backlog();
+            if has_caught_up || at_ms - released_ms >= DRAIN_MS_MAX {
+                break;
             }
             let pause_ms = ((at_ms - released_ms) / POLL_PART).max(POLL_MS_MIN);
             env.sleep(Duration::from_millis(pause_ms as u64)).await;
-        };
+        }
         found.extend(estimator.finish());
-        Ok(Drained { capacity: found.into_iter().reduce(Capacity::with), has_caught_up })
+        Ok(found.into_iter().reduce(Capacity::with))
     }
 }

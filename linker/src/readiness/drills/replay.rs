@@ -106,13 +106,13 @@ impl Drill {
                 &format!("would read {what}, at up to {rate}/s and for at most {limit} per side"),
             ));
         }
-        let mut measurements = match replayed.last() {
+        let rebuilds = match replayed.last() {
             Some(last) => {
                 family.interruptible(&self.operation, async { Ok(self.rebuilds(last).await) }).await?
             }
             None => Vec::new(),
         };
-        measurements.extend(replayed.into_iter().map(|one| one.measurement));
+        let measurements = replayed.into_iter().map(|one| one.measurement).chain(rebuilds).collect();
         family.conclude(&self.request, measurements, None).await
     }
 

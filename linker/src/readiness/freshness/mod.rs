@@ -4,6 +4,7 @@
 
 mod commits;
 mod follow;
+mod holds;
 mod lookups;
 mod metrics;
 mod report;
@@ -144,18 +145,10 @@ impl Freshness {
     /// Removes the records that a drill has delayed on purpose from the scorecard's freshness. The report
     /// and the metrics still include them.
     pub fn attribute_to_drill(&self, group: &GroupPlan, outage_ms: &RangeInclusive<i64>) {
-        let (budget_ms, now_ms) = (group.freshness_budget_ms, self.family.env().now_ms());
+        let now_ms = self.family.env().now_ms();
         let mut state = self.state.lock();
         let Some(group) = state.groups.iter_mut().find(|known| known.plan.name == group.name) else { return };
-        for window in &mut group.committed {
-            window.excuse(outage_ms, budget_ms);
-        }
-        for sample in &group.samples {
-            let mut sample = sample.lock();
-            if sample.trace.was_late_only_during(outage_ms, budget_ms, now_ms) {
-                sample.is_delayed_by_drill = true;
-            }
-        }
+        group.excuse(outage_ms, now_ms);
     }
 
     fn set_problem(&self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {

@@ -89,6 +89,9 @@ impl State {
             cursor.uncounted(&partition.timeline, |trace, records| {
                 let side = &mut sides[trace.side as usize];
                 match trace.timing(group.plan.freshness_budget_ms, now_ms) {
+                    Some(timing) if group.is_delayed_by_hold(&timing) => {
+                        side.excused.add(&timing, records, records);
+                    }
                     Some(timing) => side.counted.add(&timing, records, records),
                     None => side.pending += records,
                 }
@@ -111,7 +114,9 @@ impl State {
             match sample.trace.timing(group.plan.freshness_budget_ms, now_ms) {
                 // Its event time is still being read.
                 Some(_) if sample.has_task && !group.has_probe() => side.pending += 1,
-                Some(timing) if sample.is_delayed_by_drill => side.excused.add(&timing, sample.records, 1),
+                Some(timing) if sample.is_delayed_by_drill || group.is_delayed_by_hold(&timing) => {
+                    side.excused.add(&timing, sample.records, 1);
+                }
                 Some(timing) => side.counted.add(&timing, sample.records, 1),
                 None => side.pending += 1,
             }
@@ -122,7 +127,7 @@ impl State {
 
 impl Freshness {
     /// The window of a group's recorded measurement, if that fails.
-    fn failed_window_ms(&self, group: &str, side: Side) -> Option<u64> {
+    pub(super) fn failed_window_ms(&self, group: &str, side: Side) -> Option<u64> {
         self.family.ledger.with_measurements(|recorded| {
             let measurement = &recorded.get(Check::Freshness, group, Some(side))?.measurement;
             let has_failed = CheckScore::of(&self.family.plan, measurement).result == Readiness::Fail;
@@ -136,7 +141,8 @@ impl Freshness {
         let current = self.family.side_of(&plan.name, 0);
         let failed_window_ms = SIDES.map(|side| self.failed_window_ms(&plan.name, side));
         let since_ms = now_ms.saturating_sub_unsigned(options.window_ms);
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.excuse_hold(index, now_ms);
         let group = &state.groups[index];
         let committed = state.committed_records(index, now_ms);
         let sampled = group.is_sampled.then(|| state.sampled_records(index, now_ms));

@@ -14,6 +14,7 @@ use towpath_plans::readiness::freshness::{
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::TopicPartition;
 
+use super::holds::DrillHold;
 use super::measured_groups;
 use crate::link::Link;
 
@@ -84,6 +85,7 @@ pub(super) struct Group {
     pub samples: VecDeque<SharedSample>,
     /// The samples for which some stage still waits.
     pub followed: Vec<SharedSample>,
+    pub hold: Option<DrillHold>,
 }
 
 /// Its lock is never held while that of the state is taken.
@@ -103,7 +105,7 @@ pub(super) struct Sample {
     pub is_confirmed: bool,
     /// A histogram has no weights, so it gets only some of the denser samples.
     pub is_in_metrics: bool,
-    /// Whether the record was late only during a recovery drill that passed.
+    /// Whether the record was late only during a hold, or a recovery drill that passed.
     pub is_delayed_by_drill: bool,
 }
 
@@ -182,6 +184,7 @@ impl State {
             watched_ms: Default::default(),
             samples: VecDeque::new(),
             followed: Vec::new(),
+            hold: None,
         });
         let groups = groups.collect();
         State {
