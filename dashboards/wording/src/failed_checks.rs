@@ -81,11 +81,13 @@ impl FailedChecks {
             Body::GroupChanged { group, to, .. } => {
                 self.states.insert(group.clone(), *to);
             }
-            Body::GatesEvaluated { group, verb, gates, .. } => {
+            Body::GatesEvaluated { group, verb, gates, is_hold, .. } => {
                 // A move has left its origin state, and a soak follows a move. Any other evaluation is a dry run.
                 let state = self.states.get(group);
                 if state.is_some_and(|state| !state.is_at_rest() || *state == verb.destination_state()) {
-                    evaluations.extend(gates.iter().map(|gate| of_gate(gate, &format!("{verb} of {group}"))));
+                    let command =
+                        if *is_hold { format!("hold of {group}") } else { format!("{verb} of {group}") };
+                    evaluations.extend(gates.iter().map(|gate| of_gate(gate, &command)));
                 }
             }
             Body::Requested { verb, group: None, dry_run, .. }

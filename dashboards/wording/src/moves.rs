@@ -26,7 +26,7 @@ struct Attempt {
     last: Option<GroupState>,
     /// Whether something had changed and was put back.
     undone: bool,
-    /// Whether a drill has stopped the group, with no intent to move it.
+    /// Whether this is a drill's hold that has ended as planned.
     is_hold: bool,
     shown: Move,
 }
@@ -44,16 +44,16 @@ impl Moves {
                 let at = At(*at_ms);
                 let index = self.attempt(group, *verb, *attempt, at);
                 if *to == GroupState::Undoing && because.starts_with(DRILL_HOLD) {
-                    let drill = self.asked.iter().rfind(|(asked, _, _)| asked == "drill-burst");
-                    let hold = &mut self.moves[index];
-                    hold.is_hold = true;
-                    hold.shown.title = format!("Hold of {group} by a drill");
-                    hold.shown.asked = drill.map(|(_, _, request)| request.clone());
+                    self.moves[index].is_hold = true;
+                    self.show_as_hold(index);
                 }
                 self.moves[index].change(*to, because, entry.sequence, at);
             }
-            Body::GatesEvaluated { group, verb, gates, .. } => {
+            Body::GatesEvaluated { group, verb, gates, is_hold, .. } => {
                 let index = self.preflight(group, *verb, at);
+                if *is_hold {
+                    self.show_as_hold(index);
+                }
                 self.moves[index].shown.gates = gates.iter().map(gate).collect();
             }
             Body::Fenced { group, attempt, member_id, generation, evicted, held } => {
@@ -98,6 +98,13 @@ impl Moves {
     /// Every move, with how it ended.
     pub fn finished(self) -> Vec<Move> {
         self.moves.into_iter().map(Attempt::ended).collect()
+    }
+
+    fn show_as_hold(&mut self, index: usize) {
+        let drill = self.asked.iter().rfind(|(asked, _, _)| asked == "drill-burst");
+        let hold = &mut self.moves[index];
+        hold.shown.title = format!("Hold of {} by a drill", hold.group);
+        hold.shown.asked = drill.map(|(_, _, request)| request.clone());
     }
 
     fn find(&mut self, group: &str, number: u64) -> Option<&mut Move> {

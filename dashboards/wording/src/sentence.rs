@@ -167,10 +167,10 @@ fn group(body: &Body) -> Option<String> {
             let by = if checks.is_empty() { String::new() } else { format!(" by {}", checks.join(", ")) };
             format!("{} was blocked{by}", request(verb, group.as_deref(), false, &[]))
         }
-        Body::GatesEvaluated { group, verb, verdict, gates } => {
+        Body::GatesEvaluated { group, verb, verdict, gates, is_hold } => {
             format!(
                 "{} of {group}: gates {}, {}",
-                verb_word(*verb),
+                if *is_hold { "Hold" } else { verb_word(*verb) },
                 verdict_word(*verdict),
                 gate_counts(gates)
             )

@@ -470,7 +470,10 @@ impl Writer<'_> {
         match response {
             Response::Records { response, bytes, sent_at } => {
                 let now = self.mirror.env.elapsed();
-                self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes));
+                let is_led = |id: &TopicPartition| {
+                    self.mirror.partition(id).is_some_and(|placed| placed.broker(self.side) == self.broker)
+                };
+                self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes, is_led));
                 self.settle_records(index, response)
             }
             Response::Padding(response) => {
@@ -760,11 +763,12 @@ fn pads_every_gap(mirror: &Mirror, side: Side, mapping: &OffsetMapping) -> bool 
     }
 }
 
-/// An estimate of the bytes that are not sent yet.
-fn backlog_bytes(lanes: &HashMap<TopicPartition, Lane>) -> u64 {
+/// An estimate of the bytes that are not sent yet. The unfetched bytes of a partition go to its current leader.
+fn backlog_bytes(lanes: &HashMap<TopicPartition, Lane>, is_led: impl Fn(&TopicPartition) -> bool) -> u64 {
     let queued =
         lanes.values().flat_map(|lane| &lane.waiting).map(|next| next.piece.batch.size_bytes() as u64);
-    lanes.values().map(|lane| lane.unfetched_bytes).chain(queued).fold(0, u64::saturating_add)
+    let led = lanes.values().filter(|lane| lane.unfetched_bytes > 0 && is_led(&lane.replicator.id));
+    led.map(|lane| lane.unfetched_bytes).chain(queued).fold(0, u64::saturating_add)
 }
 
 /// The fix for a rejected batch. The written topic has the configs of the topic on `origin`.

@@ -61,8 +61,8 @@ pub(crate) struct Session {
 struct Known {
     topic_id: Uuid,
     terms: Terms,
-    /// Log start, high watermark and last stable offset as last reported; the broker repeats them only when
-    /// one changes. `None`: its next response has them.
+    /// Log start, high watermark and last stable offset as last reported; the broker repeats them with records,
+    /// or when one of the first two changes. `None`: its next response has them.
     reported: Option<(i64, i64, i64)>,
     /// Its index among the wanted partitions of the last request that wanted it, and that request's round.
     index: usize,
@@ -84,9 +84,14 @@ impl Session {
         self.names.clear();
     }
 
+    /// Whether the broker has granted a session.
+    pub(crate) fn is_open(&self) -> bool {
+        self.id != NO_SESSION
+    }
+
     /// Frees the session's place in the broker's cache.
     pub(crate) async fn close(self, connection: &Connection, version: i16) -> Result<(), ClientError> {
-        if self.id != NO_SESSION {
+        if self.is_open() {
             let request =
                 FetchRequest::default().with_session_id(self.id).with_session_epoch(NO_SESSION_EPOCH);
             connection.send_version(request, version).await?;

@@ -1,5 +1,5 @@
 //! Keeps producers from writing to a topic of the target between its last check and its deletion. Kafka has no
-//! conditional DeleteTopics, and ACLs may be disabled, but a `max.message.bytes` of 0 rejects every batch.
+//! conditional DeleteTopics, and ACLs may be disabled, but a tiny `max.message.bytes` rejects the producers' batches.
 
 use std::time::Duration;
 
@@ -12,7 +12,10 @@ use towpath_wire::client::admin::{
 use super::follow::Follow;
 use super::settings::MESSAGE_BYTES;
 
-const REJECTS_ALL: &str = "0";
+/// The size of a batch with a transaction marker. The limit also applies to markers, and Kafka's coordinator does
+/// not retry one that is too large: its transaction would stay open, also on other topics. A producer's batch
+/// fits only with at most 10 bytes of keys and values, and the last check still finds it.
+pub(super) const ONLY_MARKERS: &str = "78";
 /// Each broker applies a config shortly after the controller has acknowledged it, and then replicates the batches
 /// that it had accepted.
 const EFFECTIVE_WITHIN: Duration = Duration::from_secs(2);
@@ -30,7 +33,7 @@ impl Follow {
         };
         let found = self.find_topic(Side::Target, name).await?;
         if found.is_some_and(|topic| topic.topic_id == *deleted_id)
-            && self.own_message_bytes(name).await?.as_deref() == Some(REJECTS_ALL)
+            && self.own_message_bytes(name).await?.as_deref() == Some(ONLY_MARKERS)
         {
             self.change_target_config(name, self.change_to_agreed_bytes(name)).await?;
         }
@@ -41,7 +44,7 @@ impl Follow {
     pub(super) async fn change_that_admits_writes(&self, name: &str) -> Result<ConfigChange, LinkerError> {
         Ok(match self.own_message_bytes(name).await? {
             // A broker may still describe the value that `end_earlier_rejection` has replaced.
-            Some(bytes) if bytes == REJECTS_ALL => self.change_to_agreed_bytes(name),
+            Some(bytes) if bytes == ONLY_MARKERS => self.change_to_agreed_bytes(name),
             Some(bytes) => ConfigChange::Set(MESSAGE_BYTES.to_owned(), bytes),
             None => ConfigChange::Unset(MESSAGE_BYTES.to_owned()),
         })
@@ -65,7 +68,7 @@ impl Follow {
     }
 
     pub(super) async fn reject_writes(&self, name: &str) -> Result<(), LinkerError> {
-        let change = ConfigChange::Set(MESSAGE_BYTES.to_owned(), REJECTS_ALL.to_owned());
+        let change = ConfigChange::Set(MESSAGE_BYTES.to_owned(), ONLY_MARKERS.to_owned());
         if let Err(error) = self.change_target_config(name, change).await {
             return Err(LinkerError::refused(
                 format!("the link cannot stop the writes to topic {name}: {}", error.one_line()),

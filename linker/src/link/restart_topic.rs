@@ -31,6 +31,7 @@ use uuid::Uuid;
 use super::adopt::{Content, content, partitions};
 use super::follow::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, WRITTEN_BACK};
 use super::linked_topics::MirrorOwner;
+use super::restart_fence::ONLY_MARKERS;
 use super::restart_write_back::first_mapped_batch;
 
 /// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
@@ -81,7 +82,7 @@ impl Follow {
                 }
                 TopicPhase::Restarting(restart) => {
                     if let Err(error) = Box::pin(self.end_earlier_rejection(name, &restart)).await {
-                        tracing::warn!(topic = name, %error, "the target's topic may still reject all writes");
+                        tracing::warn!(topic = name, %error, "the target's topic may still reject writes");
                     }
                     Vec::new()
                 }
@@ -274,7 +275,7 @@ impl Follow {
         let (problem, fix) = error.message_and_fix();
         Err(LinkerError::refused(
             format!(
-                "{problem}; until the next attempt, max.message.bytes may be 0, which rejects all writes"
+                "{problem}; until the next attempt, max.message.bytes may be {ONLY_MARKERS}, which rejects writes"
             ),
             fix,
         ))

@@ -122,6 +122,7 @@ impl Waves {
             verb: self.verb,
             verdict: report.verdict,
             gates: report.records(),
+            is_hold: false,
         });
         self.note(evaluated.collect()).await;
         let gates = blocking.iter().map(|(group, report)| ((*group).to_owned(), (*report).clone())).collect();

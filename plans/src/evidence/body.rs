@@ -327,6 +327,9 @@ pub enum Body {
         verdict: Verdict,
         /// Each gate.
         gates: Vec<GateRecord>,
+        /// Whether the gates are those of a drill's hold, which does not move the group.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_hold: bool,
     },
     /// A person asked for something.
     Requested {

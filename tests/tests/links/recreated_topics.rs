@@ -184,7 +184,7 @@ async fn records_that_arrive_after_the_command_are_not_deleted() {
 async fn the_target_admits_writes_again_if_a_crashed_restart_cannot_continue() {
     let estate = with_interrupted_restart().await;
     estate.service.close().await;
-    let rejection = [ConfigChange::Set("max.message.bytes".into(), "0".into())];
+    let rejection = [ConfigChange::Set("max.message.bytes".into(), "78".into())];
     alter_configs(&estate.target.client, &ConfigResource::Topic("views".into()), &rejection).await.unwrap();
     delete(&estate.source.client).await;
     let estate = estate.restarted().await;
@@ -202,7 +202,8 @@ async fn the_target_rejects_writes_before_its_topic_is_deleted() {
         let rejecting = wait::until("the topic to reject writes", LIMIT, async || {
             let described = describe_topic_configs(target, &["views"]).await?.remove("views");
             let bytes_max = described.and_then(|configs| configs.ok()?.remove("max.message.bytes")?.value);
-            Ok((bytes_max.as_deref() == Some("0")).then_some(()))
+            // A lower limit would reject transaction markers too.
+            Ok((bytes_max.as_deref() == Some("78")).then_some(()))
         });
         rejecting.await.unwrap();
         produce(target, &partition("views"), 1).await

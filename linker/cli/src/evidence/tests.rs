@@ -161,7 +161,7 @@ impl Pen {
             gate("way-back", "at least 1d", "6d 4h", Verdict::Pass, "limited by product-views-2"),
         ];
         let group = "session-ranker".into();
-        self.after(35, Body::GatesEvaluated { group, verb, verdict: lag, gates })
+        self.after(35, Body::GatesEvaluated { group, verb, verdict: lag, gates, is_hold: false })
     }
 
     fn cutover(&mut self, attempt: u64) -> &mut Pen {

@@ -3,11 +3,11 @@
 //! Only the high watermarks of a response are used. The periodic check of the tails covers whatever fails
 //! here, and a shared session replaces both while the family rests.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use kafka_protocol::messages::FetchRequest;
 use towpath_linker_base::error::Side;
 use towpath_wire::client::{ClientError, To, TopicPartition};
@@ -44,10 +44,24 @@ impl Mirror {
             let partitions = if !self.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
             partitions.iter().map(|placed| (side, placed.broker(side))).collect::<BTreeSet<_>>()
         };
+        let mut sessions: BTreeMap<(Side, i32), Session> = BTreeMap::new();
         loop {
             let watched = leaders();
-            let watches: Vec<_> =
-                watched.iter().map(|&(side, broker)| self.watch_broker(side, broker)).collect();
+            let mut closings = Vec::new();
+            for ((side, broker), session) in std::mem::take(&mut sessions) {
+                if session.is_open() {
+                    closings.push(self.close_session(side, broker, session));
+                }
+            }
+            sessions.extend(watched.iter().map(|leader| (*leader, Session::default())));
+            let mut watches = Vec::new();
+            for (&(side, broker), session) in &mut sessions {
+                watches.push(self.watch_broker(side, broker, session));
+            }
+            let watching = async {
+                join(join_all(watches), join_all(closings)).await;
+                std::future::pending::<()>().await;
+            };
             let changed = async {
                 while leaders() == watched {
                     tokio::select! {
@@ -57,16 +71,30 @@ impl Mirror {
                 }
             };
             tokio::select! {
-                _ = join_all(watches), if !watched.is_empty() => {}
+                () = watching => {}
                 () = changed => {}
             }
         }
     }
 
-    async fn watch_broker(&self, side: Side, broker: i32) {
-        let mut session = Session::default();
+    /// Kafka evicts an abandoned session only when its cache is full, and for a consumer only after two minutes.
+    async fn close_session(&self, side: Side, broker: i32, session: Session) {
+        let client = self.client(side);
+        let closing = async {
+            let connection = client.borrow_connection(To::Broker(broker)).await?;
+            let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+            session.close(&connection, version).await?;
+            client.return_connection(connection);
+            Ok::<(), ClientError>(())
+        };
+        if let Err(error) = closing.await {
+            tracing::debug!(%side, broker, %error, "cannot close a fetch session");
+        }
+    }
+
+    async fn watch_broker(&self, side: Side, broker: i32, session: &mut Session) {
         loop {
-            let Err(error) = self.watch_until_error(side, broker, &mut session).await;
+            let Err(error) = self.watch_until_error(side, broker, session).await;
             tracing::debug!(%side, broker, %error, "cannot watch for direct writes; retrying");
             session.restart();
             self.env.sleep(BACKOFF).await;

@@ -340,6 +340,7 @@ fn announce(
         verb: record.verb.unwrap_or(MoveKind::Cutover),
         verdict: report.verdict,
         gates: report.records(),
+        is_hold: preflight.hold.is_some(),
     }]);
 }
 

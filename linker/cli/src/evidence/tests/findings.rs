@@ -2,7 +2,8 @@
 
 use towpath_dashboards::report::{FindingKind, ReportModel, Tone};
 use towpath_plans::alarms::AlarmKind;
-use towpath_plans::evidence::{Body, Line, verify};
+use towpath_plans::evidence::{Body, GateRecord, Line, verify};
+use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::history::{self, Period, Periods};
 use towpath_plans::readiness::{Check, DRILL_HOLD, Measurement};
 use towpath_plans::transition::{GroupState, LinkState, MoveKind};
@@ -158,4 +159,28 @@ fn a_drills_hold_is_no_undone_cutover() {
     let hold = pen.changed(1, 1, verb, GroupState::OnSource, "").report_after(9).moves.remove(0);
     assert_eq!((hold.title.as_str(), hold.tone), ("Hold of session-ranker by a drill", Tone::Plain));
     assert_eq!(hold.asked.unwrap().reason, "capacity");
+}
+
+#[test]
+fn the_gates_of_a_hold_do_not_pass_those_of_a_cutover() {
+    let (mut pen, verb) = (Pen::new(), MoveKind::Cutover);
+    pen.linked();
+    for (attempt, verdict, is_hold) in [(1, Verdict::Fail, false), (2, Verdict::Pass, true)] {
+        let gates = vec![GateRecord {
+            gate: "pause".into(),
+            limit: "at most 2s".into(),
+            observed: None,
+            age_ms: None,
+            verdict,
+            accepted: false,
+            reason: "an estimate".into(),
+        }];
+        pen.changed(1, attempt, verb, GroupState::Preflight, "");
+        pen.after(1, Body::GatesEvaluated { group: "session-ranker".into(), verb, verdict, gates, is_hold });
+        pen.changed(1, attempt, verb, GroupState::OnSource, "");
+    }
+    let report = pen.report_after(9);
+    assert_eq!(report.moves[1].title, "Hold of session-ranker by a drill");
+    let failed = report.findings.iter().find(|finding| finding.sentence.starts_with("gate pause")).unwrap();
+    assert!(failed.sentence.ends_with("no later pass is recorded"), "{}", failed.sentence);
 }
