@@ -1,5 +1,5 @@
 //! Keeps the offsets and times of the batches that the mirror has fetched, until the measurement of freshness
-//! takes them. Only the batches' headers are read.
+//! takes them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,10 @@ use towpath_wire::client::TopicPartition;
 const SPANS_MAX: usize = 256;
 /// Batches share a span if their times differ by at most this, or by a twentieth of their age.
 const BLUR_MS: u64 = 20;
+/// A mirror reads the records of about this many bytes in each second, and only the headers of further batches.
+/// A busy producer's batches begin at arbitrary records, so their base timestamps are a sample of all records.
+const READ_BYTES_PER_S: usize = 256 << 10;
+const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 
 /// The batches of one mirror.
 #[derive(Default)]
@@ -29,6 +33,9 @@ struct Pending {
     /// The side whose offsets these are.
     origin: Option<Side>,
     partitions: BTreeMap<TopicPartition, VecDeque<Arrival>>,
+    /// The current second since the epoch, and the size of the batches whose records were read in it.
+    second: i64,
+    read_bytes: usize,
 }
 
 struct Arrival {
@@ -37,7 +44,7 @@ struct Arrival {
     transaction: Option<i64>,
 }
 
-/// The offsets and times of a batch that consumers could read at `readable_ms`.
+/// The offsets and times in the header of a batch that consumers could read at `readable_ms`.
 pub fn span_of<B: AsRef<[u8]>>(batch: &Batch<B>, readable_ms: i64) -> Span {
     let offsets = Span::empty(batch.base_offset()..batch.next_offset());
     if batch.is_control() {
@@ -50,6 +57,59 @@ pub fn span_of<B: AsRef<[u8]>>(batch: &Batch<B>, readable_ms: i64) -> Span {
     let first_ms = if batch.timestamp_type() == TimestampType::LogAppendTime { last_ms } else { created_ms };
     let records = u64::try_from(batch.record_count()).unwrap_or(0);
     Span { records, first_ms, last_ms, hidden_ms: between(created_ms, first_ms), readable_ms, ..offsets }
+}
+
+/// Like [`span_of`], but from the records. A base timestamp is the first record's and not the lowest, and
+/// applications such as Kafka Streams write the timestamps of their input, in any order.
+pub fn spans_of_records<B: AsRef<[u8]>>(batch: &Batch<B>, readable_ms: i64) -> Vec<Span> {
+    let Some((offsets, mut times_ms)) = record_times(batch) else { return vec![span_of(batch, readable_ms)] };
+    // A consumer receives the whole batch at once, so the order within it does not matter.
+    times_ms.sort_unstable();
+    let mut spans: Vec<Span> = Vec::new();
+    let mut from = batch.base_offset();
+    for (offset, at_ms) in offsets.into_iter().zip(times_ms) {
+        let offsets = Span::empty(from..offset + 1);
+        let span = Span { records: 1, first_ms: at_ms, last_ms: at_ms, readable_ms, ..offsets };
+        from = span.to;
+        if let Some(last) = spans.last_mut()
+            && let Some(both) = last.join(&span, blur_ms(&span))
+        {
+            *last = both;
+        } else {
+            spans.push(span);
+        }
+    }
+    // Compaction keeps a batch's last offset.
+    if from < batch.next_offset() {
+        spans.push(Span::empty(from..batch.next_offset()));
+    }
+    spans
+}
+
+/// The offsets and timestamps of the records; `None` if the header says as much, or if they are not valid.
+fn record_times<B: AsRef<[u8]>>(batch: &Batch<B>) -> Option<(Vec<i64>, Vec<i64>)> {
+    if batch.record_count() < 2 || batch.timestamp_type() == TimestampType::LogAppendTime {
+        return None;
+    }
+    let bytes: &[u8] = batch.bytes().as_ref();
+    let copy: Batch = Batch::new(bytes.to_vec().into()).ok()?;
+    let opened = copy.open(DECOMPRESSED_BYTES_MAX).ok()?;
+    let (mut offsets, mut times_ms) = (Vec::new(), Vec::new());
+    let mut left = batch.base_offset()..batch.next_offset();
+    for record in opened.records() {
+        let record = record.ok()?;
+        if record.timestamp_ms <= 0 || !left.contains(&record.offset) {
+            return None;
+        }
+        left.start = record.offset + 1;
+        offsets.push(record.offset);
+        times_ms.push(record.timestamp_ms);
+    }
+    Some((offsets, times_ms))
+}
+
+fn blur_ms(span: &Span) -> u64 {
+    (between(span.last_ms, span.readable_ms) / 20).max(BLUR_MS)
 }
 
 impl Arrivals {
@@ -69,7 +129,12 @@ impl Arrivals {
         if pending.origin.replace(origin) != Some(origin) {
             pending.partitions.clear();
         }
-        let queue = pending.partitions.entry(id.clone()).or_default();
+        let Pending { partitions, second, read_bytes, .. } = &mut *pending;
+        if *second != now_ms / 1_000 {
+            *second = now_ms / 1_000;
+            *read_bytes = 0;
+        }
+        let queue = partitions.entry(id.clone()).or_default();
         for batch in batch::views(records).map_while(Result::ok) {
             if from < batch.base_offset() {
                 push(queue, Arrival { span: Span::empty(from..batch.base_offset()), transaction: None });
@@ -81,7 +146,14 @@ impl Arrivals {
             {
                 end_transaction(queue, producer, batch.control_kind() == Some(ControlKind::Abort), now_ms);
             }
-            push(queue, Arrival { span: span_of(&batch, now_ms), transaction });
+            if *read_bytes < READ_BYTES_PER_S {
+                *read_bytes += batch.size_bytes();
+                for span in spans_of_records(&batch, now_ms) {
+                    push(queue, Arrival { span, transaction });
+                }
+            } else {
+                push(queue, Arrival { span: span_of(&batch, now_ms), transaction });
+            }
         }
         self.arrived.notify_one();
     }
@@ -121,11 +193,10 @@ impl Arrivals {
 }
 
 fn push(queue: &mut VecDeque<Arrival>, new: Arrival) {
-    let blur_ms = (between(new.span.last_ms, new.span.readable_ms) / 20).max(BLUR_MS);
     if let Some(last) = queue.back_mut()
         && last.transaction == new.transaction
         && (last.span.records > 0) == (new.span.records > 0)
-        && let Some(both) = last.span.join(&new.span, blur_ms)
+        && let Some(both) = last.span.join(&new.span, blur_ms(&new.span))
     {
         last.span = both;
         return;
@@ -151,13 +222,29 @@ fn end_transaction(queue: &mut VecDeque<Arrival>, producer: i64, is_aborted: boo
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::batch::BatchBuilder;
+    use towpath_wire::batch::{BatchBuilder, Codec};
 
     use super::*;
 
     fn batch(mut builder: BatchBuilder, at_ms: i64) -> Vec<u8> {
         builder.append(at_ms, None, Some(b"value"), &[]);
         builder.build().unwrap().to_vec()
+    }
+
+    #[test]
+    fn each_record_of_a_batch_counts_with_its_own_timestamp() {
+        for times_ms in [[9_000, 1_000, 9_000, 9_000], [1_000, 9_000, 9_000, 9_000]] {
+            let (arrivals, id) = (Arrivals::default(), TopicPartition::new("views", 0));
+            assert!(arrivals.take(Side::Source).is_empty());
+            let mut builder = BatchBuilder::new(0).codec(Codec::Gzip);
+            for at_ms in times_ms {
+                builder.append(at_ms, None, Some(b"value"), &[]);
+            }
+            arrivals.record(Side::Source, &id, 0, &builder.build().unwrap(), 9_010);
+            let (_, spans) = arrivals.take(Side::Source).remove(0);
+            let seen = spans.iter().map(|span| (span.to, span.records, span.first_ms, span.last_ms));
+            assert_eq!(Vec::from_iter(seen), [(1, 1, 1_000, 1_000), (4, 3, 9_000, 9_000)]);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::history::History;
-use super::{Check, Measurement};
+use super::{Check, CheckScore, Measurement, Readiness, Shortfall};
 use crate::evidence::{Actor, Body, Entry};
 use crate::transition::LinkState;
 use crate::{Plan, Side};
@@ -42,7 +42,8 @@ fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Latest, D::E
 }
 
 impl Measurements {
-    /// Takes in the next entry. Measurements of other topics, or of an earlier link, no longer count.
+    /// Takes in the next entry. Measurements of other topics, or of an earlier link, no longer count,
+    /// except that a failure of freshness outlasts a new plan.
     pub fn follow(&mut self, entry: &Entry) {
         self.history.follow(entry);
         match &entry.body {
@@ -67,6 +68,7 @@ impl Measurements {
                 let plan: Option<Plan> = serde_json::from_slice(plan.as_bytes()).ok();
                 let topics =
                     |plan: &Option<Plan>| plan.as_ref().map(|plan| (plan.topics.clone(), plan.uses.clone()));
+                let failures = self.freshness_failures();
                 if self.is_completed || topics(&plan) != topics(&self.plan) {
                     self.latest.clear();
                 }
@@ -82,12 +84,38 @@ impl Measurements {
                 self.latest.retain(|(check, group, _), _| {
                     *check != Check::Freshness || method(&plan, group) == method(&self.plan, group)
                 });
+                for (key, mut failure) in failures {
+                    // The figure is of other topics or probes, so a higher budget must not make it a pass.
+                    failure.measurement.shortfall = Some(Shortfall::unknown(
+                        "the plan's topics, probes or event time have changed since the measurement",
+                        "keep the group's producers and consumers running for freshness.window",
+                    ));
+                    self.latest.entry(key).or_insert(failure);
+                }
                 (self.plan, self.is_completed) = (plan, false);
             }
             Body::LinkChanged { to: LinkState::Cancelled, .. } => *self = Measurements::default(),
             Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
             _ => {}
         }
+    }
+
+    /// The failures of the current link that no later measurement on the target has superseded.
+    fn freshness_failures(&self) -> Latest {
+        let mut failures = Latest::new();
+        let Some(plan) = &self.plan else { return failures };
+        for (key, recorded) in &self.latest {
+            let (check, group, _) = key;
+            if *check != Check::Freshness || self.is_completed {
+                continue;
+            }
+            let on_target = self.get(Check::Freshness, group, Some(Side::Target));
+            let is_superseded = on_target.is_some_and(|later| later.entry > recorded.entry);
+            if !is_superseded && CheckScore::of(plan, &recorded.measurement).result == Readiness::Fail {
+                failures.insert(key.clone(), recorded.clone());
+            }
+        }
+        failures
     }
 
     /// The latest plan, unless its link was cancelled.

@@ -58,6 +58,31 @@ fn nothing_passes_without_a_measurement_and_each_domain_names_a_fix() {
 }
 
 #[test]
+fn a_failure_of_freshness_outlasts_other_topics_and_probes() {
+    let first = plan("");
+    let (mut other_topics, mut other_probe) = (first.clone(), first.clone());
+    other_topics.topics.clear();
+    other_probe.groups[0].feature_store = Some("store".into());
+    for mut changed in [other_topics, other_probe] {
+        let result_after = |changed: &Plan, measurements: &[(Side, u64)]| {
+            let mut bodies = vec![adopted(&first)];
+            for (side, p99_ms) in measurements {
+                bodies.push(valued(Check::Freshness, "ranker", Some(*side), *p99_ms));
+            }
+            bodies.push(adopted(changed));
+            let freshness = scorecard(changed, &bodies, 0).domains.remove(Domain::Freshness as usize);
+            let checks = freshness.checks.iter().filter(|it| it.check == Check::Freshness && it.counts);
+            checks.map(|check| check.result).max().unwrap()
+        };
+        assert_eq!(result_after(&changed, &[(Side::Target, 501)]), Readiness::Fail);
+        assert_eq!(result_after(&changed, &[(Side::Source, 501)]), Readiness::Fail);
+        assert_eq!(result_after(&changed, &[(Side::Source, 501), (Side::Target, 1)]), Readiness::Unknown);
+        changed.groups[0].freshness_budget_ms = 1_000;
+        assert_eq!(result_after(&changed, &[(Side::Target, 501)]), Readiness::Unknown);
+    }
+}
+
+#[test]
 fn a_pass_expires_and_a_failure_does_not() {
     let plan = plan("readiness: { replay_max: 1s, age_max: 1d }");
     for (value, fresh, stale) in

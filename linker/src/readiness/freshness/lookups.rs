@@ -8,7 +8,7 @@ use futures::future::join_all;
 use towpath_env::Problem;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_mirror::arrivals::span_of;
+use towpath_linker_mirror::arrivals::{span_of, spans_of_records};
 use towpath_plans::Side;
 use towpath_plans::readiness::FreshnessStage;
 use towpath_plans::readiness::freshness::{Cursor, Span, between};
@@ -100,8 +100,11 @@ impl Gap {
             }
         };
         let to = read.next_offset().min(offsets.end);
-        let batches = read.into_committed().filter(|batch| batch.base_offset() < to);
-        let mut spans = Vec::from_iter(batches.map(|batch| self.timed(span_of(&batch, readable_ms.end))));
+        let mut spans = Vec::new();
+        for batch in read.into_committed().filter(|batch| batch.base_offset() < to) {
+            let whole = self.timed(span_of(&batch, readable_ms.end));
+            spans.extend(spans_of_records(&batch, whole.readable_ms));
+        }
         // A timeline keeps the first report of an offset, so this fills only the offsets between the batches.
         spans.push(Span::empty(from..to));
         Ok(spans)

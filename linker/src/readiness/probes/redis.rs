@@ -189,7 +189,8 @@ fn feast_key(feast: &FeastConfig, entity: &[u8]) -> Option<Vec<u8>> {
     let before_name = if feast.key_version == Some(2) {
         numbers(&[STRING])
     } else {
-        numbers(&[1, STRING, name.len() as u32])
+        // Feast counts the name's characters, not its bytes.
+        numbers(&[1, STRING, feast.join_key.chars().count() as u32])
     };
     Some(
         [&before_name, name, &numbers(&[value_type, value.len() as u32]), &value, feast.project.as_bytes()]
@@ -235,6 +236,8 @@ mod tests {
         assert_eq!(feast_key(&feast, b"42").unwrap(), expected);
         assert_eq!(feast_key(&feast, &42_i64.to_be_bytes()).unwrap(), expected);
         assert_eq!(feast_key(&feast, b"sku"), None);
+        let accented = FeastConfig { join_key: "clé".into(), key_version: None, ..feast };
+        assert_eq!(feast_key(&accented, b"42").unwrap()[8], 3);
         assert_eq!(protobuf_timestamp_ms(b"\x08\xac\x02\x10\x80\x89\x7a"), Some(300_002));
         assert_eq!(protobuf_timestamp_ms(b"text"), None);
     }
