@@ -22,8 +22,8 @@ use crate::runner::Runner;
 use crate::seed::{self, noise};
 use crate::world::{self, Host, now, sleep};
 
-/// The consumers commit every two seconds.
-const BUDGET_MS: u64 = 3_000;
+/// The consumers commit at their first poll after two seconds, which can take until 3.2 s.
+const BUDGET_MS: u64 = 4_000;
 const WINDOW_MS: u64 = 30_000;
 /// A record leaves the window up to a twentieth of it later.
 const WINDOW_SLACK_MS: u64 = WINDOW_MS / 40;

@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -42,6 +43,8 @@ use super::{LIMIT, TOPIC};
 
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+/// A resting family fetches with this version at the end of the log that it writes.
+const WRITTEN_END_FETCH_VERSION: i16 = 10;
 /// A JoinGroup without a response after this time waits for its rebalance.
 const JOIN_HANDLED_WITHIN: Duration = Duration::from_millis(50);
 
@@ -401,6 +404,15 @@ impl Relay {
                         (partition.error_code, partition.records) =
                             (ResponseError::TopicAuthorizationFailed.code(), None);
                     }
+                })
+            }
+            Some(ApiKey::Fetch) if rules.end_max.is_some() && version == WRITTEN_END_FETCH_VERSION => {
+                edited(frame, version, |response: &mut FetchResponse| {
+                    let code = ResponseError::OffsetOutOfRange.code();
+                    let topic = FetchableTopicResponse::default()
+                        .with_topic(TopicName(TOPIC.into()))
+                        .with_partitions(vec![PartitionData::default().with_error_code(code)]);
+                    response.responses = vec![topic];
                 })
             }
             Some(ApiKey::Produce) => edited(frame, version, |response: &mut ProduceResponse| {
