@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A copy is committed again after one to two intervals. That is within a minute, the lowest possible
-/// `offsets.retention.minutes`, so the config need not be readable.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
+/// `offsets.retention.minutes`, so it suffices where the config is not readable.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(15);
+/// A broker may restart with a shorter retention than the one that was read.
+const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(900);
 
 /// The committed offsets of one partition at one poll. Each is in the numbering of its own cluster.
 #[derive(Clone, Copy, Debug)]
@@ -84,11 +86,13 @@ pub struct CopyRefresh<P> {
     /// When `copies` were seen or committed, on the monotonic clock.
     at: Option<Duration>,
     copies: BTreeMap<P, i64>,
+    /// `None` until the cluster's retention has been requested.
+    interval: Option<Duration>,
 }
 
 impl<P> Default for CopyRefresh<P> {
     fn default() -> Self {
-        CopyRefresh { at: None, copies: BTreeMap::new() }
+        CopyRefresh { at: None, copies: BTreeMap::new(), interval: None }
     }
 }
 
@@ -96,7 +100,7 @@ impl<P: Ord + Clone> CopyRefresh<P> {
     /// Whether one of the `copies`, by partition, has not changed for an interval. That stays true until
     /// [`CopyRefresh::restart`].
     pub fn is_due(&mut self, copies: &BTreeMap<P, i64>, now: Duration) -> bool {
-        if self.at.is_some_and(|at| now < at + REFRESH_INTERVAL) {
+        if self.at.is_some_and(|at| now < at + self.interval.unwrap_or(REFRESH_INTERVAL_MIN)) {
             return false;
         }
         let has_idle_copy =
@@ -105,6 +109,16 @@ impl<P: Ord + Clone> CopyRefresh<P> {
             self.restart(copies, now);
         }
         has_idle_copy
+    }
+
+    pub fn needs_retention(&self) -> bool {
+        self.interval.is_none()
+    }
+
+    /// `retention` is the cluster's `offsets.retention.minutes`; `None` if that is not readable.
+    pub fn set_retention(&mut self, retention: Option<Duration>) {
+        let interval = retention.unwrap_or_default() / 4;
+        self.interval = Some(interval.clamp(REFRESH_INTERVAL_MIN, REFRESH_INTERVAL_MAX));
     }
 
     pub fn restart(&mut self, copies: &BTreeMap<P, i64>, now: Duration) {
@@ -147,6 +161,19 @@ mod tests {
         assert!(history.observe(deleted).is_some());
         history.settle();
         assert_eq!(history.observe(deleted), None);
+    }
+
+    #[test]
+    fn a_long_retention_makes_refreshes_rare() {
+        let copies = BTreeMap::from([(0, 7)]);
+        for (retention_s, interval_s) in [(None, 15), (Some(60), 15), (Some(600), 150), (Some(604_800), 900)]
+        {
+            let mut refresh = CopyRefresh::default();
+            refresh.set_retention(retention_s.map(Duration::from_secs));
+            refresh.restart(&copies, Duration::ZERO);
+            assert!(!refresh.is_due(&copies, Duration::from_secs(interval_s - 1)));
+            assert!(refresh.is_due(&copies, Duration::from_secs(interval_s)));
+        }
     }
 
     #[test]

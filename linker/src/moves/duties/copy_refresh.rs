@@ -2,12 +2,14 @@
 //! that side has just returned, so it also works while the active side is lost, when the copies matter most.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_groups::positions::Committed;
 use towpath_plans::offset_copies::CopyRefresh;
 use towpath_plans::transition::{GroupMove, GroupState, HoldKind};
-use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{ConfigResource, describe_configs};
+use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::LinkGroupState;
 
 use crate::moves::group::LinkedGroup;
@@ -15,6 +17,21 @@ use crate::moves::group::LinkedGroup;
 /// Whether the target has the authoritative offset of a partition, for a group at rest.
 pub(super) fn is_on_target(record: &GroupMove, id: &TopicPartition) -> bool {
     record.state == GroupState::OnTarget && record.is_of_target(id.partition)
+}
+
+/// Requests the cluster's retention only once, because a broker logs each denied request.
+async fn learn_retention(refresh: &mut CopyRefresh<TopicPartition>, client: &Client) {
+    if refresh.needs_retention() {
+        refresh.set_retention(Box::pin(offsets_retention(client)).await);
+    }
+}
+
+async fn offsets_retention(client: &Client) -> Option<Duration> {
+    let broker = ConfigResource::Broker(client.brokers().first()?.id);
+    let described = describe_configs(client, &[broker]).await.ok()?;
+    let configs = described.into_values().next()?.ok()?;
+    let minutes: u32 = configs.get("offsets.retention.minutes")?.value.as_ref()?.parse().ok()?;
+    Some(Duration::from_secs(u64::from(minutes) * 60))
 }
 
 impl LinkedGroup {
@@ -40,6 +57,7 @@ impl LinkedGroup {
         let now = self.link.env.elapsed();
         if refresh.is_due(&offsets, now) {
             self.target.sync(copies).await?;
+            learn_retention(refresh, &self.link.target.client).await;
             refresh.restart(&offsets, now);
         }
         Ok(())
@@ -67,6 +85,7 @@ impl LinkedGroup {
         let now = self.link.env.elapsed();
         if refresh.is_due(&offsets, now) {
             self.source.refresh_copies(hold, &copies).await;
+            learn_retention(refresh, &self.link.source.client).await;
             refresh.restart(&offsets, now);
         }
     }
