@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use towpath_dashboards::quantity::At;
 use towpath_dashboards::report::{Finding, FindingKind, Tone};
 use towpath_plans::evidence::{Actor, Body, Entry};
-use towpath_plans::readiness::Check;
+use towpath_plans::readiness::{Check, drill_weakness};
 use towpath_plans::transition::{GroupState, LinkState};
-use towpath_plans::{Plan, PlanHash};
+use towpath_plans::{Plan, PlanHash, Side};
 
 use super::sentence::{self, because, requester};
 
@@ -61,6 +61,16 @@ impl Decisions {
                 let (domain, statement) = (&measurement.subject, &measurement.observed);
                 let sentence = format!("{} attested {domain} without a measurement: {statement}", who());
                 self.add(FindingKind::Attestation, at, sentence, entry.sequence);
+            }
+            // The predictions for the groups belong to the same drill.
+            Body::Measured(measurement)
+                if measurement.subject.is_empty() && measurement.side == Some(Side::Target) =>
+            {
+                if let Some(how) = drill_weakness(measurement.check, &measurement.figures) {
+                    let drill = measurement.check.title("");
+                    let sentence = format!("{} ran a weaker {drill} than the default: {how}", who());
+                    self.add(FindingKind::LoosenedLimit, at, sentence, entry.sequence);
+                }
             }
             Body::Blocked { verb, group, .. } => {
                 if verb == "complete" {

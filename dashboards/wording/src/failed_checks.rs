@@ -7,7 +7,7 @@ use towpath_dashboards::quantity::At;
 use towpath_dashboards::report::{Finding, FindingKind, Tone};
 use towpath_plans::evidence::{Body, Entry, GateRecord, TableEvent};
 use towpath_plans::gates::Verdict;
-use towpath_plans::readiness::{CheckScore, Measurement, Readiness, Scorecard};
+use towpath_plans::readiness::{CheckScore, Measurement, Measurements, Readiness, Scorecard};
 use towpath_plans::transition::GroupState;
 use towpath_plans::{Plan, Side};
 
@@ -70,13 +70,20 @@ impl Evaluation {
 }
 
 impl FailedChecks {
-    /// `plan` is the plan that is active at this entry.
-    pub fn take(&mut self, entry: &Entry, at: At, plan: Option<&Plan>) {
+    /// `recorded` has followed the evidence up to and including this entry.
+    pub fn take(&mut self, entry: &Entry, at: At, recorded: &Measurements) {
         let mut evaluations = Vec::new();
         match &entry.body {
             Body::Measured(measurement) if measurement.periods.is_empty() => {
                 let title = on_side(measurement.check.title(&measurement.subject), measurement.side);
-                evaluations.push((title, Evaluation::of_measurement(measurement, plan)));
+                let evaluation = Evaluation::of_measurement(measurement, recorded.plan());
+                // The scorecard keeps a failure despite the pass of a weaker drill.
+                let kept = recorded.get(measurement.check, &measurement.subject, measurement.side);
+                if kept.is_none_or(|kept| kept.entry == entry.sequence)
+                    || !matches!(evaluation, Evaluation::Passed)
+                {
+                    evaluations.push((title, evaluation));
+                }
             }
             Body::GroupChanged { group, to, .. } => {
                 self.states.insert(group.clone(), *to);

@@ -91,7 +91,7 @@ impl ReportBuilder {
         self.freshness.take(&entry.body, at, &self.measurements);
         self.measurements.follow(entry);
         self.alarms.take(entry, at);
-        self.failed_checks.take(entry, at, self.measurements.plan());
+        self.failed_checks.take(entry, at, &self.measurements);
         self.decisions.take(entry, at);
         self.entry_kinds.take(&entry.body);
         self.tally.take(&entry.body);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::history::History;
+use super::strength::outlasts;
 use super::{Check, CheckScore, Measurement, Readiness, Shortfall};
 use crate::evidence::{Actor, Body, Entry};
 use crate::transition::LinkState;
@@ -48,6 +49,7 @@ impl Measurements {
         self.history.follow(entry);
         match &entry.body {
             Body::Measured(measurement) if !measurement.periods.is_empty() => {}
+            Body::Measured(measurement) if self.keeps_failure_despite(measurement) => {}
             Body::Measured(measurement) => {
                 // Any number of keys may be checked; the evidence keeps them all.
                 self.latest.retain(|(check, subject, _), _| {
@@ -98,6 +100,11 @@ impl Measurements {
             Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
             _ => {}
         }
+    }
+
+    fn keeps_failure_despite(&self, later: &Measurement) -> bool {
+        let both = self.plan.as_ref().zip(self.get(later.check, &later.subject, later.side));
+        both.is_some_and(|(plan, earlier)| outlasts(plan, &earlier.measurement, later))
     }
 
     /// The failures of the current link that no later measurement on the target has superseded.

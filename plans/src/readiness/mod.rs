@@ -12,6 +12,7 @@ mod measurement;
 mod measurements;
 mod regions;
 mod scorecard;
+mod strength;
 
 pub use alarms::FailedChecks;
 pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets};
@@ -20,6 +21,7 @@ pub use measurement::{Check, Domain, FailureKind, Measurement, Readiness, Shortf
 pub use measurements::{Measurements, RecordedMeasurement};
 pub use regions::{Place, region_shortfall};
 pub use scorecard::{Attestation, CheckScore, DomainScore, Scorecard};
+pub use strength::{BURST_FACTOR, BURST_MS, REPLAY_MS, drill_weakness};
 
 /// The evidence has a drill's hold as a move that is undone for a reason that begins with these words.
 pub const DRILL_HOLD: &str = "the drill's hold";

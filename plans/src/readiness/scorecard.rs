@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use super::capacity::{counts_while_unknown, over_budget};
 use super::{
     Check, Domain, FailureKind, Measurement, Measurements, Readiness, RecordedMeasurement, Shortfall,
+    drill_weakness,
 };
 use crate::cost::format_amount;
 use crate::gates::quoted;
@@ -98,9 +99,10 @@ pub struct CheckScore {
 }
 
 impl DomainScore {
-    /// The check that decides the result: the first of the worst.
+    /// The check that decides the result: the first of the worst. Among passes, that of a weak drill comes first.
     pub fn deciding(&self) -> Option<&CheckScore> {
-        self.checks.iter().find(|check| check.counts && check.result == self.result)
+        let worst = self.checks.iter().filter(|check| check.counts && check.result == self.result);
+        worst.min_by_key(|check| !check.is_weak_pass())
     }
 
     /// The same check as `like`, on one side.
@@ -171,7 +173,16 @@ impl CheckScore {
         let mut score = shortfall.into_iter().fold(score, CheckScore::lacking);
         score.counts &=
             score.result != Readiness::Unknown || counts_while_unknown(plan, check, &score.subject);
+        if score.is_weak_pass() {
+            score.observed = Some(format!("{} (weak drill)", measurement.observed));
+        }
+        let weakness = drill_weakness(check, &score.figures);
+        score.details.extend(weakness.map(|how| format!("weaker than the default drill: {how}")));
         score
+    }
+
+    fn is_weak_pass(&self) -> bool {
+        self.result == Readiness::Pass && drill_weakness(self.check, &self.figures).is_some()
     }
 
     fn passing(check: Check, subject: String, side: Option<Side>, budget: String) -> CheckScore {

@@ -83,6 +83,31 @@ fn a_failure_of_freshness_outlasts_other_topics_and_probes() {
 }
 
 #[test]
+fn a_weak_drill_replaces_no_failure_and_its_pass_is_marked() {
+    let burst = |factor: u64, duration_ms: u64, p99_ms: u64| {
+        let figures = [("factor", factor), ("duration_ms", duration_ms)];
+        measured(Measurement::new(Check::Burst, TARGET, "p99").with_value(p99_ms).with_figures(figures))
+    };
+    let freshness = |mut bodies: Vec<Body>| {
+        bodies.push(valued(Check::Freshness, "ranker", TARGET, 1));
+        scorecard(&plan(""), &bodies, 0).domains.remove(Domain::Freshness as usize)
+    };
+    let unobserved = measured(Measurement::unobserved(Check::Burst, TARGET, Default::default()));
+    for (later, expected) in [
+        (vec![burst(2, 30_000, 1)], Readiness::Fail),
+        (vec![burst(10, 1_000, 1)], Readiness::Fail),
+        (vec![burst(2, 1_000, 60_000), burst(2, 1_000, 1)], Readiness::Fail),
+        (vec![unobserved, burst(2, 1_000, 1)], Readiness::Fail),
+        (vec![burst(5, 30_000, 1)], Readiness::Pass),
+    ] {
+        assert_eq!(freshness([vec![burst(5, 30_000, 60_000)], later].concat()).result, expected);
+    }
+    let weak = freshness(vec![burst(2, 30_000, 1)]);
+    assert_eq!(weak.deciding().unwrap().observed.as_deref(), Some("p99 (weak drill)"));
+    assert_eq!(weak.deciding().unwrap().details, ["weaker than the default drill: 2x instead of 5x"]);
+}
+
+#[test]
 fn a_pass_expires_and_a_failure_does_not() {
     let plan = plan("readiness: { replay_max: 1s, age_max: 1d }");
     for (value, fresh, stale) in

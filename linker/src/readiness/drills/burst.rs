@@ -12,7 +12,7 @@ use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::gates::{SCRATCH_PREFIX, readiness_rights};
 use towpath_plans::model::{format_count, format_rounded, format_size};
-use towpath_plans::readiness::{Check, Demand, Measurement, Shortfall};
+use towpath_plans::readiness::{BURST_FACTOR, BURST_MS, Check, Demand, Measurement, Shortfall};
 use towpath_wire::batch::{Codec, split};
 use towpath_wire::client::admin::{
     NewTopic, OPERATIONS_NOT_REPORTED, OffsetSpec, create_topic, describe_topic_configs, read_batches,
@@ -27,8 +27,7 @@ use super::leftovers::ScratchTopic;
 use crate::link::rights::principal;
 use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, write_rates};
 
-const FACTOR: u32 = 5;
-const DURATION: Duration = Duration::from_secs(30);
+const DURATION: Duration = Duration::from_millis(BURST_MS);
 /// The family's rate is the higher of two: by the timestamps of this window, and by the growth during
 /// `GROWTH_SAMPLE`.
 const RATE_WINDOW_MS: i64 = 300_000;
@@ -66,7 +65,7 @@ impl Drill {
             Ok((Box::pin(self.sample_traffic(&cluster.client, side)).await?, cluster.client))
         });
         let (Traffic { lanes, records_per_s, fan_out }, client) = prepared.await?;
-        let (factor, duration) = (self.options.factor.unwrap_or(FACTOR), self.duration(DURATION));
+        let (factor, duration) = (self.options.factor.unwrap_or(BURST_FACTOR), self.duration(DURATION));
         let load = Load { family, side, topic: &scratch.name, lanes, duration, operation: &self.operation };
         let (bytes_per_s, readers) = (load.bytes_per_s(), load.readers());
         let what = format!(
@@ -112,6 +111,7 @@ impl Drill {
         .with_value(p99_ms)
         .with_figures([
             ("factor", factor.into()),
+            ("duration_ms", duration.as_millis() as u64),
             ("bytes_per_s", bytes_per_s),
             ("consumers", readers as u64),
             ("records", result.records),
@@ -275,7 +275,7 @@ impl Drill {
         let by_growth: BTreeMap<_, _> = ends.iter().map(growth).collect();
         let total = |rates: &BTreeMap<TopicPartition, f64>| rates.values().sum::<f64>();
         let rates = if total(&by_growth) > total(&by_time) { by_growth } else { by_time };
-        let factor = f64::from(self.options.factor.unwrap_or(FACTOR));
+        let factor = f64::from(self.options.factor.unwrap_or(BURST_FACTOR));
         let wanted = total(&rates) * factor;
         let mut records_per_s = BTreeMap::<String, f64>::new();
         for (id, rate) in &rates {

@@ -6,7 +6,7 @@ use towpath_api::Activity;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::model::GroupPlan;
-use towpath_plans::readiness::{Check, Demand, Measurement};
+use towpath_plans::readiness::{Check, Demand, Measurement, Percentiles};
 use towpath_wire::client::admin::offset_fetch_groups;
 
 use super::Drill;
@@ -35,13 +35,19 @@ impl Drill {
         demand.predict(plan, group, side, capacity)
     }
 
-    /// The group's recorded p99, or 0. A p99 over the budget fails by itself, and may be that of an outage.
+    /// The group's recorded p99, which omits the delays of drills. Without one, the p99 of its samples, or 0.
     pub(super) fn usual_freshness_ms(&self, group: &GroupPlan) -> u64 {
         let side = self.family.side_of(&group.name, 0);
         let p99_ms = self.family.ledger.with_measurements(|recorded| {
             recorded.get(Check::Freshness, &group.name, Some(side))?.measurement.value
         });
-        p99_ms.filter(|p99_ms| group.is_budget_undecided || *p99_ms <= group.freshness_budget_ms).unwrap_or(0)
+        let of_samples = || {
+            let (traces, now_ms) = (self.freshness.as_ref()?.traces(&group.name), self.family.env().now_ms());
+            let totals =
+                traces.into_iter().filter_map(|trace| trace.total_ms(group.freshness_budget_ms, now_ms));
+            Percentiles::of(totals).map(|found| found.p99_ms)
+        };
+        p99_ms.or_else(of_samples).unwrap_or(0)
     }
 
     pub(super) async fn fan_out(&self) -> Result<FanOut, LinkerError> {

@@ -11,7 +11,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, dry};
 use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_rounded, format_size};
-use towpath_plans::readiness::{Check, Demand, Measurement, Shortfall};
+use towpath_plans::readiness::{Check, Demand, Measurement, REPLAY_MS, Shortfall};
 use towpath_wire::batch::Batch;
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, TopicPartition};
@@ -24,7 +24,7 @@ use crate::readiness::reading::{
 };
 use crate::readiness::store::counters;
 
-const DURATION: Duration = Duration::from_secs(300);
+const DURATION: Duration = Duration::from_millis(REPLAY_MS);
 /// The write rate of the last hour is projected to the retention.
 const RATE_WINDOW_MS: i64 = 3_600_000;
 /// Connecting dominates the time of a smaller read, so it shows only the time for about as many bytes.
@@ -161,7 +161,9 @@ impl Drill {
             read.records += batch.record_count() as u64;
             read.offsets += length(&(from..batch.next_offset()));
         });
-        let omits_most = 2 * ranges.values().map(length).sum::<u64>() < stored.values().map(length).sum();
+        let stored_offsets: u64 = stored.values().map(length).sum();
+        let range_percent = 100 * ranges.values().map(length).sum::<u64>() / stored_offsets.max(1);
+        let omits_most = range_percent < 50;
         let throttle = Throttle::new(env, self.bytes_per_s());
         let reader = RangeReader { family, side, throttle: &throttle, operation: &self.operation, visit };
         let is_complete = tokio::time::timeout(self.duration(DURATION), reader.read(ranges))
@@ -206,7 +208,9 @@ impl Drill {
             ("read_offsets", all.offsets),
             ("took_ms", took_ms),
             ("retention_bytes", full_bytes),
+            ("range_percent", range_percent),
         ])
+        .with_figures((!is_complete).then(|| ("cut_off_ms", self.duration(DURATION).as_millis() as u64)))
         .with_details([
             format!(
                 "{READERS} consumers read {part}: {} in {} ({}/s)",

@@ -1,7 +1,7 @@
 //! Derives a group's capacity from polls of its committed offsets and of the end offsets.
 //!
 //! Committed offsets rise in steps, so rates are taken over a window that begins and ends with a commit.
-//! Any such rate is a lower bound. It is also an upper bound while the group works through a backlog.
+//! Any such rate is a lower bound. It is also an upper bound while a backlog steadily grows or drains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,10 @@ const BACKLOG_MS: i64 = 60_000;
 const WINDOW_MS_MAX: i64 = 600_000;
 /// A gap between commits that is this many times the usual one is an outage, and not slow processing.
 const STALL_GAPS: i64 = 3;
+/// A lag varies by the records of this time, or of one commit interval, without any trend.
+const LAG_JITTER_MS: i64 = 2_000;
+/// Each half of a window has at least one in this many records of a steady change of the lag.
+const HALF_PART_MIN: i64 = 5;
 /// The time of a commit that precedes the first poll.
 const LONG_AGO_MS: i64 = i64::MIN / 8;
 
@@ -63,6 +67,8 @@ struct Window {
     gap_ms_max: i64,
     /// The two largest advances between two polls, in descending order.
     largest_steps: [i64; 2],
+    /// The group's lag at each commit.
+    lags: Vec<i64>,
     capacity: Option<Capacity>,
 }
 
@@ -182,6 +188,10 @@ impl Partition {
     }
 }
 
+fn total_lag(partitions: &BTreeMap<PartitionId, Partition>) -> i64 {
+    partitions.values().map(|partition| (partition.end - partition.committed).max(0)).sum()
+}
+
 /// What some partitions have done in a window.
 #[derive(Clone, Copy, Default)]
 struct Flow {
@@ -214,6 +224,7 @@ impl Window {
             committed_ms: step.at_ms,
             gap_ms_max: 0,
             largest_steps: [0; 2],
+            lags: vec![total_lag(partitions)],
             capacity: None,
         }
     }
@@ -241,6 +252,7 @@ impl Window {
     fn extend(&mut self, step: &Step, partitions: &BTreeMap<PartitionId, Partition>) {
         self.gap_ms_max = self.gap_ms_max.max(step.at_ms - self.committed_ms);
         self.committed_ms = step.at_ms;
+        self.lags.push(total_lag(partitions));
         let [largest, second] = self.largest_steps;
         self.largest_steps = [largest.max(step.records), second.max(largest.min(step.records))];
         for (id, partition) in partitions {
@@ -283,7 +295,9 @@ impl Window {
         let low = limiting.iter().filter_map(|flow| flow.scaled_to(all)).fold(all.consumed_per_s, f64::min);
         // A lag that stays the same may be a delay of the commits, such as a checkpoint interval.
         let is_lag_changing = 10 * (backlogged.consumed - backlogged.arrived).abs() > backlogged.consumed;
-        let is_saturated = is_lag_changing && partitions.values().any(|partition| partition.is_backlogged);
+        let is_saturated = is_lag_changing
+            && self.has_steady_trend(all.arrived)
+            && partitions.values().any(|partition| partition.is_backlogged);
         let high = match backlogged.scaled_to(all) {
             Some(scaled) if is_saturated => Some(scaled.max(all.consumed_per_s)),
             None if is_saturated && all.arrived == 0 => Some(all.consumed_per_s),
@@ -291,6 +305,16 @@ impl Window {
         };
         let error = error_ms as f64 / length_ms as f64;
         Some(Capacity { low: low / (1.0 + error), high: high.map(|high| high / (1.0 - error)) })
+    }
+
+    /// Whether the lag has changed by more than its jitter, and in the same direction in both halves of the
+    /// window. The beginning or the end of a constant delay changes it only once.
+    fn has_steady_trend(&self, arrived: i64) -> bool {
+        let [first, .., last] = self.lags[..] else { return false };
+        let (middle, change) = (self.lags[self.lags.len() / 2], last - first);
+        let jitter = arrived * self.gap_ms_max.max(LAG_JITTER_MS) / self.length_ms().max(1);
+        let is_steady = |half: i64| HALF_PART_MIN * half * change.signum() >= change.abs();
+        change.abs() >= jitter.max(RECORDS_MIN) && is_steady(middle - first) && is_steady(last - middle)
     }
 
     /// Each consumer commits at its own times, so a partition's rate is taken between its own commits. A

@@ -56,7 +56,8 @@ impl Capacity {
     /// Combines this with a later observation of the same backlog.
     pub fn with(self, later: Capacity) -> Capacity {
         let low = self.low.max(later.low);
-        Capacity { low, high: later.high.or(self.high).map(|high| high.max(low)) }
+        let unrefuted = self.high.filter(|high| later.low <= high * CHANGE_MIN);
+        Capacity { low, high: later.high.or(unrefuted).map(|high| high.max(low)) }
     }
 
     fn is_exact(self) -> bool {

@@ -116,7 +116,21 @@ pub(in crate::readiness) fn over_budget(
 ) -> Shortfall {
     let (group, limit) = (&prediction.subject, format_rounded(limit_ms));
     let hold = hold_command(plan, group, "30s");
-    match prediction.figures.get(BEST_CASE_FIGURE) {
+    let best_ms = prediction.figures.get(BEST_CASE_FIGURE);
+    // Such a p99 may be that of an outage, and more capacity would not lower it.
+    if let Some(&unqueued_ms) = prediction.figures.get("unqueued_ms")
+        && unqueued_ms > limit_ms
+        && best_ms.is_none_or(|best_ms| best_ms.saturating_sub(unqueued_ms) <= limit_ms)
+    {
+        let p99 = format_rounded(unqueued_ms);
+        return Shortfall::unknown(
+            format!(
+                "{group} had a p99 of {p99} without a backlog from the burst, which exceeds {key} ({limit})"
+            ),
+            format!("run `towpath drill burst {}` when the group is within its budget", plan.family),
+        );
+    }
+    match best_ms {
         Some(best_ms) if *best_ms > limit_ms => Shortfall::fail(
             format!("{group} needs at least {}, which exceeds {key} ({limit})", format_rounded(*best_ms)),
             format!("add consumers or make them faster, then run `{hold}`; or raise {key}"),

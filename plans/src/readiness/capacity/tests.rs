@@ -233,3 +233,30 @@ fn a_replay_passes_only_when_a_later_capacity_shows_the_rebuild() {
     assert_eq!(result(news(60.0, None)), Readiness::Unknown);
     assert_eq!(result(news(60.0, Some(62.0))), Readiness::Fail);
 }
+
+#[test]
+fn a_constant_delay_is_no_upper_bound() {
+    let offsets = |at_ms: i64| PartitionOffsets::from([(("views".to_owned(), 0), at_ms * 28 / 1_000)]);
+    let (mut estimator, mut found, mut done_ms) = (CapacityEstimator::default(), Vec::new(), 0);
+    for now_ms in (0..120_000).step_by(POLL_MS as usize) {
+        if now_ms % 1_000 == 0 {
+            let delay_ms = if (20_000..90_000).contains(&now_ms) { 6_000 + now_ms % 3_000 / 3 } else { 0 };
+            done_ms = (now_ms - delay_ms).max(done_ms);
+        }
+        found.extend(estimator.observe(now_ms, &offsets(done_ms), &offsets(now_ms)));
+    }
+    assert!(!found.is_empty() && found.iter().all(|found| found.high.is_none()), "{found:?}");
+}
+
+#[test]
+fn a_higher_rate_refutes_an_upper_bound() {
+    let faster = Capacity { low: 900.0, high: None };
+    assert_eq!(Capacity { low: 28.0, high: Some(29.0) }.with(faster), faster);
+}
+
+#[test]
+fn a_group_that_is_late_before_a_burst_does_not_pass() {
+    let late = Demand::Burst { records_per_min: 600, factor: 5, duration_ms: 30_000, unqueued_ms: 20_000 };
+    let predicted = score(late, "builder", Some(Capacity { low: 60.0, high: Some(62.0) }));
+    assert_eq!((predicted.result, predicted.value), (Readiness::Unknown, Some(20_000)));
+}
