@@ -10,6 +10,8 @@ use towpath_plans::transition::LinkState;
 
 /// The sentences list only this many moves, the latest ones.
 const MOVES_MAX: usize = 4;
+/// The first page omits interruptions that are shorter in total than the time between two observations.
+const INTERRUPTED_MS_MIN: u64 = 5_000;
 
 /// The figures of one side.
 pub fn sentence(summary: &FreshnessSummary) -> String {
@@ -122,6 +124,25 @@ impl Histories {
             return None;
         }
         Some(format!("Freshness was over its budget, including any drills: {}.", parts.join("; ")))
+    }
+
+    /// The time without observations, for the first page. A service that was killed has recorded no outage.
+    pub(crate) fn unobserved(&self, recorded: &Measurements, now: At) -> Option<String> {
+        let current = histories(recorded, now);
+        let mut parts = Vec::new();
+        for history in self.earlier.iter().chain(&current) {
+            let interrupted_ms = history.interrupted_ms();
+            if interrupted_ms >= INTERRUPTED_MS_MIN {
+                parts.push(format!("{} for {}", history.group, format_rounded(interrupted_ms)));
+            }
+        }
+        if parts.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "Freshness was not observed while the service did not run or could not measure, so failures may be missing: {}.",
+            parts.join("; ")
+        ))
     }
 }
 

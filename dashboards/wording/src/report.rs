@@ -328,6 +328,7 @@ impl ReportBuilder {
         add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
         let over_budget = self.freshness.over_budget(&self.measurements, self.model.to);
         self.model.verdict.because.extend(over_budget);
+        self.model.verdict.because.extend(self.freshness.unobserved(&self.measurements, self.model.to));
         self.model
     }
 }

@@ -90,6 +90,9 @@ pub struct ServiceConfig {
     /// The regions of buckets that do not report one, by `SCHEME://BUCKET`.
     #[serde(default)]
     pub store_regions: BTreeMap<String, String>,
+    /// Whether the bundled broker runs in the service's process.
+    #[serde(skip)]
+    pub has_own_broker: bool,
 }
 
 /// How to reach one cluster.

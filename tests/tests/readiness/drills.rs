@@ -82,6 +82,28 @@ async fn a_recovery_is_timed_and_an_aborted_failure_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_drill_that_waits_for_its_failure_excuses_no_other() {
+    let world = World::linked(json!({})).await;
+    let waiting = world.drill(json!({ "kind": "recovery", "failure": "broker" })).await;
+    wait::until(
+        "the end of the baseline",
+        LIMIT,
+        async || Ok((waiting.view().steps.len() > 1).then_some(())),
+    )
+    .await
+    .unwrap();
+    std::fs::write(world.folder.path().join("outage"), "").unwrap();
+    wait::until("the failure of freshness", LIMIT, async || {
+        Ok((world.domain(Domain::Freshness).await.result == Readiness::Fail).then_some(()))
+    })
+    .await
+    .unwrap();
+    waiting.abort("enough");
+    waiting.ended().await;
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recovery_fails_if_the_consumer_stays_down() {
     let world = World::linked(json!({ "recovery_max": "3s" })).await;
     measured(

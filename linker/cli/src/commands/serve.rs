@@ -42,7 +42,8 @@ pub struct Arguments {
 
 /// Runs until SIGTERM or SIGINT, then drains.
 pub fn run(arguments: Arguments) -> ExitResult {
-    let config = ServiceConfig::read(&arguments.config)?;
+    let mut config = ServiceConfig::read(&arguments.config)?;
+    config.has_own_broker = arguments.broker.is_some();
     let broker = arguments.broker.as_deref().map(read_config).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -17,7 +17,7 @@ use towpath_wire::private::DESCRIBE_BROKERS;
 
 use super::Drill;
 use super::disruption::{Disruption, Snapshot};
-use crate::readiness::freshness::Freshness;
+use crate::readiness::freshness::{DrillInProgress, Freshness};
 
 /// How long the drill waits for a failure that the operator causes.
 const WAIT_FOR_FAILURE: Duration = Duration::from_secs(600);
@@ -35,6 +35,7 @@ const BUDGETS_TO_WAIT: u64 = 2;
 struct Watch<'a> {
     drill: &'a Drill,
     freshness: &'a Freshness,
+    in_progress: DrillInProgress<'a>,
     side: Side,
     client: Client,
     groups: Vec<&'a GroupPlan>,
@@ -72,6 +73,13 @@ impl Drill {
             ));
         }
         let cluster = family.cluster_name(side);
+        let is_own_broker = side == Side::Target && family.config.has_own_broker;
+        if kind == FailureKind::Broker && failure.is_none() && is_own_broker {
+            return Err(LinkerError::refused(
+                "the broker runs in the service's process (`serve --broker`), so stopping it would end the drill",
+                "restart the service without --broker, run `towpath broker --config FILE` beside it, and stop that process during the drill",
+            ));
+        }
         if self.request.dry_run {
             let cause = failure.map_or_else(
                 || format!("wait for you to cause a {kind} failure"),
@@ -93,24 +101,23 @@ impl Drill {
             ));
         }
         let client = family.connect(side, "drill", REQUEST_TIMEOUT).await?.client;
-        let watch = Watch { drill: self, freshness, side, client, groups, kind };
+        let watch = Watch {
+            drill: self,
+            freshness,
+            in_progress: freshness.begin_drill(),
+            side,
+            client,
+            groups,
+            kind,
+        };
         self.operation.step(None, format!("measuring the usual commits and freshness on {cluster}"));
         let disruption = family.interruptible(&self.operation, watch.baseline()).await?;
-        let _drill = freshness.begin_drill();
-        let recovered = match failure {
-            Some(failure) => Box::pin(watch.cause(failure, disruption)).await?,
-            None => {
-                self.operation.step(None, format!("cause the {kind} failure on {cluster} now"));
-                family.interruptible(&self.operation, watch.until_recovered(disruption, None)).await?
-            }
-        };
-        let outage_ms = recovered.began_ms..=recovered.began_ms.saturating_add_unsigned(recovered.waited_ms);
-        let measurement = family.interruptible(&self.operation, watch.measurement(recovered)).await?;
-        if CheckScore::of(plan, &measurement).result == Readiness::Pass {
-            for group in &watch.groups {
-                freshness.attribute_to_drill(group, &outage_ms);
-            }
-        }
+        let measured = Box::pin(watch.measure_failure(failure, disruption)).await;
+        let withheld = watch.in_progress.take_withheld();
+        let has_passed = measured.as_ref().is_ok_and(|measurement| watch.passes(measurement));
+        let recorded = if has_passed { Ok(()) } else { family.record(withheld).await };
+        let measurement = measured?;
+        recorded?;
         family.conclude(&self.request, vec![measurement], None).await
     }
 
@@ -143,6 +150,35 @@ impl Drill {
 }
 
 impl Watch<'_> {
+    fn passes(&self, measurement: &Measurement) -> bool {
+        CheckScore::of(&self.drill.family.plan, measurement).result == Readiness::Pass
+    }
+
+    /// Causes or awaits the failure. After a pass, the scorecard omits the records that it has delayed.
+    async fn measure_failure(
+        &self,
+        failure: Option<&FailureConfig>,
+        disruption: Disruption,
+    ) -> Result<Measurement, LinkerError> {
+        let (family, operation) = (&self.drill.family, &*self.drill.operation);
+        let recovered = match failure {
+            Some(failure) => Box::pin(self.cause(failure, disruption)).await?,
+            None => {
+                let cluster = family.cluster_name(self.side);
+                operation.step(None, format!("cause the {} failure on {cluster} now", self.kind));
+                family.interruptible(operation, self.until_recovered(disruption, None)).await?
+            }
+        };
+        let outage_ms = recovered.began_ms..=recovered.began_ms.saturating_add_unsigned(recovered.waited_ms);
+        let measurement = family.interruptible(operation, self.measurement(recovered)).await?;
+        if self.passes(&measurement) {
+            for group in &self.groups {
+                self.freshness.attribute_to_drill(group, &outage_ms);
+            }
+        }
+        Ok(measurement)
+    }
+
     async fn snapshot(&self) -> Result<Snapshot, LinkerError> {
         let (family, client, side) = (&self.drill.family, &self.client, self.side);
         let mut snapshot = Snapshot::default();
@@ -265,6 +301,7 @@ impl Watch<'_> {
         let (began_ms, (restored, restored_ms)) = (env.now_ms(), tokio::sync::watch::channel(None));
         let programs = async {
             operation.step(None, format!("causing the {} failure with {}", self.kind, failure.command[0]));
+            self.in_progress.begin_failure();
             let caused = run(&failure.command).await;
             if caused.is_ok() && !failure.restore.is_empty() {
                 let outage = async {
@@ -331,6 +368,7 @@ impl Watch<'_> {
             };
             let began_ms = caused.as_ref().map_or(*sign_ms, |(began_ms, _)| *began_ms);
             let detected_ms = *detected_ms.get_or_insert_with(|| {
+                self.in_progress.begin_failure();
                 operation.step(None, format!("{sign}; waiting for the recovery"));
                 now_ms
             });

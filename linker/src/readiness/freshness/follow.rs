@@ -27,6 +27,8 @@ const POLL_PART: i64 = 6;
 const POLL_MS_MIN: i64 = 25;
 /// After this time, a probe that has never found an entity is reported.
 const DOUBT_AFTER_MS: i64 = 3_000;
+/// A record that the group has not committed is probed for at most this time.
+const UNCOMMITTED_MS_MAX: i64 = 3_600_000;
 
 /// What a probe is queried for.
 struct Query {
@@ -92,6 +94,12 @@ async fn read(
 
 fn milestone(trace: &mut Trace, stage: FreshnessStage) -> &mut Milestone {
     if stage == FreshnessStage::FeatureStore { &mut trace.stored } else { &mut trace.served }
+}
+
+/// How much longer a record is probed after its time has run out. A missing commit alone does not show that the
+/// record is late, because some applications commit rarely.
+fn extension_ms(committed: Milestone, probed_ms: i64) -> Option<i64> {
+    (committed.is_waiting() && probed_ms < UNCOMMITTED_MS_MAX).then_some(probed_ms / POLL_PART)
 }
 
 impl Following<'_> {
@@ -161,7 +169,7 @@ impl Following<'_> {
         let (env, probe) = (self.freshness.family.env(), &query.probe);
         let report =
             |problem: Option<Problem>| self.freshness.set_problem(Some(&self.group.name), stage, problem);
-        let (event_ms, until_ms) = {
+        let (event_ms, mut until_ms) = {
             let sample = self.sample.lock();
             (sample.trace.event_ms, sample.until_ms)
         };
@@ -201,7 +209,12 @@ impl Following<'_> {
             }
             let now_ms = env.now_ms();
             if now_ms >= until_ms {
-                return false;
+                let mut sample = self.sample.lock();
+                let Some(more_ms) = extension_ms(sample.trace.committed, now_ms - began_ms) else {
+                    return false;
+                };
+                until_ms = now_ms + more_ms;
+                sample.until_ms = until_ms;
             }
             let pause_ms = ((now_ms - began_ms) / part).min(until_ms - now_ms).max(POLL_MS_MIN);
             env.sleep(Duration::from_millis(pause_ms as u64)).await;
@@ -227,5 +240,19 @@ impl Following<'_> {
         let Some(excess_ms) = waited_ms.checked_sub(self.group.freshness_budget_ms) else { return false };
         let usual = state.groups[self.index].committed[cursor.side() as usize].counted().total();
         excess_ms > usual.map_or(0, |usual| 2 * usual.p50_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_probed_until_the_group_has_committed_it() {
+        assert_eq!(extension_ms(Milestone::After(0), 120_000), Some(20_000));
+        assert_eq!(extension_ms(Milestone::After(0), UNCOMMITTED_MS_MAX), None);
+        for committed in [Milestone::at(5), Milestone::Absent] {
+            assert_eq!(extension_ms(committed, 12_000), None);
+        }
     }
 }

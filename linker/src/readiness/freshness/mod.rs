@@ -14,14 +14,14 @@ mod state;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use towpath_env::Problem;
 use towpath_plans::model::GroupPlan;
-use towpath_plans::readiness::FreshnessStage;
 use towpath_plans::readiness::freshness::Trace;
+use towpath_plans::readiness::{FreshnessStage, Measurement};
 use towpath_plans::{Plan, Side};
 
 pub(crate) use self::metrics::FreshnessMetrics;
@@ -44,7 +44,8 @@ pub(crate) struct Freshness {
     metrics: FreshnessMetrics,
     state: Mutex<State>,
     progress: broadcast::Sender<GroupProgress>,
-    has_drill: AtomicBool,
+    /// While a drill's failure lasts: the worst result that it may explain, by group and side.
+    withheld: Mutex<Option<BTreeMap<(String, Side), Measurement>>>,
     /// Whether the family is idle and its window has neither records nor problems, so that nothing needs to be
     /// evaluated before the next record.
     is_dormant: AtomicBool,
@@ -60,12 +61,24 @@ pub struct GroupProgress {
     pub ends: BTreeMap<(String, i32), i64>,
 }
 
-/// While this lives, late records make the result unknown, because the drill may explain them.
+/// A recovery drill. From the start of its failure, late records make the result unknown, because the drill may
+/// explain them.
 pub(crate) struct DrillInProgress<'a>(&'a Freshness);
+
+impl DrillInProgress<'_> {
+    pub fn begin_failure(&self) {
+        self.0.withheld.lock().get_or_insert_default();
+    }
+
+    /// Stops excusing late records, and returns the failures that the scorecard has not shown.
+    pub fn take_withheld(&self) -> Vec<Measurement> {
+        self.0.withheld.lock().take().unwrap_or_default().into_values().collect()
+    }
+}
 
 impl Drop for DrillInProgress<'_> {
     fn drop(&mut self) {
-        self.0.has_drill.store(false, Ordering::Relaxed);
+        *self.0.withheld.lock() = None;
     }
 }
 
@@ -90,7 +103,7 @@ impl Freshness {
             metrics,
             state: Mutex::new(State::new(&family.plan, family.origin())),
             progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
-            has_drill: AtomicBool::new(false),
+            withheld: Mutex::new(None),
             is_dormant: AtomicBool::new(false),
             family,
         })
@@ -138,7 +151,6 @@ impl Freshness {
     }
 
     pub fn begin_drill(&self) -> DrillInProgress<'_> {
-        self.has_drill.store(true, Ordering::Relaxed);
         DrillInProgress(self)
     }
 

@@ -254,17 +254,22 @@ impl Freshness {
             return findings;
         }
         // This is read first, because a drill sets its late records aside only just before it ends.
-        let has_drill = self.has_drill.load(Ordering::Relaxed);
+        let has_drill = self.withheld.lock().is_some();
         let now_ms = self.expire();
         let problems = self.problems();
         let is_idle = self.is_idle(&problems, now_ms);
         for (index, group) in measured_groups(&family.plan).enumerate() {
             let sides = self.figures(index, group, now_ms);
-            let excuse = if has_drill {
-                Some(Shortfall::unknown("a drill is delaying the records", "wait until the drill has ended"))
-            } else {
-                excuse_of_move(sides.iter().map(|side| &side.scored))
-            };
+            let mut excuse = excuse_of_move(sides.iter().map(|side| &side.scored));
+            if has_drill && excuse.is_none() {
+                for side in sides.iter().filter(|side| side.scored.is_late()) {
+                    self.withhold(side);
+                }
+                excuse = Some(Shortfall::unknown(
+                    "a drill is delaying the records",
+                    "wait until the drill has ended",
+                ));
+            }
             for side in &sides {
                 let problem = if side.is_current { problem_of(&problems, group) } else { None };
                 findings.measurements.extend(self.measurement(side, problem, excuse.as_ref()));
@@ -275,6 +280,17 @@ impl Freshness {
             }
         }
         findings
+    }
+
+    /// Keeps the worst failure during a drill, because its records may leave the window before the drill ends.
+    fn withhold(&self, figures: &Figures) {
+        let Some(failure) = self.measurement(figures, None, None) else { return };
+        let mut withheld = self.withheld.lock();
+        let Some(withheld) = withheld.as_mut() else { return };
+        let key = (figures.scored.group.clone(), figures.scored.side);
+        if withheld.get(&key).is_none_or(|worst| worst.value < failure.value) {
+            withheld.insert(key, failure);
+        }
     }
 
     /// `excuse` says why late records are no failure yet. Only another failure, or a pass over a whole window,

@@ -28,7 +28,8 @@ const SAMPLES_MAX: usize = 10_000;
 const FOLLOWED_MAX: usize = 1_000;
 /// The groups take turns, so that the cost of a sample does not grow with their number.
 const GROUPS_PER_SAMPLE: usize = 4;
-/// The service waits for a sample for this many budgets, and at least for `WAIT_MS_MIN`.
+/// The service waits for a sample for this many budgets, and at least for `WAIT_MS_MIN`. A probe waits longer
+/// for a record that the group has not committed.
 const BUDGETS_TO_WAIT: u64 = 3;
 const WAIT_MS_MIN: u64 = 10_000;
 

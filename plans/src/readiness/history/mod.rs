@@ -62,7 +62,7 @@ pub struct FreshnessSummary {
     /// The highest p99 of any window, in milliseconds; null if nothing was measured.
     #[schema(required)]
     pub worst_p99_ms: Option<u64>,
-    /// Whether records of that window had not arrived, so that the true p99 may be higher.
+    /// Whether the true p99 may be higher, because late records had not arrived or were not observed.
     pub is_lower_bound: bool,
     /// The approximate number of records that the figures cover.
     pub records: u64,
@@ -176,15 +176,25 @@ impl GroupHistory {
         }
     }
 
+    /// The time for which nothing is known, after the first p99.
+    pub fn interrupted_ms(&self) -> u64 {
+        let later = self.periods.iter().skip_while(|period| period.worst_p99_ms.is_none());
+        later.map(Period::unmeasured_ms).fold(0, u64::saturating_add)
+    }
+
     /// The source and then the target, if the group has consumed there.
     pub fn summaries(&self) -> Vec<FreshnessSummary> {
         let summary = |side: Side| {
             let periods = || self.periods.iter().filter(move |period| period.side == side);
             let all = periods().cloned().reduce(|all, period| all.merged(&period))?;
+            let is_unobserved_while_late = self.periods.iter().enumerate().any(|(index, period)| {
+                let mut with_next = self.periods[index..].iter().take(2);
+                period.side == side && period.is_over_budget() && with_next.any(|it| it.unmeasured_ms() > 0)
+            });
             Some(FreshnessSummary {
                 side,
                 worst_p99_ms: all.worst_p99_ms,
-                is_lower_bound: all.is_lower_bound,
+                is_lower_bound: all.is_lower_bound || is_unobserved_while_late,
                 records: all.records,
                 measured_ms: all.measured_ms,
                 over_budget_ms: all.over_budget_ms,

@@ -23,7 +23,7 @@ pub struct Period {
     pub budget_ms: Option<u64>,
     /// The highest p99 of the windows that ended in the period.
     pub worst_p99_ms: Option<u64>,
-    /// Whether records of that window had not arrived.
+    /// Whether the p99 of any of these windows is only a lower bound.
     pub is_lower_bound: bool,
     /// Estimated from the windows' rates, because the windows overlap.
     pub records: u64,
@@ -72,8 +72,6 @@ impl Period {
 
     /// This period and a later one of the same side. The time between them counts as not measured.
     pub(super) fn merged(&self, next: &Period) -> Period {
-        let (worst_p99_ms, is_lower_bound) =
-            (self.worst_p99_ms, self.is_lower_bound).max((next.worst_p99_ms, next.is_lower_bound));
         // A budget that was raised later must not make a failure look like a pass.
         let budget_ms = if self.is_over_budget() { self.budget_ms } else { next.budget_ms };
         Period {
@@ -81,8 +79,9 @@ impl Period {
             until_ms: next.until_ms,
             side: self.side,
             budget_ms,
-            worst_p99_ms,
-            is_lower_bound,
+            worst_p99_ms: self.worst_p99_ms.max(next.worst_p99_ms),
+            // The true value behind the lower figure may be the highest.
+            is_lower_bound: self.is_lower_bound || next.is_lower_bound,
             records: self.records.saturating_add(next.records),
             measured_ms: self.measured_ms.saturating_add(next.measured_ms),
             over_budget_ms: self.over_budget_ms.saturating_add(next.over_budget_ms),

@@ -198,3 +198,27 @@ fn a_write_with_an_unknown_outcome_is_repeated_and_counts_once() {
     let history = run.recorded.history().of(GROUP, &run.recorder.pending(GROUP), run.now_ms).unwrap();
     assert_eq!((history.summaries()[0].measured_ms, history.summaries()[0].records), (30_000, 3_750));
 }
+
+#[test]
+fn the_worst_p99_is_a_lower_bound_if_a_lower_figure_is_one() {
+    let mut run = Run::linked();
+    run.observe(STEP_MS, p99(12_000));
+    assert!(!run.history().summaries()[0].is_lower_bound);
+    let waiting = Reading::Measured { p99_ms: 10_000, is_lower_bound: true, records: 1, covered_ms: 10_000 };
+    run.observe(STEP_MS, waiting);
+    run.write(&Scope::All);
+    let summary = run.history().summaries().remove(0);
+    assert_eq!((summary.worst_p99_ms, summary.is_lower_bound), (Some(12_000), true));
+}
+
+#[test]
+fn a_crash_while_records_are_late_is_an_interruption_that_may_hide_a_worse_p99() {
+    let mut run = Run::linked();
+    run.observe(STEP_MS, p99(5_000));
+    run.now_ms += STEP_MS;
+    run.recorder = Recorder::new(run.now_ms);
+    run.observe(STEP_MS, p99(300));
+    run.write(&Scope::All);
+    let history = run.history();
+    assert_eq!((history.interrupted_ms(), history.summaries()[0].is_lower_bound), (10_000, true));
+}
