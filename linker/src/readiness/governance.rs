@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::list_acls;
+use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
 use towpath_linker_base::state::tables::TableActivity;
-use towpath_plans::acls::{has_acl, readers, writers};
+use towpath_plans::acls::{ANONYMOUS, EVERYBODY, has_acl, readers, writers};
 use towpath_plans::gates::SCRATCH_PREFIX;
 use towpath_plans::model::{RecordContents, format_count, format_rounded, format_size};
 use towpath_plans::readiness::{Check, Measurement, Place, Shortfall, region_shortfall};
@@ -23,7 +24,6 @@ use super::MeasuredFamily;
 use super::store::{inspect, is_bundled};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const EVERYONE: &str = "User:*";
 
 /// Location, access and retention on one side. What cannot be observed becomes a measurement that says why.
 pub(crate) async fn measure(family: &MeasuredFamily, side: Side) -> Vec<Measurement> {
@@ -251,16 +251,12 @@ async fn access(
     let count = |operation: &str, noun| {
         format_count(allowed.keys().filter(|(known, _)| *known == operation).count(), noun)
     };
-    let everyone =
-        allowed.iter().find(|((_, principal), _)| principal == EVERYONE).map(|((operation, _), topics)| {
-            Shortfall::fail(
-                format!("every user may {operation} {}", named(topics)),
-                format!("replace the ACL of {EVERYONE} on {name} with named users"),
-            )
-        });
+    let everyone = open_access(name, &principal(&cluster.config), &allowed);
     let without = topics.iter().find(|topic| !has_acl(&acls, topic)).map(|topic| {
         Shortfall::unknown(
-            format!("no ACL applies to {topic}, so the cluster's default decides"),
+            format!(
+                "no ACL applies to {topic}, so every user has access if allow.everyone.if.no.acl.found is set"
+            ),
             format!("add ACLs for {topic} on {name}"),
         )
     });
@@ -278,6 +274,39 @@ async fn access(
     .lacking(everyone)
     .lacking(without)
     .lacking(gap))
+}
+
+/// Why clients other than named users have access. `allowed` has the topics of each operation and principal.
+fn open_access(
+    cluster: &str,
+    service: &str,
+    allowed: &BTreeMap<(&str, String), Vec<&str>>,
+) -> Option<Shortfall> {
+    let by_acl = allowed.iter().find_map(|((operation, principal), topics)| {
+        let who = match principal.as_str() {
+            EVERYBODY => "every user",
+            ANONYMOUS => "every client without a login",
+            _ => return None,
+        };
+        Some(Shortfall::fail(
+            format!("{who} may {operation} {}", named(topics)),
+            format!(
+                "give each client a login on {cluster}, and replace the ACL of {principal} with named users"
+            ),
+        ))
+    });
+    // No ACL shows that the anonymous principal is a super user.
+    by_acl.or_else(|| {
+        (service == ANONYMOUS).then(|| {
+            Shortfall::fail(
+                format!("the service uses {cluster} without a login, so every client that can connect has its access"),
+                format!(
+                    "set a login under clusters.{cluster}.security in the service configuration, and remove \
+                     {ANONYMOUS} from the cluster's super users"
+                ),
+            )
+        })
+    })
 }
 
 /// A sentence for each group that has committed offsets for the family's topics.
@@ -397,4 +426,25 @@ async fn retention(client: &Client, side: Side, topics: &[String]) -> Result<Mea
     Ok(Measurement::new(Check::Retention, Some(side), observed)
         .with_value(longest_ms.min(1 << 53))
         .with_details(by_policy.iter().map(|(policy, topics)| format!("{policy}: {}", named(topics)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_plans::readiness::Readiness;
+
+    use super::*;
+
+    #[test]
+    fn access_fails_unless_the_applications_and_the_service_are_named_users() {
+        for (reader, service, expected) in [
+            ("User:ranker", "User:towpath", None),
+            (EVERYBODY, "User:towpath", Some(Readiness::Fail)),
+            (ANONYMOUS, "User:towpath", Some(Readiness::Fail)),
+            ("User:ranker", ANONYMOUS, Some(Readiness::Fail)),
+        ] {
+            let allowed = BTreeMap::from([(("read", reader.to_owned()), vec!["orders"])]);
+            let result = open_access("target", service, &allowed).map(|shortfall| shortfall.result);
+            assert_eq!(result, expected, "{reader}, {service}");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::rehearse::refusal;
-use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, allowed, permit};
+use super::{ANONYMOUS, Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, allowed, permit};
 
 /// What a family's applications use.
 #[derive(Clone, Debug, Default)]
@@ -143,7 +143,8 @@ impl ClusterAcls<'_> {
     /// the target.
     fn closed_group(&self, group: &str) -> Option<(String, String)> {
         let members = allowed(self.target?, Operation::Read, (ResourceType::Group, group));
-        members.iter().all(|member| self.own.contains(member)).then(|| {
+        // A service without a login shares its principal with the applications.
+        members.iter().all(|member| member != ANONYMOUS && self.own.contains(member)).then(|| {
             let fix = "run `towpath plan permissions PLAN --apply` with --consumer and --producer";
             (format!("no application may Read group {group}"), fix.to_owned())
         })
@@ -152,4 +153,20 @@ impl ClusterAcls<'_> {
 
 fn covering(acls: &[Acl], (kind, name): Resource<'_>) -> Vec<Acl> {
     acls.iter().filter(|acl| acl.covers(kind, name)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_to_anonymous_clients_opens_a_group_although_the_service_is_one_of_them() {
+        let usage = Usage { groups: vec!["ranker".into()], ..Usage::default() };
+        for (principal, is_open) in [(ANONYMOUS, true), ("User:towpath", false)] {
+            let target = [Acl::allowing(principal, Operation::Read, (ResourceType::Group, "ranker"))];
+            let own = [principal.to_owned()];
+            let acls = ClusterAcls { source: &[], target: Some(&target), target_address: "", own: &own };
+            assert_eq!(acls.applications(&usage).denied.is_empty(), is_open, "{principal}");
+        }
+    }
 }

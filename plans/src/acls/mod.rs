@@ -34,6 +34,9 @@ pub use towpath_acl::{EVERYBODY, Operation, ResourceType};
 
 use crate::gates::quoted;
 
+/// The principal of every client that does not log in.
+pub const ANONYMOUS: &str = "User:ANONYMOUS";
+
 /// One ACL of a topic or a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {

@@ -45,11 +45,18 @@ impl Evaluator<'_> {
                 true => Finding::fail(
                     observed,
                     format!("{unnamed}; on the {to}, no principal may consume"),
-                    format!(
-                        "authorize the consumers on {}: run kafka-acls.sh --add --consumer with their principal, the \
-                         topics and group {group}",
-                        if to == Side::Target { &plan.target } else { &plan.source }
-                    ),
+                    match to {
+                        Side::Target => format!(
+                            "authorize the consumers on {}: run `towpath plan permissions PLAN --apply` with --consumer \
+                             and their principal (User:ANONYMOUS without a login); they cannot share the service's login",
+                            plan.target
+                        ),
+                        Side::Source => format!(
+                            "authorize the consumers on {}: run kafka-acls.sh --add --consumer with their principal, the \
+                             topics and group {group}",
+                            plan.source
+                        ),
+                    },
                 ),
             };
         }

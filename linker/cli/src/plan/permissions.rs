@@ -358,6 +358,19 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
     for right in arguments.transactional_ids.iter().chain(listed).filter_map(|id| of_id(id).1) {
         add(&mut grants, right, source, forwarder);
     }
+    for (principal, right) in application_rights(plan, arguments) {
+        // The consumers already run on the source, so they have their ACLs there.
+        if !is_copied(plan, &right) && (principal, right.side) != (SOMEBODY, Side::Source) {
+            let cluster = at(right.side);
+            add(&mut grants, right, cluster, principal);
+        }
+    }
+    grants
+}
+
+/// What the consumers and producers need, each with its principal or a placeholder.
+fn application_rights<'a>(plan: &Plan, arguments: &'a Arguments) -> Vec<(&'a str, Right)> {
+    let of_id = |id: &String| transactional_producer_rights(id, FORWARDED_ID_INFIX, arguments.kafka_target);
     let mut of_applications: Vec<(&str, Right)> = Vec::new();
     for side in [Side::Source, Side::Target] {
         for principal in named_or(&arguments.consumers, SOMEBODY) {
@@ -376,14 +389,7 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
             producer_rights(plan, arguments.kafka_target).into_iter().map(|right| (principal, right)),
         );
     }
-    for (principal, right) in of_applications {
-        // The consumers already run on the source, so they have their ACLs there.
-        if !is_copied(plan, &right) && (principal, right.side) != (SOMEBODY, Side::Source) {
-            let cluster = at(right.side);
-            add(&mut grants, right, cluster, principal);
-        }
-    }
-    grants
+    of_applications
 }
 
 /// Whether `security: copy` gives an application this permission. It copies the ACLs of mirrored topics, and

@@ -25,7 +25,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::{Client, ClientConfig, ClientProperties};
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
-use super::{Arguments, clusters_of, grants};
+use super::{Arguments, SOME_PRODUCER, SOMEBODY, application_rights, clusters_of, grants, is_copied};
 use crate::failure::Failure;
 use crate::output::note;
 use crate::rendered::{Rendered, sanitized};
@@ -135,6 +135,7 @@ async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Argument
         .filter(|grant| !grant.has_placeholder())
         .collect();
     let mut changes = Vec::new();
+    let mut on_source: Vec<Acl> = Vec::new();
     for (side, service, cluster) in
         [(Side::Source, source, &clusters[0]), (Side::Target, target, &clusters[1])]
     {
@@ -157,12 +158,19 @@ async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Argument
                 .filter_map(|id| transactional_producer_rights(id, FORWARDED_ID_INFIX, kafka_target).1);
             wanted.extend(rights.flat_map(|right| administrator.acls_for(&right, &own[1])));
         }
+        let named = match side {
+            Side::Source => Vec::new(),
+            Side::Target => of_named_applications(plans, arguments, &administrator, &on_source),
+        };
+        wanted.extend(named.iter().cloned());
         if !administrator.denies_by_default(&service.client).await? {
             // The applications that the user has named do not run on the target yet, and get their ACLs there
             // in any case.
-            let named = wanted.iter().filter(|acl| side == Side::Target && !own.contains(&acl.principal));
-            let existing: Vec<Acl> = administrator.acls.iter().chain(named).cloned().collect();
+            let existing: Vec<Acl> = administrator.acls.iter().chain(&named).cloned().collect();
             wanted = wanted.iter().flat_map(|acl| acl.within(&existing)).collect();
+        }
+        if side == Side::Source {
+            on_source.extend(administrator.acls.iter().chain(&wanted).cloned());
         }
         changes.push(Change {
             cluster: cluster.clone(),
@@ -173,6 +181,35 @@ async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Argument
         });
     }
     Ok(changes)
+}
+
+/// The target's ACLs for --consumer and --producer, except those that the link copies.
+fn of_named_applications(
+    plans: &[Plan],
+    arguments: &Arguments,
+    target: &Administrator,
+    on_source: &[Acl],
+) -> Vec<Acl> {
+    let mut acls = Vec::new();
+    for plan in plans {
+        for (principal, right) in application_rights(plan, arguments) {
+            if right.side == Side::Target && ![SOMEBODY, SOME_PRODUCER].contains(&principal) {
+                let needed = target.acls_for(&right, principal).into_iter();
+                acls.extend(needed.filter(|acl| !(is_copied(plan, &right) && is_decided_by(on_source, acl))));
+            }
+        }
+    }
+    acls
+}
+
+/// Whether the source has an ACL to copy for this access. It has none for a super user, or if
+/// `allow.everyone.if.no.acl.found` applies.
+fn is_decided_by(on_source: &[Acl], needed: &Acl) -> bool {
+    on_source.iter().any(|acl| {
+        (acl.principal == needed.principal || acl.principal == EVERYBODY)
+            && acl.operation.allows(needed.operation)
+            && !needed.within(std::slice::from_ref(acl)).is_empty()
+    })
 }
 
 /// What keeps every other principal from writing to the topics and from joining the groups on the source.
@@ -433,5 +470,25 @@ fn confirm(acls: &str) -> Result<()> {
     match line.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Problem::new("no ACL was created", "run the command again, and enter y").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn access_is_left_to_the_link_only_if_the_source_has_an_acl_to_copy() {
+        let acl =
+            |principal, operation, topic| Acl::allowing(principal, operation, (ResourceType::Topic, topic));
+        let needed = acl("User:ranker", Operation::Read, "views");
+        let unrelated = [
+            acl("User:shop", Operation::Read, "views"),
+            acl("User:ranker", Operation::Describe, "*"),
+            acl("User:ranker", Operation::Read, "orders"),
+        ];
+        assert!(!is_decided_by(&unrelated, &needed));
+        assert!(is_decided_by(&[acl(EVERYBODY, Operation::Read, "*")], &needed));
+        assert!(is_decided_by(&[Acl { allows: false, ..needed.clone() }], &needed));
     }
 }
