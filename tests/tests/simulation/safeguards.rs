@@ -9,6 +9,7 @@ use crate::mishaps::Mishap;
 use crate::runner::Runner;
 
 const SEEDS_MAX: u64 = 40;
+const CASE_SEEDS_MAX: u64 = 3;
 
 /// The safeguards that need a directed case, with its estate and the violation that their absence causes.
 #[rustfmt::skip]
@@ -54,11 +55,13 @@ const CAUGHT_BY: &[(Safeguard, &str)] = &[
 #[test]
 fn each_case_passes_only_with_its_safeguard() {
     for (safeguard, case, estate, expected) in CAUGHT_BY_CASE {
-        let mut runner = Runner::new(&case.choices(estate), "");
-        runner.assert_pass(0..1);
-        runner.without = format!("{safeguard:?}");
-        let violation = runner.run(0).violation.unwrap_or_default();
+        let mut runner = Runner::new(&case.choices(estate), &format!("{safeguard:?}"));
+        // With some seeds, the fault ends before a consumer's next heartbeat.
+        let caught = (0..CASE_SEEDS_MAX).find_map(|seed| Some((seed, runner.run(seed).violation?)));
+        let (seed, violation) = caught.unwrap_or_else(|| panic!("no seed of {case:?} needs {safeguard:?}"));
         assert!(violation.contains(expected), "without {safeguard:?}, the violation is {violation:?}");
+        runner.without.clear();
+        runner.assert_pass(seed..seed + 1);
     }
 }
 

@@ -382,9 +382,11 @@ impl Observer<'_> {
         let (source, target) = (&self.link.source.client, &self.link.target.client);
         match verb {
             MoveKind::Cutover => {
-                let (bounds, target_starts, _) = tokio::try_join!(
+                // The target is read first. Otherwise a deletion that the link copies in between would look as
+                // if only the target had made it.
+                let target_starts = offsets(target, Side::Target, partitions, OffsetSpec::Earliest).await?;
+                let (bounds, _) = tokio::try_join!(
                     bounds(source, Side::Source, partitions),
-                    offsets(target, Side::Target, partitions, OffsetSpec::Earliest),
                     ends(target, Side::Target, partitions)
                 )?;
                 Ok(Logs { changed_topic, bounds, target_starts })
