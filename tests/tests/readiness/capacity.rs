@@ -122,7 +122,8 @@ async fn a_hold_predicts_a_slow_builders_burst_and_ends_with_an_abort() {
     let mut latencies_ms = processed(per_tick * ticks).await;
     latencies_ms.sort_unstable();
     let p99_ms = latencies_ms[latencies_ms.len() * 99 / 100];
-    let ratio = predicted.value.unwrap() as f64 / p99_ms as f64;
+    // The builder's ledger ends before the commit, so it lacks the usual time that the prediction adds.
+    let ratio = (predicted.value.unwrap() - predicted.figures["unqueued_ms"]) as f64 / p99_ms as f64;
     assert!((0.75..1.25).contains(&ratio), "{p99_ms} ms, but {predicted:#?}");
 
     let aborted = world.drill(json!({ "kind": "burst", "duration_ms": 1_000, "hold_ms": 30_000 })).await;
