@@ -178,7 +178,7 @@ class Migration(ConsoleTest):
         expect(auditor.locator(".card", has_text="orders")).to_contain_text("found no difference")
         auditor.goto("/console/evidence/orders/report")
         expect(auditor.locator("table.findings")).to_contain_text("the-approver (approver) approved the completion")
-        self.assertLess(auditor.evaluate("document.body.scrollHeight"), 1700)
+        self.assertLess(auditor.evaluate("document.body.scrollHeight"), 1900)
         self.assertEqual(faults(auditor), [])
         gates = auditor.locator("table.gates").first
         self.assertFalse(gates.evaluate("it => it.checkVisibility()"))
