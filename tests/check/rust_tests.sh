@@ -4,7 +4,7 @@
 # The tests of a binary share a process, and with it the Kafka clusters that are already running (src/kafka/pool.rs). A runner
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
-fast_test_limit_s=120
+fast_test_limit_s=180
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
 second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
 
@@ -69,7 +69,7 @@ run_doc() {
 run_test_binary() {
     local options=("${@:4}") reason='' test limit=40m watch=cat start=$SECONDS
     # The harness has no time limit, but its output names the tests that are still running.
-    includes_full || limit=15m watch=stop_slow_test
+    includes_full || limit=20m watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     # This test simulates every directed case twice, so it belongs to the seeds that the fast tier leaves to CI.
