@@ -24,8 +24,34 @@ const HISTORY_BACKOFF: Duration = Duration::from_secs(30);
 pub(super) struct Observed {
     /// Where the direct writes of each partition end, and when the service first saw that offset.
     ends: Both<BTreeMap<TopicPartition, (i64, i64)>>,
-    /// Recent times, with the number of records that had been copied.
-    copied: VecDeque<(i64, u64)>,
+    copy_rate: CopyRate,
+}
+
+/// The rate at which direct writes are copied. Samples are irregular, because a resting family takes fewer.
+#[derive(Default)]
+struct CopyRate {
+    /// Times, oldest first, with the number of records that had been copied.
+    samples: VecDeque<(i64, u64)>,
+}
+
+impl CopyRate {
+    fn sample(&mut self, now_ms: i64, copied: u64) {
+        self.samples.push_back((now_ms, copied));
+        self.expire(now_ms);
+    }
+
+    /// Keeps the last sample before the recent time, because the next one may already include recent copies.
+    fn expire(&mut self, now_ms: i64) {
+        while self.samples.get(1).is_some_and(|(at_ms, _)| now_ms - at_ms >= RECENT_MS) {
+            self.samples.pop_front();
+        }
+    }
+
+    fn records_per_s(&mut self, now_ms: i64, copied: u64) -> u64 {
+        self.expire(now_ms);
+        let (since_ms, before) = self.samples.front().copied().unwrap_or((now_ms, 0));
+        (copied.saturating_sub(before) * 1_000).div_ceil((now_ms - since_ms).max(1_000).unsigned_abs())
+    }
 }
 
 impl Producers {
@@ -123,9 +149,11 @@ impl Producers {
         if remaining_ms == 0 && is_known {
             return None;
         }
-        let rate = self.records_per_s(now_ms);
         let waiting = self.link.mirror.strays_waiting().into_iter().filter(|(_, side, _)| *side == left);
         let uncopied_offsets = waiting.map(|(_, _, offsets)| offsets.end.abs_diff(offsets.start)).sum();
+        // A copy is counted before it stops waiting. In this order, at least one of the two figures includes it.
+        let copied = self.link.mirror.continuously_copied();
+        let rate = self.remaining_writes.lock().copy_rate.records_per_s(now_ms, copied);
         let is_copying = self.copies_continuously() && (rate > 0 || uncopied_offsets == 0);
         Some(RemainingWrites {
             records_per_s: is_copying.then_some(rate),
@@ -133,12 +161,6 @@ impl Producers {
             last_write_ms,
             quiet_remaining_ms: (remaining_ms > 0).then_some(remaining_ms.unsigned_abs()),
         })
-    }
-
-    fn records_per_s(&self, now_ms: i64) -> u64 {
-        let (since_ms, before) = self.remaining_writes.lock().copied.front().copied().unwrap_or((now_ms, 0));
-        let records = self.link.mirror.continuously_copied() - before;
-        (records * 1_000).div_ceil((now_ms - since_ms).max(1_000).unsigned_abs())
     }
 
     /// How much longer the source must be without direct writes until all producers count as redeployed.
@@ -183,11 +205,10 @@ impl Producers {
         let env = &self.link.env;
         let rate = async {
             loop {
+                // The first sample precedes the first wait, because the rate omits the copies before it.
+                let copied = self.link.mirror.continuously_copied();
+                self.remaining_writes.lock().copy_rate.sample(env.now_ms(), copied);
                 self.link.mirror.next_check(SAMPLE_INTERVAL).await;
-                let now_ms = env.now_ms();
-                let copied = &mut self.remaining_writes.lock().copied;
-                copied.retain(|(at_ms, _)| now_ms - at_ms < RECENT_MS);
-                copied.push_back((now_ms, self.link.mirror.continuously_copied()));
             }
         };
         let periods = async {
@@ -206,5 +227,22 @@ impl Producers {
             }
         };
         tokio::join!(rate, periods);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_just_before_a_sample_counts_for_the_whole_recent_time() {
+        for sampled_ms in [1_000, 5_000, 60_000] {
+            let mut rate = CopyRate::default();
+            rate.sample(0, 0);
+            rate.sample(sampled_ms, 100);
+            assert!(rate.records_per_s(sampled_ms, 100) > 0);
+            assert!(rate.records_per_s(sampled_ms + RECENT_MS - 1, 100) > 0);
+            assert_eq!(rate.records_per_s(sampled_ms + RECENT_MS, 100), 0);
+        }
     }
 }
