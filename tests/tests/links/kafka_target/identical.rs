@@ -22,7 +22,8 @@ use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, views};
 use towpath_wire::client::To;
 use towpath_wire::client::admin::{
-    OffsetSpec, committed, create_topic, delete_records, describe_topic_configs, list_offset, read_batches,
+    OffsetSpec, committed, create_topic, delete_records, describe_topic_configs, list_offset,
+    may_write_transactional_ids, read_batches,
 };
 use towpath_wire::private::{MirrorAppendPartition, MirrorAppendRequest, MirrorAppendTopic};
 use towpath_wording::report::report;
@@ -221,6 +222,9 @@ async fn repeated_markers_do_not_carry_the_filling_past_its_end() {
     estate.target.rules.lock().repeats_markers = true;
     assert!(!link(&estate, IDENTICAL).await.contains("WriteTxnMarkers"));
     assert_identical(&estate, 305..310).await;
+    // The service may check its permissions at any time.
+    may_write_transactional_ids(&estate.target.client, ["shop".to_owned()]).await.unwrap();
+    assert_eq!(log(&estate.target).await, 305..310);
     estate.stop().await;
 }
 

@@ -101,7 +101,8 @@ pub struct Rules {
     pub denies_markers: bool,
     /// EndTxn requests fail with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`.
     pub denies_end_txn: bool,
-    /// The tests' partition gets another marker after each EndTxn, as if a coordinator had sent it twice.
+    /// The tests' partition gets another marker after each successful EndTxn, as if a coordinator had sent it
+    /// twice. The periodic check of the permissions also sends EndTxn, but ends no transaction.
     pub repeats_markers: bool,
     /// Searches by timestamp find nothing, as while a segment with deleted markers exists.
     pub hides_timestamps: bool,
@@ -231,7 +232,7 @@ impl Relay {
                 } else {
                     let response = response_of(&mut broker).await?;
                     let repeats_marker = api == Some(ApiKey::EndTxn) && self.rules.lock().repeats_markers;
-                    if repeats_marker {
+                    if repeats_marker && has_ended_transaction(response.clone(), version)? {
                         self.append_marker().await?;
                     }
                     ready(self.changed(api, version, response)).boxed()
@@ -275,11 +276,8 @@ impl Relay {
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let client = connect(&self.broker.to_string()).await?;
-        // The check of the permissions ends a transaction before the topic exists.
-        if client.metadata(&[TOPIC]).await?.topics.get(TOPIC).is_some_and(|topic| topic.error.is_none()) {
-            let response = client.send(To::Leader(TOPIC.into(), 0), request).await?;
-            assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
-        }
+        let response = client.send(To::Leader(TOPIC.into(), 0), request).await?;
+        assert_eq!(response.markers[0].topics[0].partitions[0].error_code, 0);
         client.close();
         Ok(())
     }
@@ -454,6 +452,11 @@ impl Relay {
 
 async fn response_of(broker: &mut TcpStream) -> Result<Bytes> {
     Ok(read_frame(broker, FRAME_BYTES_MAX).await?.context("closed")?.freeze())
+}
+
+fn has_ended_transaction(mut frame: Bytes, version: i16) -> Result<bool> {
+    ResponseHeader::decode(&mut frame, EndTxnResponse::header_version(version))?;
+    Ok(EndTxnResponse::decode(&mut frame, version)?.error_code == 0)
 }
 
 fn edited<R: Decodable + Encodable + HeaderVersion>(
