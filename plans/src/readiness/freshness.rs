@@ -124,6 +124,9 @@ pub struct GroupFreshness {
     pub group: String,
     /// Where the group consumed the records.
     pub side: Side,
+    /// Whether the group consumes no partition on this side any more.
+    #[serde(default)]
+    pub has_left: bool,
     /// The plan's limit for the p99 of `total`, in milliseconds; 0 if the budget is undecided.
     pub budget_ms: u64,
     /// The number of observed records that have reached the last stage or exceeded the budget.
@@ -194,6 +197,7 @@ impl GroupFreshness {
         let mut freshness = GroupFreshness {
             group: group.to_owned(),
             side,
+            has_left: false,
             budget_ms,
             samples: tally.samples_of(Timeliness::Fresh) + over_budget,
             over_budget,

@@ -25,6 +25,10 @@ pub struct RecordedMeasurement {
 pub struct Measurements {
     #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
     latest: Latest,
+    /// The failures of freshness of a cancelled link, which count again when the family is linked again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
+    cancelled_failures: Latest,
     plan: Option<Plan>,
     pub(super) is_completed: bool,
     #[serde(default)]
@@ -44,7 +48,7 @@ fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Latest, D::E
 
 impl Measurements {
     /// Takes in the next entry. Measurements of other topics, or of an earlier link, no longer count,
-    /// except that a failure of freshness outlasts a new plan.
+    /// except that a failure of freshness outlasts a new plan and a cancellation.
     pub fn follow(&mut self, entry: &Entry) {
         self.history.follow(entry);
         match &entry.body {
@@ -71,6 +75,7 @@ impl Measurements {
                 let topics =
                     |plan: &Option<Plan>| plan.as_ref().map(|plan| (plan.topics.clone(), plan.uses.clone()));
                 let failures = self.freshness_failures();
+                self.cancelled_failures.clear();
                 if self.is_completed || topics(&plan) != topics(&self.plan) {
                     self.latest.clear();
                 }
@@ -87,16 +92,19 @@ impl Measurements {
                     *check != Check::Freshness || method(&plan, group) == method(&self.plan, group)
                 });
                 for (key, mut failure) in failures {
-                    // The figure is of other topics or probes, so a higher budget must not make it a pass.
+                    // The figure is of another link, topic or probe, so a higher budget must not make it a pass.
                     failure.measurement.shortfall = Some(Shortfall::unknown(
-                        "the plan's topics, probes or event time have changed since the measurement",
+                        "the link, or its topics, probes or event time, have changed since the measurement",
                         "keep the group's producers and consumers running for freshness.window",
                     ));
                     self.latest.entry(key).or_insert(failure);
                 }
                 (self.plan, self.is_completed) = (plan, false);
             }
-            Body::LinkChanged { to: LinkState::Cancelled, .. } => *self = Measurements::default(),
+            Body::LinkChanged { to: LinkState::Cancelled, .. } => {
+                *self =
+                    Measurements { cancelled_failures: self.freshness_failures(), ..Measurements::default() };
+            }
             Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
             _ => {}
         }
@@ -107,9 +115,9 @@ impl Measurements {
         both.is_some_and(|(plan, earlier)| outlasts(plan, &earlier.measurement, later))
     }
 
-    /// The failures of the current link that no later measurement on the target has superseded.
+    /// The failures of the current or cancelled link that no later measurement on the target has superseded.
     fn freshness_failures(&self) -> Latest {
-        let mut failures = Latest::new();
+        let mut failures = self.cancelled_failures.clone();
         let Some(plan) = &self.plan else { return failures };
         for (key, recorded) in &self.latest {
             let (check, group, _) = key;

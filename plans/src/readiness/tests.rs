@@ -83,6 +83,23 @@ fn a_failure_of_freshness_outlasts_other_topics_and_probes() {
 }
 
 #[test]
+fn a_failure_of_freshness_outlasts_a_cancellation_until_it_is_measured_again() {
+    let plan = plan("");
+    let cancelled =
+        Body::LinkChanged { from: LinkState::Mirroring, to: LinkState::Cancelled, reason: String::new() };
+    for side in [Side::Source, Side::Target] {
+        let mut bodies = Vec::new();
+        for (p99_ms, expected) in [(501, Readiness::Fail), (1, Readiness::Unknown)] {
+            bodies.push(valued(Check::Freshness, "ranker", Some(side), p99_ms));
+            for _ in 0..2 {
+                bodies.extend([cancelled.clone(), adopted(&plan), valued(Check::Burst, "", TARGET, 1)]);
+                assert_eq!(result(&plan, &bodies, 0, Domain::Freshness), expected);
+            }
+        }
+    }
+}
+
+#[test]
 fn a_weak_drill_replaces_no_failure_and_its_pass_is_marked() {
     let burst = |factor: u64, duration_ms: u64, p99_ms: u64| {
         let figures = [("factor", factor), ("duration_ms", duration_ms)];

@@ -13,12 +13,18 @@ fn is_undecided(group: &GroupFreshness) -> bool {
     group.budget_ms == 0
 }
 
+/// The sides of each group.
+fn by_group(groups: &[GroupFreshness]) -> impl Iterator<Item = &[GroupFreshness]> {
+    groups.chunk_by(|one, next| one.group == next.group)
+}
+
+/// Each group needs a result wherever it consumes now. A result from before its move does not suffice.
 fn is_conclusive(seen: &FamilyFreshness) -> bool {
-    let has_result = |sides: &[GroupFreshness]| sides.iter().any(|side| side.why_unknown.is_none());
     seen.problems.is_empty()
+        && !seen.groups.is_empty()
         && !seen.groups.iter().any(is_undecided)
         && seen.groups.iter().all(|side| side.unobserved_records * 100 <= side.records)
-        && seen.groups.chunk_by(|one, next| one.group == next.group).all(has_result)
+        && seen.groups.iter().all(|side| side.has_left || side.why_unknown.is_none())
 }
 
 /// The verdict as the exit code of `--check`.
@@ -38,7 +44,8 @@ fn percentile(of: &Percentiles, ms: u64) -> String {
 
 pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     let FamilyFreshness { family, groups, problems, .. } = seen;
-    let verdict = match groups.iter().filter(|group| group.is_late()).count() {
+    let verdict = match by_group(groups).filter(|sides| sides.iter().any(GroupFreshness::is_late)).count() {
+        0 if groups.is_empty() => "not measured: no group has a freshness_budget".to_owned(),
         0 if !problems.is_empty() => "not fully measured".to_owned(),
         0 if seen.is_idle && groups.iter().all(|group| group.records == 0) => {
             "idle: no record was written, so nothing is stale".to_owned()
@@ -77,7 +84,9 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
         .chain(&seen.waiting)
         .map(|problem| format!("! {}\n  fix: {}", problem.message, problem.fix))
         .collect();
-    for group in groups.iter().filter(|group| group.records > 0 && !group.is_late()) {
+    // The lines above explain the groups that have no records on either side.
+    let with_records = by_group(groups).filter(|sides| sides.iter().any(|side| side.records > 0));
+    for group in with_records.flatten().filter(|group| !group.is_late()) {
         if let Some(why) = &group.why_unknown {
             problems.push(format!("! group {} on the {}: {why}", group.group, group.side));
         }
@@ -88,4 +97,54 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
         rows.push_str("\n≥ is a lower bound, because records have not arrived or could not be observed");
     }
     paragraphs([verdict, rows, sanitized(&problems.join("\n")), format!("towpath scorecard {family}")])
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_plans::Side;
+    use towpath_plans::model::FreshnessOptions;
+    use towpath_plans::readiness::freshness::{Coverage, Tally};
+
+    use super::*;
+
+    fn unobserved(side: Side) -> GroupFreshness {
+        let options = FreshnessOptions::default();
+        GroupFreshness::of("ranker", side, 2_000, &Tally::default(), Coverage::default(), &options)
+    }
+
+    fn measured(side: Side, p99_ms: u64) -> GroupFreshness {
+        let total = Percentiles::of(std::iter::once(p99_ms));
+        GroupFreshness { records: 100, total, why_unknown: None, ..unobserved(side) }
+    }
+
+    fn former(side: GroupFreshness) -> GroupFreshness {
+        GroupFreshness { has_left: true, ..side }
+    }
+
+    #[test]
+    fn a_pass_needs_a_result_on_each_side_where_a_group_consumes() {
+        let (source, target) = (Side::Source, Side::Target);
+        let unknown = exit::GATE_INCONCLUSIVE;
+        for (groups, expected, words) in [
+            (Vec::new(), unknown, "no group has"),
+            (vec![former(measured(source, 1)), unobserved(target)], unknown, "ranker on the target"),
+            (vec![unobserved(source), former(measured(target, 1))], unknown, "ranker on the source"),
+            (vec![unobserved(source), measured(target, 1)], unknown, "not known yet"),
+            (vec![former(unobserved(source)), measured(target, 1)], exit::DONE, "within the budgets"),
+            (vec![measured(source, 2_001), measured(target, 2_001)], exit::GATE_FAILED, "1 group over"),
+        ] {
+            let seen = FamilyFreshness {
+                family: "views".into(),
+                window_ms: 300_000,
+                is_idle: groups.is_empty(),
+                groups,
+                problems: Vec::new(),
+                waiting: Vec::new(),
+                observed_ms: 0,
+            };
+            let shown = text(&seen, false);
+            assert_eq!(exit_code(&seen), expected, "{shown}");
+            assert!(shown.contains(words), "{shown}");
+        }
+    }
 }

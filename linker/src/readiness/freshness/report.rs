@@ -44,8 +44,6 @@ struct Figures {
     pending: u64,
     /// Whether the group consumes its first partition on this side.
     is_current: bool,
-    /// Whether the group consumes no partition on this side any more.
-    has_left: bool,
 }
 
 /// `pending`: the group's records, of which none has reached the last stage or exceeded the budget.
@@ -139,6 +137,10 @@ impl Freshness {
     fn figures(&self, index: usize, plan: &GroupPlan, now_ms: i64) -> Vec<Figures> {
         let options = &self.family.plan.freshness;
         let current = self.family.side_of(&plan.name, 0);
+        let highest = self.state.lock().partitions.keys().map(|id| id.partition).max().unwrap_or(0);
+        // After a partial cutover, the group consumes on both sides.
+        let consumes =
+            SIDES.map(|side| self.family.consumes_on(&plan.name, side, 0..=highest).contains(&true));
         let failed_window_ms = SIDES.map(|side| self.failed_window_ms(&plan.name, side));
         let since_ms = now_ms.saturating_sub_unsigned(options.window_ms);
         let mut state = self.state.lock();
@@ -151,7 +153,8 @@ impl Freshness {
             let records = &sampled.as_ref().unwrap_or(&committed)[side as usize];
             let mut all = records.counted.clone();
             all.merge(&records.excused);
-            if side != current && all.records() == 0 {
+            let has_left = side != current && !consumes[side as usize];
+            if has_left && all.records() == 0 {
                 continue;
             }
             let periods = &group.watched_ms[side as usize];
@@ -169,6 +172,7 @@ impl Freshness {
             let of = |tally: &Tally| {
                 let mut freshness =
                     GroupFreshness::of(&plan.name, side, plan.freshness_budget_ms, tally, coverage, options);
+                freshness.has_left = has_left;
                 for stage in &mut freshness.stages {
                     // The samples divide the total, but the time of the commit is known for all records.
                     if let (FreshnessStage::Commit, Some(commit)) = (stage.stage, commit) {
@@ -188,7 +192,6 @@ impl Freshness {
                 scored: of(&records.counted),
                 pending: records.pending,
                 is_current: side == current,
-                has_left: side != current && open.is_none(),
             });
         }
         figures
@@ -301,12 +304,12 @@ impl Freshness {
         problem: Option<&FreshnessProblem>,
         excuse: Option<&Shortfall>,
     ) -> Option<Measurement> {
-        let Figures { reported, scored, has_left, .. } = figures;
+        let Figures { reported, scored, .. } = figures;
         let (group, side) = (scored.group.as_str(), scored.side);
         let has_failed = scored.is_late() && excuse.is_none();
         // A window that empties after a move must neither replace that side's result, nor make that result newer
         // than a failure on the side where the group consumes now.
-        if *has_left && !has_failed {
+        if scored.has_left && !has_failed {
             return None;
         }
         let without_figure =
