@@ -213,6 +213,11 @@ fn clusters_of(plan: &Plan, config: Option<&ServiceConfig>, arguments: &Argument
 const WILDCARD_WARNING: &str = "# Run the next command only if allow.everyone.if.no.acl.found is false; otherwise it denies every \
                                 application without ACLs.";
 
+/// Only `--apply` reads the source's ACLs. The script's commands are comments, because they could grant more than
+/// the source does.
+const NOTHING_TO_COPY_WARNING: &str =
+    "# Run the next commands only for a principal that has no ACLs to copy, such as a super user.";
+
 fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Rendered {
     let grants = grants(plan, clusters, arguments);
     let mut lines = vec![format!(
@@ -308,6 +313,13 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Render
             printable(&plan.target),
             printable(&plan.source)
         ));
+        let copied = copied_grants(plan, &clusters[1], arguments);
+        if !copied.is_empty() {
+            lines.push(NOTHING_TO_COPY_WARNING.into());
+        }
+        for grant in copied {
+            lines.push(format!("# {} # {}", grant.command(), printable(&grant.purpose())));
+        }
     }
     let document = json!({
         "family": plan.family,
@@ -363,6 +375,17 @@ fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) ->
         if !is_copied(plan, &right) && (principal, right.side) != (SOMEBODY, Side::Source) {
             let cluster = at(right.side);
             add(&mut grants, right, cluster, principal);
+        }
+    }
+    grants
+}
+
+/// What --consumer and --producer get from `security: copy`, if the source has ACLs for them.
+fn copied_grants<'a>(plan: &Plan, target: &'a Cluster, arguments: &Arguments) -> Vec<Grant<'a>> {
+    let mut grants = Vec::new();
+    for (principal, right) in application_rights(plan, arguments) {
+        if is_copied(plan, &right) && ![SOMEBODY, SOME_PRODUCER].contains(&principal) {
+            add(&mut grants, right, target, principal);
         }
     }
     grants
@@ -517,6 +540,17 @@ mod tests {
             );
         }
         insta::assert_snapshot!(rendered.text);
+    }
+
+    #[test]
+    fn a_named_application_that_may_have_no_acls_to_copy_gets_its_commands_as_comments() {
+        let text = printed(&format!("{PLAN}security: copy\n"), Some(SERVICE), &["User:admin"]).text;
+        let (_, commands) = text.split_once(NOTHING_TO_COPY_WARNING).unwrap();
+        assert!(commands.contains("--topic") && commands.contains("--group"), "{commands}");
+        for line in commands.trim().lines() {
+            assert!(line.starts_with("# kafka-acls.sh "), "{line}");
+            assert!(line.contains("127.0.0.1:9092") && line.contains("User:admin"), "{line}");
+        }
     }
 
     #[test]
