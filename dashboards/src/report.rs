@@ -463,7 +463,8 @@ struct Page<'a> {
     style: &'static str,
 }
 
-pub(crate) const STYLE: &str = include_str!("../templates/report.css");
+pub(crate) const STYLE: &str =
+    concat!(include_str!("../templates/report.css"), include_str!("../templates/freshness-chart.css"));
 
 /// Tables of more rows than this are folded up on a screen.
 const ROWS_SHOWN: usize = 16;
