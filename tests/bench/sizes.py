@@ -6,8 +6,9 @@ status, a diff of one family from the beginning, a cutover of all its groups and
 with the usual soft limit of 1,024 open files.
 
 The sizes `estate-N` have N families, each with 25 partitions and one group. They use the plans that `discover` writes,
-and a second table has the times of the commands that cover all families, with the CPU time of the service, and
-with that of the command and both brokers.
+and run the whole migration: one consumer of each group starts on the target, `migrate` moves the groups and then the
+producers, and `complete --all` follows. A second table has the times of these commands, with the CPU time of the
+service, and with that of the command and both brokers.
 
 Each phase reports its time, its CPU time and any failure on stderr. A failure does not stop the later phases.
 
@@ -35,6 +36,7 @@ from typing import Any
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from daemon import Daemon
+from members import Member, running
 from ports import free_port
 from waiting import TimedOut, until
 
@@ -54,7 +56,10 @@ TOPICS_PER_REQUEST = 100
 TOPICS_PER_PRODUCER = 100
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 VERBS = ("cutover", "rollback")
-ESTATE_COMMANDS = ("discover", "migrate", "status", "evidence report")
+ESTATE_COMMANDS = ("discover", "migrate", "status", "complete", "evidence report")
+ESTATE_PHASES = ("discover", "migrate", "status", "move groups", "move producers", "complete", "evidence report")
+# Longer than any quiet period, so that an estate's producers can move at once.
+ESTATE_RECORD_AGE_S = 26 * 3600
 RESULTS = "tests/bench/results/sizes.json"
 
 
@@ -139,7 +144,7 @@ class Usage:
 class Estate:
     """A source, a target, and the service between them."""
 
-    def __init__(self, binary: str, folder: str, settings: Json | None = None) -> None:
+    def __init__(self, binary: str, folder: str, settings: Json | None = None, forwards: bool = False) -> None:
         self.binary, self.folder = os.path.abspath(binary), folder
         self.ports = {"source": free_port(), "target": free_port()}
         self.daemons = []
@@ -149,6 +154,8 @@ class Estate:
             if side == "source":
                 # Each cutover would wait for it.
                 config.update(producer_ids_from_zero=True, groups={"initial_rebalance_delay_ms": 0})
+            elif forwards:
+                config.update(sources={"source": {"bootstrap": f"127.0.0.1:{self.ports['source']}"}})
             self.daemons.append(Daemon(folder, side, "broker", config, program))
         clusters = {side: {"bootstrap": f"127.0.0.1:{port}"} for side, port in self.ports.items()}
         config = {"clusters": clusters, "store": f"file://{folder}/target/store", "data": f"{folder}/service"}
@@ -182,17 +189,22 @@ class Estate:
         for first in range(0, len(topics), TOPICS_PER_REQUEST):
             for created in admin.create_topics(topics[first : first + TOPICS_PER_REQUEST], request_timeout=60).values():
                 created.result()
+        records = max(1000, size.partitions)
+        age_s = ESTATE_RECORD_AGE_S if size.discovered else 0
+        timestamp = int(1000 * (time.time() - age_s))
         # librdkafka visits every partition that it has written to, so a single producer would take minutes.
         for first in range(0, len(topics), TOPICS_PER_PRODUCER):
             producer = Producer({**here, "linger.ms": 50, "queue.buffering.max.messages": 1_000_000})
             for topic in topics[first : first + TOPICS_PER_PRODUCER]:
-                for n in range(max(1000, size.partitions)):
-                    producer.produce(topic.topic, b"x" * 100, partition=n % size.partitions)
+                for n in range(records):
+                    producer.produce(topic.topic, b"x" * 100, partition=n % size.partitions, timestamp=timestamp)
             assert producer.flush(120) == 0
         committed = []
+        # An estate's consumers never commit, and the move of a group with lag would wait for a commit.
+        offset = records // size.partitions if size.discovered else 1
         for n, topic in enumerate(topics):
-            at_one = [TopicPartition(topic.topic, partition, 1) for partition in range(size.partitions)]
-            groups = [ConsumerGroupTopicPartitions(group, at_one) for group in group_names(size, n)]
+            offsets = [TopicPartition(topic.topic, partition, offset) for partition in range(size.partitions)]
+            groups = [ConsumerGroupTopicPartitions(group, offsets) for group in group_names(size, n)]
             committed += [admin.alter_consumer_group_offsets([group], request_timeout=STEP_MAX_S) for group in groups]
         for answers in committed:
             for answer in answers.values():
@@ -255,12 +267,13 @@ class Estate:
             for warning in re.findall(r"^.*(?:WARN|ERROR|panicked|cannot start).*$", daemon.log.read_text(), re.M)[-3:]:
                 report(f"{daemon.name}: {warning[:500]}")
 
-    def timed(self, row: Json, command: str, *arguments: str) -> None:
+    def timed(self, row: Json, command: str, *arguments: str, phase: str = "") -> None:
+        phase = phase or command
         limit_s = ESTATE_STEP_MAX_S if command in ESTATE_COMMANDS else STEP_MAX_S
-        with self.phase(row, command):
+        with self.phase(row, phase):
             code, said, _ = self.towpath(*command.split(), *arguments, limit_s=limit_s)
             if code != 0:
-                row[command] = f"{code}: {said if len(said) <= 4000 else said[:3000] + ' ... ' + said[-1000:]}"
+                row[phase] = f"{code}: {said if len(said) <= 4000 else said[:3000] + ' ... ' + said[-1000:]}"
 
     def discover_and_migrate(self) -> Json:
         row: Json = {}
@@ -268,6 +281,16 @@ class Estate:
         self.timed(row, "discover", "source", "--config", str(self.service.config), "--plans", plans, "--sample", "1s")
         self.timed(row, "migrate", *sorted(glob.glob(f"{plans}/*.yaml")), "--until", "linked")
         return row
+
+    def finish_migration(self, row: Json, size: Size, families: list[str]) -> None:
+        members = [
+            Member(group, f"topic-{n}", size.partitions) for n in range(size.families) for group in group_names(size, n)
+        ]
+        with running(members, self.ports["target"]):
+            self.timed(row, "migrate", *families, "--until", "consumers", phase="move groups")
+            self.timed(row, "migrate", *families, "--until", "producers", phase="move producers")
+            self.timed(row, "complete", "--all", "--accept", "no-stop", "--reason", "measured")
+            self.timed(row, "evidence report", "--output", f"{self.folder}/evidence")
 
     def families(self) -> list[str]:
         return [one["family"] for one in json.loads(get(self.service.port, "/v1/families"))["families"]]
@@ -318,7 +341,7 @@ def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
         "groups": size.groups * size.families,
     }
     with tempfile.TemporaryDirectory(prefix="towpath-sizes-") as folder:
-        estate = Estate(binary, folder, {"limits": limits})
+        estate = Estate(binary, folder, {"limits": limits}, forwards=size.discovered)
         try:
             with estate.phase(row, "fill"):
                 estate.fill(size)
@@ -349,7 +372,6 @@ def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
                 # The console would serve further requests from the snapshot of the first.
                 row["console_ms"] = response_ms(service, "/console", rounds=1)
                 estate.timed(row, "status")
-                estate.timed(row, "evidence report", "--output", f"{folder}/evidence")
             family = min(families, default="none-is-linked")
             opened = estate.target_connections()
             estate.timed(row, "diff", family, "--anew")
@@ -358,6 +380,10 @@ def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
                 estate.timed(row, verb, family, "--reason", "measured")
                 with suppress(OSError):
                     row.setdefault("open_files_moved", estate.usage.open_files())
+            if size.discovered:
+                # A migration does not move a group that a person has rolled back.
+                estate.timed(row, "cutover", family, "--reason", "measured", phase="second cutover")
+                estate.finish_migration(row, size, families)
         finally:
             estate.close()
     return row
@@ -414,12 +440,12 @@ def line(cells: Iterable[str]) -> None:
 
 
 def print_estates(rows: list[Json]) -> None:
-    heading = ["size", "binary", *ESTATE_COMMANDS, "console"]
+    heading = ["size", "binary", *ESTATE_PHASES, "console"]
     print()
     line(heading)
     line(["---"] * len(heading))
     for row in rows:
-        times = [with_cpu(row, command) for command in ESTATE_COMMANDS]
+        times = [with_cpu(row, phase) for phase in ESTATE_PHASES]
         line([row["size"], row["binary"], *times, milliseconds(row["console_ms"])])
 
 
@@ -457,7 +483,7 @@ def main() -> None:
     for row in rows:
         if not row.get("caught_up"):
             print(f"\n{row['size']}, {row['binary']}: not every diff had passed, so the service was not at rest")
-        for what in ("fill", "refused", "catch up", "rest", "diff", *VERBS, *ESTATE_COMMANDS):
+        for what in ("fill", "refused", "catch up", "rest", "diff", *VERBS, "second cutover", *ESTATE_PHASES):
             if row.get(what):
                 print(f"\n{row['size']}, {row['binary']}: {what}: {row[what]}")
 
