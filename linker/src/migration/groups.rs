@@ -19,6 +19,7 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::MoveKind;
 
+use super::pacing::{Slot, Slots};
 use super::waves::Waves;
 use super::{ArmedMove, TICK};
 use crate::family::{Running, mover_of};
@@ -72,6 +73,13 @@ struct Unit {
     measured: Option<Duration>,
     /// The last report of each subject, by group. Only a change is reported again.
     reported: BTreeMap<(String, Subject), String>,
+}
+
+/// What an attempt occupies in its family, and in the service.
+struct Permits<'a> {
+    _place: SemaphorePermit<'a>,
+    _turn: SemaphorePermit<'a>,
+    slot: Slot<'a>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,12 +141,12 @@ impl<'a> ArmedGroups<'a> {
         let names: Vec<String> = unit.groups.keys().cloned().collect();
         let group = if self.is_joint() { None } else { names.first().map(String::as_str) };
         loop {
-            let _permits = tokio::select! {
+            let permits = tokio::select! {
                 biased;
                 has_arrived = self.wait_is_over(&names) => return has_arrived,
                 permits = Box::pin(self.ready(&mut unit)) => permits,
             };
-            let result = CommandResult::of(Box::pin(self.attempt(group)).await);
+            let result = CommandResult::of(permits.slot.run(Box::pin(self.attempt(group))).await);
             if result.exit_code == exit::DONE {
                 return true;
             }
@@ -187,13 +195,13 @@ impl<'a> ArmedGroups<'a> {
             if self.is_interrupted() {
                 return false;
             }
-            self.running.link.env.sleep(TICK).await;
+            self.armed_move.migrations.tick().await;
         }
     }
 
     /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be
     /// dropped at any time.
-    async fn ready(&self, unit: &mut Unit) -> [SemaphorePermit<'_>; 2] {
+    async fn ready(&self, unit: &mut Unit) -> Permits<'_> {
         let (env, armed) = (&self.running.link.env, &self.armed_move.armed);
         if unit.failures > 0 {
             env.sleep(Duration::from_millis(retry_ms(unit.failures))).await;
@@ -201,34 +209,50 @@ impl<'a> ArmedGroups<'a> {
         let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
         let (since, mut delay) = (env.elapsed(), GATES_RETRY);
         let turns = if self.is_joint() { TURNS } else { 1 };
+        let pacing = &self.armed_move.migrations.pacing;
+        let (gate_slots, move_slots) = if self.is_urgent(unit) {
+            (&pacing.group_gates, &pacing.group_moves)
+        } else {
+            (&pacing.producer_gates, &pacing.producer_moves)
+        };
         let mut preview_at = (unit.failures == 0).then_some(since);
         loop {
             match self.has_quorum(unit, since) {
                 Some(true) if !self.may_move_recently() => env.sleep(GATES_RETRY * 2).await,
-                Some(true) if self.gates_pass(unit, &request).await => {
+                Some(true) if self.gates_pass(unit, &request, gate_slots).await => {
                     // The members may have changed while the gates were evaluated, or during a soak.
                     if let Some(place) = self.waves.place().await
                         && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
                         && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
-                        && self.has_quorum(unit, since) == Some(true)
-                        && self.may_move()
                     {
-                        return [place, turn];
+                        let slot = move_slots.acquire().await;
+                        if self.has_quorum(unit, since) == Some(true)
+                            && self.may_move()
+                            && !self.is_interrupted()
+                        {
+                            return Permits { _place: place, _turn: turn, slot };
+                        }
                     }
                 }
                 Some(true) => {
                     env.sleep(delay).await;
-                    delay = GATES_RETRY_MAX.min(delay * 2);
+                    delay = self.gates_retry_max(unit).min(delay * 2);
                     preview_at = Some(env.elapsed() + PREVIEW_INTERVAL);
                 }
                 // A gate that would block the move is reported now, before a redeploy depends on it.
                 Some(false) if preview_at.is_some_and(|at| at <= env.elapsed()) => {
-                    let passes = self.gates_pass(unit, &Request { dry_run: true, ..request.clone() }).await;
-                    preview_at = (!passes).then(|| env.elapsed() + PREVIEW_INTERVAL);
+                    let _evaluation = self.evaluations.acquire().await;
+                    // A preview does not queue for a slot, because the members may arrive meanwhile.
+                    if let Some(slot) = pacing.previews.try_acquire() {
+                        let dry_run = Request { dry_run: true, ..request.clone() };
+                        let passes = slot.run(Box::pin(self.evaluate_gates(unit, &dry_run))).await;
+                        let interval = self.armed_move.migrations.scaled_interval(PREVIEW_INTERVAL);
+                        preview_at = (!passes).then(|| env.elapsed() + interval);
+                    }
                 }
                 Some(false) | None => delay = GATES_RETRY,
             }
-            env.sleep(TICK).await;
+            self.armed_move.migrations.tick().await;
         }
     }
 
@@ -276,8 +300,26 @@ impl<'a> ArmedGroups<'a> {
         }
     }
 
-    async fn gates_pass(&self, unit: &mut Unit, request: &Request) -> bool {
+    /// The producers of all families may wait for days, while a blocked group may have stopped.
+    fn gates_retry_max(&self, unit: &Unit) -> Duration {
+        if self.is_urgent(unit) {
+            GATES_RETRY_MAX
+        } else {
+            self.armed_move.migrations.scaled_interval(GATES_RETRY_MAX)
+        }
+    }
+
+    /// Whether consumers may be waiting for the move. They lack records until an early cutover of the producers.
+    fn is_urgent(&self, unit: &Unit) -> bool {
+        !unit.groups.is_empty() || self.stage_ended.is_some()
+    }
+
+    async fn gates_pass(&self, unit: &mut Unit, request: &Request, slots: &Slots) -> bool {
         let _evaluation = self.evaluations.acquire().await;
+        slots.acquire().await.run(Box::pin(self.evaluate_gates(unit, request))).await
+    }
+
+    async fn evaluate_gates(&self, unit: &mut Unit, request: &Request) -> bool {
         for (name, mover) in self.pending(unit) {
             let blocked = mover.blocked(self.armed_move.armed.verb, request).await;
             if !self.publish(unit, Part::Group(name), blocked, request) {

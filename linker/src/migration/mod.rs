@@ -7,12 +7,14 @@
 //! Beside a stage of groups, it may cut the producers over [`early`].
 //! The CLI links the plans first, in `linker/cli/src/commands/migrate.rs`. A migration never runs `complete`.
 //!
-//! [`waves`] schedules the groups of every move of a whole family, armed or not.
+//! [`waves`] schedules the groups of every move of a whole family, armed or not. [`pacing`] limits the
+//! concurrent work of all families.
 
 mod applications;
 mod connectors;
 mod early;
 mod groups;
+mod pacing;
 mod soak;
 mod stages;
 pub(crate) mod start;
@@ -37,6 +39,7 @@ use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
 use self::groups::{ArmedGroups, TURNS};
+use self::pacing::Pacing;
 use self::waves::Waves;
 use crate::family::locks::FamilyLocks;
 use crate::family::{Families, Running};
@@ -49,6 +52,10 @@ use crate::tasks::Tasks;
 
 /// The interval of polls that read only in-memory state.
 const TICK: Duration = Duration::from_millis(200);
+/// The longest such interval, because it delays the move of a group that has stopped.
+const TICK_MAX: Duration = Duration::from_secs(1);
+/// With more armed moves, each polls less often, so that their total cost stays the same.
+const ARMED_AT_FULL_RATE: usize = 100;
 const STORE_RETRY: Duration = Duration::from_secs(2);
 
 /// Owns the armed moves and migrations of all families.
@@ -61,6 +68,7 @@ pub(crate) struct Migrations {
     tasks: Tasks,
     runner: Runner,
     measuring: Arc<Measuring>,
+    pacing: Pacing,
 }
 
 impl Migrations {
@@ -74,7 +82,18 @@ impl Migrations {
             tasks: shared.tasks.clone(),
             runner: Runner::new(shared),
             measuring,
+            pacing: Pacing::new(&shared.env),
         })
+    }
+
+    /// See [`ARMED_AT_FULL_RATE`].
+    fn scaled_interval(&self, interval: Duration) -> Duration {
+        let armed = self.journal.with(|recorded| recorded.armed.len());
+        interval * armed.div_ceil(ARMED_AT_FULL_RATE).max(1) as u32
+    }
+
+    async fn tick(&self) {
+        self.env.sleep(self.scaled_interval(TICK).min(TICK_MAX)).await;
     }
 
     /// Arms a move. If the same move is armed already, returns its operation.
@@ -261,7 +280,7 @@ impl ArmedMove {
             if let Some(result) = self.interruption() {
                 break result;
             }
-            migrations.tasks.stop().run_until_cancelled(migrations.env.sleep(TICK)).await?;
+            migrations.tasks.stop().run_until_cancelled(migrations.tick()).await?;
         };
         let options = self.options();
         if self.recorded(|_| ()).is_some() {

@@ -107,10 +107,11 @@ impl ArmedMove {
             let is_mirroring =
                 !link.is_paused() && running.record().halts.is_empty() && before.outages.is_empty();
             if !is_mirroring || before.diff.differences > 0 {
-                link.env.sleep(REPORT_INTERVAL).await;
+                link.env.sleep(self.migrations.scaled_interval(REPORT_INTERVAL)).await;
                 continue;
             }
-            match running.diff.verify(false, &self.operation).await {
+            let slot = self.migrations.pacing.comparisons.acquire().await;
+            match slot.run(running.diff.verify(false, &self.operation)).await {
                 Ok(report) if report.differences > 0 => {}
                 Ok(report) if report.verdict == Verdict::Pass => return,
                 // Early writes make the verdict inconclusive until the producers have moved.
@@ -254,7 +255,7 @@ impl ArmedMove {
 
     async fn interrupted(&self, running: &Arc<Running>) {
         while !self.is_interrupted(running) {
-            running.link.env.sleep(TICK).await;
+            self.migrations.tick().await;
         }
     }
 
@@ -263,7 +264,7 @@ impl ArmedMove {
     async fn report_waits(&self, running: &Running) {
         let mut reported = BTreeSet::new();
         loop {
-            running.link.env.sleep(REPORT_INTERVAL).await;
+            running.link.env.sleep(self.migrations.scaled_interval(REPORT_INTERVAL)).await;
             let next = status::family(running).next.filter(|next| next.operation.is_some());
             let before = std::mem::take(&mut reported);
             let has_moves = running.next_stage(self.options().unwrap_or_default().until).is_some();

@@ -21,7 +21,7 @@ use crate::family::Running;
 
 /// The maximum number of groups that move concurrently. Each may need a connection while its coordinator
 /// delays a join.
-const AT_ONCE_MAX: usize = 64;
+pub(super) const AT_ONCE_MAX: usize = 64;
 const FIRST_POLLS_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

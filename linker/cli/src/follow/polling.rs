@@ -17,6 +17,8 @@ use crate::sheets::{MigrationSheets, save_changed};
 use crate::waiting;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A poll returns the steps of all operations, so a large estate is polled less often.
+const POLL_INTERVAL_PER_FAMILY: Duration = Duration::from_millis(5);
 /// Recovery sheets are saved after each new step, and once in this many polls, because another command may
 /// move a group.
 const POLLS_PER_SAVE: usize = 30;
@@ -84,7 +86,7 @@ async fn poll_until_ended(api: &Api, all: &mut [Followed]) {
             return;
         }
         ended.set(all.iter().filter(|one| one.running().is_none()).count());
-        env.sleep(POLL_INTERVAL).await;
+        env.sleep(POLL_INTERVAL.max(POLL_INTERVAL_PER_FAMILY * all.len() as u32)).await;
     }
 }
 

@@ -1,0 +1,102 @@
+//! Limits the work that the armed moves of all families do at the same time. Thousands of them can become
+//! ready together, and their moves would then slow each other down until they exceed `pause_max`.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use towpath_env::Env;
+
+use super::waves::AT_ONCE_MAX;
+
+/// The limit for each kind of work except moves.
+const CHECKS_MAX: usize = 32;
+/// Work that takes longer is waiting for something, such as a backlog or an unavailable cluster. It continues
+/// without its slot, so that it does not block other families.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Each kind of work has its own queue, so that a group that is ready waits only for other such groups.
+pub(super) struct Pacing {
+    pub comparisons: Slots,
+    /// The gates of groups that still wait for their members.
+    pub previews: Slots,
+    pub group_gates: Slots,
+    pub group_moves: Slots,
+    pub producer_gates: Slots,
+    pub producer_moves: Slots,
+}
+
+impl Pacing {
+    pub fn new(env: &Env) -> Pacing {
+        Pacing {
+            comparisons: Slots::new(env, CHECKS_MAX),
+            previews: Slots::new(env, CHECKS_MAX),
+            group_gates: Slots::new(env, CHECKS_MAX),
+            group_moves: Slots::new(env, AT_ONCE_MAX),
+            producer_gates: Slots::new(env, CHECKS_MAX),
+            producer_moves: Slots::new(env, AT_ONCE_MAX),
+        }
+    }
+}
+
+pub(super) struct Slots {
+    env: Env,
+    free: Semaphore,
+}
+
+pub(super) struct Slot<'a> {
+    env: &'a Env,
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Slots {
+    fn new(env: &Env, count: usize) -> Slots {
+        Slots { env: env.clone(), free: Semaphore::new(count) }
+    }
+
+    pub async fn acquire(&self) -> Slot<'_> {
+        // Only a closed semaphore returns an error.
+        Slot { env: &self.env, permit: self.free.acquire().await.ok() }
+    }
+
+    pub fn try_acquire(&self) -> Option<Slot<'_>> {
+        let permit = self.free.try_acquire().ok()?;
+        Some(Slot { env: &self.env, permit: Some(permit) })
+    }
+}
+
+impl Slot<'_> {
+    pub async fn run<T>(self, mut work: BoxFuture<'_, T>) -> T {
+        tokio::select! {
+            biased;
+            result = &mut work => return result,
+            () = self.env.sleep(SLOT_TIMEOUT) => {}
+        }
+        drop(self.permit);
+        work.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    /// The seconds at which three jobs end, if they share two slots.
+    async fn end_times(job_s: u64) -> Vec<u64> {
+        let env = Env::seeded(1, 0);
+        let slots = Slots::new(&env, 2);
+        let job = || async {
+            slots.acquire().await.run(Box::pin(env.sleep(Duration::from_secs(job_s)))).await;
+            env.elapsed().as_secs()
+        };
+        join_all([job(), job(), job()]).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_waits_for_a_slot_and_slow_work_continues_without_one() {
+        assert_eq!(end_times(1).await, [1, 1, 2]);
+        assert_eq!(end_times(100).await, [100, 100, 110]);
+    }
+}
