@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::coalesced::Coalesced;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Linked;
@@ -127,6 +128,8 @@ pub(crate) struct Claims {
     name: String,
     /// By family: the last tenure that another service has ended.
     lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
+    /// By target. A release reads the claims of all families, so the families that end together share one.
+    releases: Coalesced<String, ()>,
 }
 
 impl Claims {
@@ -140,6 +143,7 @@ impl Claims {
             tasks: shared.tasks.clone(),
             name: own_name(&shared.config),
             lost_tenures: Mutex::default(),
+            releases: Coalesced::default(),
         })
     }
 

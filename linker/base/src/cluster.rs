@@ -4,6 +4,7 @@ pub mod acls;
 pub mod addresses;
 pub mod authorizer;
 pub mod brokers;
+pub mod coalesced;
 pub mod denied;
 mod features;
 pub mod forwarding;

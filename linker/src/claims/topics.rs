@@ -34,7 +34,8 @@ impl Claims {
 
     /// Releases the topics of the links whose end is journaled.
     pub(crate) async fn release_topics(&self, target: &Cluster) {
-        match timeout(RESPONSE_MAX, Box::pin(self.maintain_topic_claims(target))).await {
+        let release = self.releases.get(target.name.clone(), Box::pin(self.maintain_topic_claims(target)));
+        match timeout(RESPONSE_MAX, release).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) if rejects_claims(&error) => {}
             Ok(Err(_)) | Err(_) => {

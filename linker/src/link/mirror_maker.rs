@@ -29,6 +29,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 use towpath_wire::client::{Capability, Client, TopicPartition};
 
+use super::Link;
 use super::other_topics::Listings;
 use crate::sampling::records_of;
 
@@ -294,13 +295,10 @@ async fn hides_topics(client: &Client) -> bool {
 ///
 /// # Errors
 /// The source does not list its topics.
-pub async fn destinations_of(source: &Client, topics: &BTreeSet<String>) -> Result<Vec<String>, LinkerError> {
-    let listed = source
-        .metadata_all_uncached()
-        .await
-        .map_err(LinkerError::cluster(Side::Source, "list topics"))?
-        .topics;
-    let names = Vec::from_iter(listed.keys().map(String::as_str));
+pub async fn destinations_of(link: &Link, topics: &BTreeSet<String>) -> Result<Vec<String>, LinkerError> {
+    let source = &link.source.client;
+    let listed = link.other_topics.source_topics(link).await?;
+    let names = Vec::from_iter(listed.metadata.topics.keys().map(String::as_str));
     let mut aliases = Vec::new();
     for alias in mirror_maker(&names, &OffsetKeys::new()).unwrap_or_default().destinations {
         let synced = synced_topics(source, &syncs_topic(&alias)).await.ok().flatten();

@@ -33,7 +33,7 @@ use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::Mirror;
 
-use self::allowed::Allowed;
+use self::allowed::{Allowed, SharedRequests};
 
 /// The number of topic checks per permission check while no request is denied. Each makes the source's
 /// authorizer evaluate every topic and operation.
@@ -107,6 +107,13 @@ pub fn describe_missing<'a>(
     (!what.is_empty()).then(|| (what.join("; "), grants.join("; ")))
 }
 
+/// Lets the concurrent checks of one link share their requests about the topics and the cluster.
+#[derive(Default)]
+pub struct SharedPermissions {
+    source: SharedRequests,
+    target: SharedRequests,
+}
+
 /// Checks the permissions of one plan. Each command's part of them is in `commands`.
 pub struct PermissionCheck<'a> {
     pub plan: &'a Plan,
@@ -132,12 +139,20 @@ impl<'a> PermissionCheck<'a> {
         &self,
         selects: impl Fn(&Right) -> bool,
     ) -> BoxFuture<'_, Result<Vec<CheckedPermission>, LinkerError>> {
+        self.check_sharing(selects, Arc::default())
+    }
+
+    fn check_sharing(
+        &self,
+        selects: impl Fn(&Right) -> bool,
+        shared: Arc<SharedPermissions>,
+    ) -> BoxFuture<'_, Result<Vec<CheckedPermission>, LinkerError>> {
         let selected = rights(self.plan, !self.features.keeps_offsets).into_iter().filter(selects);
         let (at_source, at_target): (Vec<_>, Vec<_>) = selected.partition(|right| right.side == Side::Source);
         Box::pin(async move {
             let (mut evaluated, at_target) = tokio::try_join!(
-                self.check_on(Side::Source, self.source, at_source),
-                self.check_on(Side::Target, self.target, at_target)
+                self.check_on(Side::Source, self.source, at_source, &shared.source),
+                self.check_on(Side::Target, self.target, at_target, &shared.target)
             )?;
             evaluated.extend(at_target);
             Ok(evaluated)
@@ -149,10 +164,11 @@ impl<'a> PermissionCheck<'a> {
         side: Side,
         cluster: &Client,
         mut all: Vec<Right>,
+        shared: &SharedRequests,
     ) -> Result<Vec<CheckedPermission>, LinkerError> {
         let service = cluster.managed_service();
         all.retain(|right| is_grantable(right, service));
-        let allowed = Allowed::request(cluster, &all, &self.topics).boxed().await;
+        let allowed = Allowed::request(cluster, &all, &self.topics, shared).boxed().await;
         let allowed = allowed.map_err(LinkerError::cluster(side, "query permissions"))?;
         let evaluated = all.into_iter().map(|right| {
             let missing = allowed.missing(&right, &self.topics);

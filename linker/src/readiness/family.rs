@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{MeasuredOutcome, Outcome, Request, exit};
 use towpath_env::{Env, Problem};
@@ -15,10 +16,11 @@ use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::cost::CostEstimate;
 use towpath_plans::evidence::Body;
+use towpath_plans::model::TopicSelector;
 use towpath_plans::readiness::{Check, CheckScore, Measurement, Readiness};
 use towpath_plans::transition::{GroupMove, Route};
 use towpath_plans::{Plan, Side};
-use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
+use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition};
 
 use super::drills::leftovers::Leftovers;
 use crate::family::{Families, Running};
@@ -82,7 +84,7 @@ impl MeasuredFamily {
         // Listing every topic of a large cluster is expensive, and the mirror knows the names.
         let listed = match self.running() {
             Some(running) => client.metadata(&Vec::from_iter(running.link.mirror.topics())).await,
-            None => client.metadata_all().await,
+            None => self.list_planned_topics(client).await,
         };
         let mut listed = listed.map_err(LinkerError::cluster(side, "list topics"))?;
         listed.topics.retain(|name, topic| !topic.internal && self.plan.mirrors(name));
@@ -102,6 +104,21 @@ impl MeasuredFamily {
             }),
             None => Ok(listed),
         }
+    }
+
+    /// Each completed family repeats this while its freshness is measured, so only a pattern lists all topics.
+    async fn list_planned_topics(&self, client: &Client) -> Result<ClusterMetadata, ClientError> {
+        let mut names = Vec::new();
+        for selector in &self.plan.topics {
+            match selector {
+                TopicSelector::Name(name) => names.push(name.clone()),
+                TopicSelector::Pattern(_) => return client.metadata_all_uncached().await,
+            }
+        }
+        let mut listed = client.metadata(&names).await?;
+        // A topic may be deleted after the completion.
+        listed.topics.retain(|_, topic| topic.error != Some(ResponseError::UnknownTopicOrPartition));
+        Ok(listed)
     }
 
     pub async fn partitions(&self, client: &Client, side: Side) -> Result<Vec<TopicPartition>, LinkerError> {

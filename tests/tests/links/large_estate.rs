@@ -1,6 +1,7 @@
 //! The families of a large cluster share its listings and surveys, and still see every change.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
@@ -10,12 +11,14 @@ use towpath_env::Env;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::daemon;
-use towpath_tests::mirroring::{broker, connect};
-use towpath_wire::client::admin::{NewTopic, create_topic};
+use towpath_tests::mirroring::{broker, connect, produce};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
 use super::{FAMILY, Sides, request, serve};
 
 const FAMILIES: usize = 12;
+const SHARED_BY_GATES: [&str; 3] = ["DescribeAcls", "DescribeCluster", "DescribeQuorum"];
 
 fn plan(family: usize, topics_of: usize) -> String {
     format!(
@@ -30,9 +33,13 @@ async fn requests(broker: &Broker, api: &str) -> usize {
     count.map_or(0, |count| count.parse().unwrap())
 }
 
-/// The DescribeQuorum requests stand for the shared observations, because only the gates send them.
+fn objects(folder: &Path) -> usize {
+    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| if path.is_dir() { objects(&path) } else { 1 }).sum()
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_groups_of_a_wave_share_the_observations_of_their_gates() {
+async fn the_groups_of_a_wave_share_the_observations_of_their_gates_and_their_store_writes() {
     for count in [16, 32] {
         let folder = tempfile::tempdir().unwrap();
         let listen = ([127, 0, 0, 1], 0).into();
@@ -45,15 +52,39 @@ async fn the_groups_of_a_wave_share_the_observations_of_their_gates() {
         create_topic(&client, NewTopic::new("views", 1)).await.unwrap();
         let service = serve(folder.path(), &source, &target).await;
         let sides = Sides { source, target, service, folder };
-        let groups = Vec::from_iter((0..count).map(|number| format!("g{number}")));
+        let id = TopicPartition::new("views", 0);
+        produce(&client, &id, 3).await.unwrap();
+        let offsets = [(id, CommittedOffset { offset: 1, leader_epoch: -1, metadata: None })].into();
+        let mut groups = Vec::new();
+        for number in 0..count {
+            offset_commit(&client, &format!("g{number}"), &CommitAs::NonMember, &offsets).await.unwrap();
+            groups.push(format!("{{ name: g{number}, pause_max: 30s }}"));
+        }
         assert_eq!(sides.link(&groups.join(", ")).await.exit_code, Some(exit::DONE));
 
         let running = sides.service.family(FAMILY).unwrap();
         let request = request();
-        let before = requests(&sides.source, "DescribeQuorum").await;
-        join_all(running.movers.values().map(|mover| mover.blocked(MoveKind::Cutover, &request))).await;
-        let sent = requests(&sides.source, "DescribeQuorum").await - before;
-        assert!((1..count * 3 / 4).contains(&sent), "{sent} requests for {count} groups");
+        let count_requests = || join_all(SHARED_BY_GATES.map(|api| requests(&sides.source, api)));
+        let evaluate = || join_all(running.movers.values().map(|it| it.blocked(MoveKind::Cutover, &request)));
+        // The first evaluation of each group waits until its offsets are known to be stable.
+        evaluate().await;
+        let before = count_requests().await;
+        evaluate().await;
+        let after = count_requests().await;
+        for (index, api) in SHARED_BY_GATES.into_iter().enumerate() {
+            let sent = after[index] - before[index];
+            assert!((1..count).contains(&sent), "{sent} {api} requests for {count} groups");
+        }
+
+        let store = sides.folder.path().join("journal");
+        let count_writes = || objects(&store.join("linker/journal")) + objects(&store.join("evidence"));
+        let before = count_writes();
+        let cutover = sides.service.move_groups(MoveKind::Cutover, FAMILY, None, &request).await.unwrap();
+        let ended = cutover.ended().await;
+        assert_eq!(ended.exit_code, Some(exit::DONE), "{:?}", ended.problem);
+        let writes = count_writes() - before;
+        // A group that moves alone needs about twelve.
+        assert!((1..9 * count).contains(&writes), "{writes} store writes for {count} groups");
         drop(running);
         sides.stop().await;
     }

@@ -1,10 +1,12 @@
 //! `towpath complete FAMILY`: ends the rollback window of one group, or of the whole family.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_api::{CommandBody, Names, WHEN_READY_DEFAULT_MS};
+use towpath_api::{CommandBody, Names, WHEN_READY_DEFAULT_MS, exit};
 use towpath_plans::gates::{Acceptance, GatedCommand};
-use towpath_plans::model::parse_duration;
+use towpath_plans::model::{PlanSet, parse_duration};
 
 use super::accept::AcceptParser;
 use super::completion;
@@ -13,7 +15,7 @@ use crate::failure::{ExitResult, Failure};
 use crate::follow;
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
-use crate::service::{Asked, Talk, of_family};
+use crate::service::{Api, Asked, Talk, of_family};
 
 /// Arguments of `towpath complete`.
 #[derive(Args)]
@@ -82,17 +84,69 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     // A shared group depends on the links of the families whose topics it uses, so its own family is
     // completed first.
     let known: Names = api.get(&["v1", "families"], &[]).await?;
-    selected
-        .sort_by_key(|family| !known.families.iter().any(|it| it.family == *family && !it.uses.is_empty()));
+    let shared: BTreeSet<String> =
+        known.families.into_iter().filter(|it| !it.uses.is_empty()).map(|it| it.family).collect();
+    selected.sort_by_key(|family| !shared.contains(family));
+    let batch_max = if selected.len() > PlanSet::FEW { PlanSet::BATCH_MAX } else { 1 };
+    let mut batch_size = 1;
     let mut parts = Parts::new("complete");
-    for family in selected {
-        // A completion cannot be undone, so the command does not continue after a surprise.
-        if parts.is_detached() || !(parts.are_done() || body.request.dry_run) {
-            note(&format!("{family} was not completed"));
-            continue;
+    let mut remaining = selected.as_slice();
+    // A completion cannot be undone, so the command does not continue after a surprise.
+    while !remaining.is_empty() && !parts.is_detached() && (parts.are_done() || body.request.dry_run) {
+        // Each completion surveys all topics and groups of the source, and those of a batch share the surveys.
+        let mut count = if shared.contains(&remaining[0]) { 1 } else { batch_size.min(remaining.len()) };
+        if count > 1 && !body.request.dry_run {
+            let Some(unblocked) = count_unblocked(&api, &remaining[..count], &body).await else {
+                parts.push(
+                    remaining[0].clone(),
+                    Err(Failure::caller("the command was interrupted", "repeat the command to continue")),
+                );
+                break;
+            };
+            // A blocked family runs alone, and reports its obstacles or waits for them to end.
+            count = unblocked.max(1);
         }
-        let begun = begin(&family).await;
-        parts.add(&api, family, begun).await;
+        let (batch, rest) = remaining.split_at(count);
+        for (family, begun) in batch.iter().zip(begin_all(&api, batch, &body).await) {
+            parts.add(&api, family.clone(), begun).await;
+        }
+        remaining = rest;
+        batch_size = batch_max.min(2 * count);
+    }
+    for family in remaining {
+        note(&format!("{family} was not completed"));
     }
     parts.show(&output)
+}
+
+async fn begin_all(
+    api: &Api,
+    families: &[String],
+    body: &CommandBody,
+) -> Vec<Result<ReceivedOperation, Failure>> {
+    let requests = Vec::from_iter(families.iter().map(|family| (of_family(family, "complete"), body)));
+    api.post_all(&requests).await
+}
+
+/// The number of families before the first whose dry run fails. `None` after Ctrl-C.
+async fn count_unblocked(api: &Api, families: &[String], body: &CommandBody) -> Option<usize> {
+    let mut dry_run = body.clone();
+    dry_run.request.dry_run = true;
+    let checking = async {
+        let mut passed = Vec::new();
+        // All dry runs must end, because a group rejects a second command.
+        for begun in begin_all(api, families, &dry_run).await {
+            let ended = match begun {
+                Ok(begun) => follow::follow_quietly(api, begun).await,
+                Err(failure) => Err(failure),
+            };
+            passed.push(ended.is_ok_and(|ended| ended.exit_code() == exit::DONE));
+        }
+        passed.into_iter().take_while(|has_passed| *has_passed).count()
+    };
+    tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c() => None,
+        count = checking => Some(count),
+    }
 }

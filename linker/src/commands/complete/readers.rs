@@ -27,7 +27,7 @@ impl Checks<'_> {
         let link = &self.running.link;
         let (source, bootstrap) = (&link.source.name, link.source.config.bootstrap.join(","));
         found.notes.extend(hidden_flows(&link.source).await);
-        for alias in destinations_of(&link.source.client, &link.mirror.topics()).await? {
+        for alias in destinations_of(link, &link.mirror.topics()).await? {
             let reader = format!("mm2:{alias}");
             if self.request.allows_for(Risk::Reader, &reader) {
                 found.notes.push(format!(

@@ -1,6 +1,7 @@
 //! Collects the evidence that a group's application uses a topic.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
@@ -8,6 +9,7 @@ use towpath_acl::{EVERYBODY, ResourceType};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
+use towpath_linker_base::cluster::topics::ClusterTopics;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::held_assignor;
 use towpath_linker_groups::members;
@@ -21,11 +23,11 @@ use towpath_plans::topics::{
 };
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{GroupMember, OffsetSpec, describe_topic_configs, list_offsets};
-use towpath_wire::private::{TimedUse, TopicUse, TopicUseRequest};
+use towpath_wire::private::{TimedUse, TopicUse};
 
 use super::OtherTopics;
 use super::elsewhere::{self, Creator};
-use super::survey::{TopicListing, records_requests, topic_use};
+use super::survey::{TopicListing, records_requests};
 use crate::link::Link;
 
 /// A running client repeats its Metadata request every five minutes by default. Weak evidence counts only for
@@ -101,6 +103,11 @@ pub(super) fn client_of(what: &TopicUse) -> String {
 }
 
 impl OtherTopics {
+    /// All topics of the source, from a request that begins after this call. Concurrent callers share it.
+    pub async fn source_topics(&self, link: &Link) -> Result<Arc<ClusterTopics>, LinkerError> {
+        self.survey.source_topics(&link.source).await
+    }
+
     /// Whether a request comes from the application of `group`.
     pub(super) fn sender(&self, group: &str, instances: &Instances, request: &TimedUse) -> Option<Sender> {
         let TopicUse { client_id, client_host, .. } = &request.what;
@@ -125,17 +132,9 @@ impl OtherTopics {
     ) -> Result<Evidence, LinkerError> {
         let (listing, uses, instances, acls) = tokio::try_join!(
             self.survey.listing(link, Duration::ZERO),
-            topic_use(
-                &link.source,
-                &link.target,
-                TopicUseRequest { with_linked: true, ..TopicUseRequest::default() }
-            ),
+            self.survey.all_uses(link),
             Instances::of(link, &group.name),
-            async {
-                Listing::of(&link.source.client)
-                    .await
-                    .map_err(LinkerError::cluster(Side::Source, "list ACLs"))
-            }
+            self.survey.source_acls(&link.source)
         )?;
         let need = |topic: &str, evidence: String| Need {
             topic: topic.to_owned(),
@@ -194,7 +193,7 @@ impl OtherTopics {
                 }
             }
         }
-        found.unchecked.extend(matches!(acls, Listing::Hidden).then_some("the source's ACLs"));
+        found.unchecked.extend(matches!(*acls, Listing::Hidden).then_some("the source's ACLs"));
 
         if !records_requests(&link.target) {
             found.unchecked.push("the application's requests, and topics that ACLs hide");

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::Listing;
+use towpath_linker_base::cluster::coalesced::Coalesced;
 use towpath_linker_base::cluster::shared_query::PerCluster;
 use towpath_linker_base::cluster::topics::{ClusterTopics, TopicLister};
 use towpath_linker_base::error::{LinkerError, Side};
@@ -49,6 +53,9 @@ impl TopicSurveys {
             prepared: Default::default(),
             unlinked_topics: Mutex::default(),
             uses: Default::default(),
+            source_topics: Coalesced::default(),
+            source_acls: Coalesced::default(),
+            all_uses: Coalesced::default(),
         };
         self.0.lock().entry((source.id.clone(), target.id.clone())).or_insert_with(|| Arc::new(new())).clone()
     }
@@ -65,6 +72,11 @@ pub struct TopicSurvey {
     pub(super) unlinked_topics: Mutex<Vec<String>>,
     /// With the time of the request.
     uses: tokio::sync::Mutex<Option<(Duration, Arc<TopicUseResponse>)>>,
+    // These responses grow with the estate, and the gates of each group need them. The key is the cluster's name,
+    // because two names of one cluster may have different logins.
+    source_topics: Coalesced<String, Arc<ClusterTopics>>,
+    source_acls: Coalesced<String, Arc<Listing>>,
+    all_uses: Coalesced<String, Arc<TopicUseResponse>>,
 }
 
 /// All topics of both clusters.
@@ -114,6 +126,33 @@ pub(super) struct TopicListing {
 }
 
 impl TopicSurvey {
+    pub(super) async fn source_topics(&self, source: &Cluster) -> Result<Arc<ClusterTopics>, LinkerError> {
+        let lister = self.listers.of(source);
+        let query = lister.list(&source.client, Side::Source, Duration::ZERO);
+        self.source_topics.get(source.name.clone(), query).await
+    }
+
+    pub(super) fn source_acls<'a>(
+        &'a self,
+        source: &'a Cluster,
+    ) -> BoxFuture<'a, Result<Arc<Listing>, LinkerError>> {
+        let query = async move {
+            let listed = Listing::of(&source.client).await;
+            listed.map(Arc::new).map_err(LinkerError::cluster(Side::Source, "list ACLs"))
+        };
+        self.source_acls.get(source.name.clone(), query.boxed())
+    }
+
+    /// The current [`TopicSurvey::uses`], including the requests for linked topics.
+    pub(super) fn all_uses<'a>(
+        &'a self,
+        link: &'a Link,
+    ) -> BoxFuture<'a, Result<Arc<TopicUseResponse>, LinkerError>> {
+        let request = TopicUseRequest { with_linked: true, ..TopicUseRequest::default() };
+        let query = async move { topic_use(&link.source, &link.target, request).await.map(Arc::new) };
+        self.all_uses.get(link.target.name.clone(), query.boxed())
+    }
+
     /// A listing for the current plans that is at most `age_max` old.
     pub(super) async fn listing(
         &self,

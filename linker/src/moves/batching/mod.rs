@@ -1,7 +1,6 @@
 //! What the groups of one family share. Concurrent requests of several groups become one request to the
 //! cluster.
 
-pub(super) mod coalesced;
 pub mod retention;
 
 use std::sync::Arc;

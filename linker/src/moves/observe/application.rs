@@ -8,7 +8,7 @@ use futures::future::join_all;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::seats::is_of_seats;
 use towpath_linker_mirror::padding::describe_writers;
-use towpath_plans::gates::{ApplicationObserved, HeldProducers, TwoWayInputs};
+use towpath_plans::gates::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::admin::{ActiveProducer, is_fenced};
 use towpath_wire::client::{Capability, ClientError, ClusterMetadata, TopicPartition};
@@ -26,7 +26,10 @@ impl Observer<'_> {
         with_producers: bool,
     ) -> Result<ApplicationObserved, LinkerError> {
         let (side, observed) = match verb {
-            MoveKind::Cutover => (Side::Source, self.application_at_source(group).await),
+            MoveKind::Cutover => {
+                let streams = self.streams(group).await?;
+                (Side::Source, self.application_at_source(group, streams).await)
+            }
             MoveKind::Rollback => (Side::Target, Ok(self.application_at_target().await)),
         };
         let what = format!("describe the application of group {}", self.group.name);
@@ -39,8 +42,12 @@ impl Observer<'_> {
         })
     }
 
-    async fn application_at_source(&self, group: &Seen) -> Result<ApplicationObserved, ClientError> {
-        let (client, streams) = (&self.link.source.client, self.streams(group).await?);
+    async fn application_at_source(
+        &self,
+        group: &Seen,
+        streams: Option<StreamsObserved>,
+    ) -> Result<ApplicationObserved, ClientError> {
+        let client = &self.link.source.client;
         let internal = streams.as_ref().map(|streams| streams.internal_topics.as_slice()).unwrap_or_default();
         let own: BTreeSet<i64> =
             self.producers_of(Side::Source, internal).await?.iter().map(|one| one.producer_id).collect();

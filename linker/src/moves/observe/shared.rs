@@ -1,20 +1,25 @@
 //! The observations that are the same for many groups of a family, which concurrent moves request once. None
 //! of them is made during a pause, because a shared query may wait for the previous one.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use towpath_linker_base::cluster::GroupSettings;
+use towpath_linker_base::cluster::coalesced::Coalesced;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::bounds;
+use towpath_plans::topics::identity::TopicChanges;
 use towpath_plans::transition::{MoveKind, PartitionBounds};
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::clock::{self, Ahead};
 use super::{Logs, OFFSETS_TOPIC, Observer};
+use crate::link::linked_topics::BOTH_SIDES;
+use crate::link::rights::SharedPermissions;
 use crate::moves::batching::FamilyGroups;
-use crate::moves::batching::coalesced::Coalesced;
 
 #[derive(Default)]
 pub struct SharedObservations {
@@ -24,6 +29,8 @@ pub struct SharedObservations {
     group_settings: Coalesced<(), GroupSettings>,
     offsets_partition_count: Coalesced<(), i32>,
     clocks: Coalesced<Side, Option<Ahead>>,
+    topic_changes: Coalesced<BTreeSet<String>, TopicChanges>,
+    pub(super) permissions: Arc<SharedPermissions>,
 }
 
 #[derive(PartialEq)]
@@ -46,6 +53,15 @@ impl Observer<'_> {
 }
 
 impl FamilyGroups {
+    /// Which of these topics either cluster has deleted or re-created.
+    pub(in crate::moves) fn topic_changes<'a>(
+        &'a self,
+        topics: &'a BTreeSet<String>,
+    ) -> BoxFuture<'a, Result<TopicChanges, LinkerError>> {
+        let query = self.topics.observe_changes(topics, BOTH_SIDES);
+        self.observations.topic_changes.get(topics.clone(), query.boxed())
+    }
+
     pub(in crate::moves) fn source_bounds<'a>(
         &'a self,
         partitions: &'a [TopicPartition],

@@ -3,28 +3,38 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::ResponseError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::{committed, to_positions};
 use towpath_plans::gates::{StreamsObserved, is_changelog_topic, is_internal_topic};
 use towpath_plans::transition::Position;
-use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::list_groups;
+use towpath_wire::client::{ClientError, ClusterMetadata};
 use towpath_wire::consumer::STREAMS;
 
 use super::{Observer, Seen};
 
 impl Observer<'_> {
     /// `None` if the group is not a Kafka Streams application.
-    pub(super) async fn streams(&self, group: &Seen) -> Result<Option<StreamsObserved>, ClientError> {
+    pub(super) async fn streams(&self, group: &Seen) -> Result<Option<StreamsObserved>, LinkerError> {
         // An empty or rebalancing group has no assignor.
         if group.assignor.as_deref().is_some_and(|assignor| assignor != STREAMS) {
             return Ok(None);
         }
+        let listed = self.link.other_topics.source_topics(self.link).await?;
+        let what = format!("describe the application of group {}", self.group.name);
+        self.streams_among(&listed.metadata, group).await.map_err(LinkerError::cluster(Side::Source, what))
+    }
+
+    async fn streams_among(
+        &self,
+        all: &ClusterMetadata,
+        group: &Seen,
+    ) -> Result<Option<StreamsObserved>, ClientError> {
         let (client, name) = (&self.link.source.client, &self.group.name);
-        let mut internal_topics: Vec<String> =
-            client.metadata_all_uncached().await?.topics.into_keys().collect();
         // Faust names its changelogs as Kafka Streams does, and an empty group shows no assignor.
-        let is_faust = internal_topics.contains(&format!("{name}-__assignor-__leader"));
-        internal_topics.retain(|topic| !is_faust && is_internal_topic(name, topic));
+        let is_faust = all.topics.contains_key(&format!("{name}-__assignor-__leader"));
+        let mut internal_topics: Vec<String> =
+            all.topics.keys().filter(|topic| !is_faust && is_internal_topic(name, topic)).cloned().collect();
         if !internal_topics.is_empty() {
             let mut groups = Vec::new();
             for other in list_groups(client).await?.into_iter().map(|listed| listed.group) {

@@ -25,7 +25,6 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
-use crate::link::linked_topics::BOTH_SIDES;
 use crate::moves::group::topic_changes::topics_of;
 
 const STRAGGLER_FIX: &str = "stop the group's old deployment on the source, and tell its owners that records may have been processed twice";
@@ -38,10 +37,22 @@ impl SourceSide {
     /// # Errors
     /// A request to either cluster fails, a topic's owning link is not running, or the service is stopping.
     pub async fn commit_back(&self, record: &GroupMove) -> Result<Membership, LinkerError> {
+        self.commit_back_from(record, None).await
+    }
+
+    /// Like [`Self::commit_back`]. `described` is the group on the target, if the caller has just described it.
+    pub async fn commit_back_from(
+        &self,
+        record: &GroupMove,
+        described: Option<LinkGroupState>,
+    ) -> Result<Membership, LinkerError> {
         let Some(hold) = &record.fence else {
             return Ok(Membership::Gone("the journal records no fence".into()));
         };
-        let state = self.target.describe().await?;
+        let state = match described {
+            Some(state) => state,
+            None => self.target.describe().await?,
+        };
         if state.route.map(from_wire) != Some(Route::Target) || Safeguard::CommitBack.is_off() {
             return Ok(Membership::Present);
         }
@@ -87,7 +98,7 @@ impl SourceSide {
         topics.extend(topics_of(&self.journaled()[0]));
         // If a topic is re-created between this request and the commit, a later round overwrites its offsets.
         let mut changes = self.topics.known_changes();
-        changes.merge(self.topics.observe_changes(&topics, BOTH_SIDES).await?);
+        changes.merge(self.family.topic_changes(&topics).await?);
         let positions = self.of_linked_topics(&changes, translated, record);
         self.journal_positions(&positions).await?;
         self.commit_as_fence(hold, positions).await

@@ -9,6 +9,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
 use towpath_linker_groups::fence::Membership;
 use towpath_plans::transition::{GroupMove, transition};
+use towpath_wire::private::LinkGroupState;
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::{Run, StepError};
@@ -27,7 +28,7 @@ impl CommitBack {
             return Ok(());
         }
         self.due = now + group.sync_interval();
-        group.commit_back(run).await
+        group.commit_back(run, None).await
     }
 }
 
@@ -37,13 +38,17 @@ impl LinkedGroup {
     ///
     /// The caller must not drop this future on an interrupt: a fence that is restored but not journaled would
     /// count as one more expiry.
-    pub(super) async fn commit_back(&self, run: &mut Run) -> Result<(), StepError> {
+    pub(super) async fn commit_back(
+        &self,
+        run: &mut Run,
+        described: Option<LinkGroupState>,
+    ) -> Result<(), StepError> {
         // The caller's record may be older than a fence that was restored.
         let record = self.record();
         let commit = async {
             // If another service has taken over, only that service may commit and fence.
             self.link.journal.check_ownership()?;
-            self.source.commit_back(&record).await
+            self.source.commit_back_from(&record, described).await
         };
         let committed = match self.until(run.interrupted(record.state), commit).await? {
             Ok(Membership::Present) => Ok(()),

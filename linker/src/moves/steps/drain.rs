@@ -14,6 +14,7 @@ use towpath_plans::transition::{GroupMove, MoveKind};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
+use super::redelivery::HighWatermarks;
 use crate::link::Link;
 use crate::moves::group::owning_links::{Ends, OwningLink, Topics};
 use crate::moves::run::Run;
@@ -29,8 +30,16 @@ pub(super) struct Drain<'a> {
     pub outputs: Ends,
 }
 
+/// The end offsets on the side that a stopped group leaves.
+struct StopOffsets {
+    high_watermarks: HighWatermarks,
+    /// See [`Drain::required_ends`].
+    required: Ends,
+}
+
 impl Drain<'_> {
     /// Waits until the other side has all records from before the fence, and the diff has compared them.
+    /// Returns the high watermarks after the fence.
     ///
     /// # Errors
     /// A request to either cluster fails, or the diff finds a difference in a cutover.
@@ -39,27 +48,33 @@ impl Drain<'_> {
         run: &mut Run,
         record: &GroupMove,
         topics: &[String],
-    ) -> Result<(), LinkerError> {
+    ) -> Result<HighWatermarks, LinkerError> {
         let side = if record.verb == Some(MoveKind::Rollback) { Side::Target } else { Side::Source };
         let changelogs = if side == Side::Source { self.topics.changelogs(self.group) } else { Vec::new() };
         let partitions = self.topics.moving(&[topics, &changelogs].concat(), record)?;
         let mut ends = self.outputs.clone();
-        ends.extend(self.required_ends(run, side, &partitions).await?);
+        let at_stop = self.required_ends(run, side, &partitions).await?;
+        ends.extend(at_stop.required);
         self.drain_direct_writes(side, &ends).await?;
         match side {
-            Side::Source => self.drain_forward(run, &ends).await,
-            Side::Target => self.drain_back(run, ends).await,
+            Side::Source => self.drain_forward(run, &ends).await?,
+            Side::Target => self.drain_back(run, ends).await?,
         }
+        Ok(at_stop.high_watermarks)
     }
 
     /// The drain of an adoption. The diff ran before the fence, so this waits only until the final offsets
     /// can be translated.
-    pub async fn await_mirror(&self, run: &mut Run, topics: &[String]) -> Result<(), LinkerError> {
-        let ends = self.required_ends(run, Side::Source, &self.topics.partitions_of(topics)?).await?;
-        for (owning_link, ends) in self.topics.by_owning_link(&ends)? {
+    pub async fn await_mirror(
+        &self,
+        run: &mut Run,
+        topics: &[String],
+    ) -> Result<HighWatermarks, LinkerError> {
+        let at_stop = self.required_ends(run, Side::Source, &self.topics.partitions_of(topics)?).await?;
+        for (owning_link, ends) in self.topics.by_owning_link(&at_stop.required)? {
             owning_link.link.mirror.reached(Side::Source, &ends).await?;
         }
-        Ok(())
+        Ok(at_stop.high_watermarks)
     }
 
     /// The offsets of `side` up to which the other side must have the records before the group resumes there.
@@ -72,22 +87,24 @@ impl Drain<'_> {
         run: &mut Run,
         side: Side,
         partitions: &[TopicPartition],
-    ) -> Result<Ends, LinkerError> {
+    ) -> Result<StopOffsets, LinkerError> {
         let client = self.link.mirror.client(side);
         let is_produced = |id: &&TopicPartition| {
             self.topics.owning_link_of(id).is_some_and(|(owning_link, _)| owning_link.link.mirror.produces())
         };
         let produced: Vec<TopicPartition> = partitions.iter().filter(is_produced).cloned().collect();
         if produced.is_empty() {
-            return ends(client, side, partitions).await;
+            let high_watermarks = ends(client, side, partitions).await?;
+            return Ok(StopOffsets { required: high_watermarks.clone(), high_watermarks });
         }
-        let (mut required, mut stable) = tokio::try_join!(
+        let (high_watermarks, mut stable) = tokio::try_join!(
             ends(client, side, partitions),
             offsets(client, side, &produced, OffsetSpec::ReadCommittedLatest)
         )?;
+        let mut required = high_watermarks.clone();
         stable.retain(|id, stable| required.get(id).is_some_and(|end| *stable < *end));
         if stable.is_empty() {
-            return Ok(required);
+            return Ok(StopOffsets { high_watermarks, required });
         }
         let committed = self.committed(side, partitions).await?;
         let starts_at_end = side == Side::Source && self.group.uncommitted == Uncommitted::Latest;
@@ -108,7 +125,7 @@ impl Drain<'_> {
                 format_count(awaited.len(), "partition")
             ));
         }
-        Ok(required)
+        Ok(StopOffsets { high_watermarks, required })
     }
 
     async fn committed(&self, side: Side, partitions: &[TopicPartition]) -> Result<Ends, LinkerError> {

@@ -16,7 +16,7 @@ use super::executor::Executor;
 use super::fence::SourceFenced;
 use super::finals::FinalsRead;
 use super::preflight::Preflight;
-use super::redelivery::{HighWatermarks, RedeliveryCounter};
+use super::redelivery::HighWatermarks;
 use super::switch::{Guarded, StoppedAtTarget};
 use super::transactions::Transactions;
 use crate::moves::group::owning_links::Ends;
@@ -166,13 +166,7 @@ impl Executor<'_> {
                         Box::pin(drain.await_mirror(run, topics)).await
                     }
                 };
-                let both = Box::pin(futures::future::join(
-                    drained,
-                    RedeliveryCounter::of(group).ends_at_stop(record, &results.bounds),
-                ));
-                let (drained, ends) = group.until(interrupted, both).await?;
-                drained?;
-                results.ends_at_stop = Some(ends);
+                results.ends_at_stop = Some(group.until(interrupted, Box::pin(drained)).await??);
             }
             Effect::ReadFinalOffsets => {
                 let interrupted = run.interrupted(record.state);

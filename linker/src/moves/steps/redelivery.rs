@@ -11,7 +11,7 @@ use towpath_linker_groups::members::{Members, is_kafka_go};
 use towpath_linker_groups::positions::ends;
 use towpath_plans::evidence::{Redelivery, RedeliveryBasis};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin, PartitionBounds};
+use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin};
 use towpath_wire::client::TopicPartition;
 
 use super::preflight::Preflight;
@@ -47,14 +47,6 @@ impl<'a> RedeliveryCounter<'a> {
         } else {
             self
         }
-    }
-
-    /// The high watermarks on the side that a stopped group leaves. Missing partitions are read after the
-    /// switch.
-    pub(super) async fn ends_at_stop(self, record: &GroupMove, bounds: &[PartitionBounds]) -> HighWatermarks {
-        let partitions: Vec<_> =
-            bounds.iter().map(|at| TopicPartition::new(at.topic.as_str(), at.partition)).collect();
-        self.read_ends(leaving(record), &partitions).await.unwrap_or_default()
     }
 
     /// `None`: the cluster that the group has left did not respond.

@@ -128,9 +128,14 @@ impl LinkedGroup {
     /// Placeholder offsets (-1) that clear stale offsets on the target. An earlier sync or cutover may have
     /// left them in partitions that now have no final offset.
     async fn left_over(&self, record: &GroupMove) -> Result<Vec<GroupOffset>, LinkerError> {
-        let there = positions_of(&self.target.describe().await?).into_iter();
         let finals: BTreeSet<(&str, i32)> =
             record.finals.iter().map(|at| (at.topic.as_str(), at.partition)).collect();
+        let has_final = |id: &TopicPartition| finals.contains(&(id.topic.as_str(), id.partition));
+        // On a Kafka target, the description also updates what is known of the hold.
+        if self.link.mirror.features.routes_groups && self.topics.may_commit_in().iter().all(has_final) {
+            return Ok(Vec::new());
+        }
+        let there = positions_of(&self.target.describe().await?).into_iter();
         let left = there.filter(|at| record.moves(at.partition)).filter(|at| {
             let is_final = finals.contains(&at.key());
             !is_final && self.topics.placed(&TopicPartition::new(at.topic.clone(), at.partition)).is_some()

@@ -88,13 +88,13 @@ impl LinkedGroup {
             moved.map(|at| Position { offset: at.target_offset, ..at.at_source() }).collect();
         let until = self.link.env.elapsed() + RESUME_TIMEOUT;
         let mut commit_back = CommitBack::default();
-        loop {
+        let last_state = loop {
             let state = self.until_stopped(self.target.describe()).await??;
             let now = positions_of(&state);
             let behind = behind(&finals, &now);
             if !behind.is_empty() {
                 run.add_alarms(behind);
-                break;
+                break state;
             }
             let joined = !state.members.is_empty() && state.classic_state == "Stable";
             let advanced = advanced(&finals, &now);
@@ -116,14 +116,14 @@ impl LinkedGroup {
                 if has_no_members {
                     run.step("no consumer has joined on the target yet");
                 }
-                break;
+                break state;
             }
             commit_back.if_due(self, run).await?;
             self.link.env.sleep(POLL_INTERVAL).await;
-        }
+        };
         // Sync the progress made during verification, so that it is not redelivered if the service dies and
         // the fence expires.
-        self.commit_back(run).await?;
+        self.commit_back(run, Some(last_state)).await?;
         // A fence member excludes all consumers, so any other member joined during an expiry.
         let seen = self.until_stopped(self.source.describe_group()).await??;
         let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
