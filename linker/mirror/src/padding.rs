@@ -192,7 +192,7 @@ pub(crate) fn check_written(
 pub async fn may_write_markers(client: &Client, topic: &str) -> Result<bool, ClientError> {
     let missing = TopicPartition::new(topic, i32::MAX);
     let probe = request([(&missing, 1)].into_iter(), client.env().now_ms());
-    match async { client.connection(To::Any).await?.send(probe).await }.await {
+    match async { client.probe_connection().await?.send(probe).await }.await {
         Ok(response) => {
             Ok(matches!(results(&response).get(&missing), Some(Err(error)) if error.is_retriable()))
         }

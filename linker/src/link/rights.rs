@@ -24,7 +24,7 @@ use towpath_plans::Plan;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::gates::{Permission, Resource, Right, rights};
-use towpath_wire::client::{Client, ClientConfig, ManagedService};
+use towpath_wire::client::{Client, ClientConfig, ManagedService, Urgency};
 
 pub use self::administrator::{Administrator, known_principal};
 use towpath_linker_base::cluster::TargetFeatures;
@@ -278,7 +278,7 @@ impl Rights {
         loop {
             let polled = tokio::select! {
                 () = stop.cancelled() => return,
-                polled = self.check() => polled,
+                polled = Box::pin(self.poll()) => polled,
             };
             if let Err(error) = polled {
                 tracing::info!(link = %self.mirror.link, error = error.one_line(), "cannot check permissions; trying again");
@@ -300,6 +300,14 @@ impl Rights {
                 () = stop.cancelled() => return,
                 () = env.sleep(CHECK_INTERVAL_MIN) => {}
             }
+        }
+    }
+
+    /// A request quota can make every check on the shared connections time out, which would hide a revocation.
+    async fn poll(&self) -> Result<(), LinkerError> {
+        match Urgency::Periodic.scope(self.check()).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.check().await,
         }
     }
 

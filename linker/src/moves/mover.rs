@@ -324,6 +324,8 @@ impl Mover {
         aborted: impl Future<Output = LinkerError>,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
     ) -> Result<T, Unfinished> {
+        // The command waits for the owner's current round, which must stop waiting for other families' polls.
+        let _own = self.group.link.use_own_connections();
         let (reply, result) = oneshot::channel();
         let (begun, mut has_begun) = oneshot::channel();
         let queued = Queued { command: command(reply), request: request.clone(), begun };

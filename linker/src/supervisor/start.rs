@@ -147,7 +147,7 @@ impl Supervisor {
         tasks.spawn(link.follow.clone().run(stop.clone()));
         tasks.spawn(Urgency::Periodic.scope(link.other_topics.clone().run(link.clone(), stop.clone())));
         tasks.spawn(offsets::run(link.clone(), stop.clone()));
-        tasks.spawn(Urgency::Periodic.scope(rights.clone().run(stop.clone())));
+        tasks.spawn(rights.clone().run(stop.clone()));
         let admission_watch = Arc::new(AdmissionWatch::default());
         if let Some(access) = &access {
             tasks.spawn(Urgency::Periodic.scope(access.clone().run(link.env.clone(), stop.clone())));

@@ -50,7 +50,7 @@ pub(super) async fn denied_topics(
                 .into_iter()
                 .map(|topic| Records { topic, partition: NO_PARTITION, batches: batches.clone() })
                 .collect();
-            let connection = cluster.connection(To::Any).await?;
+            let connection = cluster.probe_connection().await?;
             let pending = connection.begin_produce(1, cluster.config().attempt_timeout, &records).await?;
             let topics = pending.wait().await?.responses.into_iter();
             let denied = topics

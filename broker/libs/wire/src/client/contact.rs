@@ -26,7 +26,8 @@ impl Client {
     /// # Errors
     /// The broker is unknown or unreachable.
     pub async fn contact(&self, to: &To) -> Result<BrokerContact, ClientError> {
-        let connection = self.for_short_request().shared_connection(to).await?;
+        let client = self.short_lane().map_or(self, |lane| &lane.client);
+        let connection = client.shared_connection(to).await?;
         Ok(BrokerContact {
             address: connection.address().to_owned(),
             opened_at: connection.opened_at,

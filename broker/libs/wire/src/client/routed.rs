@@ -28,7 +28,7 @@ use crate::private::{
     DESCRIBE_BROKERS, DescribeBrokersResponse, GroupOp, INSPECT_STORE, InspectStoreRequest,
     InspectStoreResponse, LINK_GROUP, LINK_TOPICS, LinkGroupRequest, LinkGroupResponse, LinkTopicsRequest,
     LinkTopicsResponse, MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse, TOPIC_USE, TopicUseRequest,
-    TopicUseResponse, TopicsOp,
+    TopicUseResponse,
 };
 
 /// How long to retry for an unknown topic: it may be new, and brokers learn of it one after the other.
@@ -262,9 +262,23 @@ impl Client {
         request: &R,
         versions: VersionRange,
     ) -> Result<R::Response, ClientError> {
+        if let Some(lane) = self.lane_for_api(R::KEY) {
+            let shared = Box::pin(lane.client.send_unshared(&to, request, versions));
+            if let Some(result) = lane.response(self, shared).await {
+                return result;
+            }
+        }
+        self.send_unshared(&to, request, versions).await
+    }
+
+    async fn send_unshared<R: Request + 'static>(
+        &self,
+        to: &To,
+        request: &R,
+        versions: VersionRange,
+    ) -> Result<R::Response, ClientError> {
         let started = self.inner.env.elapsed();
-        let client = self.for_api(R::KEY);
-        let outcome = self.retrying(|| client.attempt(&to, request, versions, started)).await;
+        let outcome = self.retrying(|| self.attempt(to, request, versions, started)).await;
         match outcome {
             Ok(response) | Err(Attempt::Answered(response)) => Ok(response),
             Err(Attempt::Failed(error)) => Err(error),
@@ -401,11 +415,17 @@ impl Client {
         request: &'a LinkGroupRequest,
     ) -> BoxFuture<'a, Result<LinkGroupResponse, ClientError>> {
         Box::pin(async move {
+            // The client of a lane has no observer, so it sends the request itself.
+            if request.op == GroupOp::Describe
+                && let Some(lane) = self.short_lane()
+                && let Some(result) = lane.response(self, lane.client.link_group(request)).await
+            {
+                return result;
+            }
             let to = To::Coordinator(request.group.clone());
-            let client = if request.op == GroupOp::Describe { self.for_short_request() } else { self };
             self.retrying(|| async {
                 let body = vec![request.encode()];
-                let answer = client.send_private(&to, "LinkGroup", LINK_GROUP, body).await;
+                let answer = self.send_private(&to, "LinkGroup", LINK_GROUP, body).await;
                 let answer = answer.map_err(Failure::Permanent)?;
                 let answer = LinkGroupResponse::decode(&answer)
                     .map_err(|error| Failure::Permanent(self.malformed("LinkGroup", &error)))?;
@@ -415,7 +435,7 @@ impl Client {
                     .and_then(|error| kafka_protocol::ResponseError::try_from_code(error.code));
                 match code {
                     Some(code) if code.is_retriable() => {
-                        client.forget(&to, false, retriable::is_coordinator_stale(code));
+                        self.forget(&to, false, retriable::is_coordinator_stale(code));
                         let message = answer.error.map(|error| error.message);
                         let subject = format!("group {}", request.group);
                         Err(Failure::Transient(ClientError::Kafka {
@@ -438,11 +458,17 @@ impl Client {
     /// # Errors
     /// Never for an error inside the response.
     pub async fn link_topics(&self, request: &LinkTopicsRequest) -> Result<LinkTopicsResponse, ClientError> {
-        let body = vec![request.encode()];
-        let is_short = matches!(request.op, TopicsOp::CheckAwaited { .. });
-        let client = if is_short { self.for_short_request() } else { self };
-        let answer = client.send_private(&To::Any, "LinkTopics", LINK_TOPICS, body).await?;
-        LinkTopicsResponse::decode(&answer).map_err(|error| self.malformed("LinkTopics", &error))
+        if let Some(lane) = self.lane_for_link_topics(request)
+            && let Some(result) = lane.response(self, Box::pin(lane.client.send_link_topics(request))).await
+        {
+            return result;
+        }
+        self.send_link_topics(request).await
+    }
+
+    async fn send_link_topics(&self, request: &LinkTopicsRequest) -> Result<LinkTopicsResponse, ClientError> {
+        let response = self.send_private(&To::Any, "LinkTopics", LINK_TOPICS, vec![request.encode()]).await?;
+        LinkTopicsResponse::decode(&response).map_err(|error| self.malformed("LinkTopics", &error))
     }
 
     /// Queries a Towpath broker about its store.

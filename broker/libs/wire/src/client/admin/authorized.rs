@@ -118,7 +118,7 @@ pub async fn may_write_transactional_ids(
     transactional_ids: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, bool>, ClientError> {
     // Not routed: NOT_COORDINATOR is a result here, and FindCoordinator would create `__transaction_state`.
-    let connection = client.connection(To::Any).await?;
+    let connection = client.probe_connection().await?;
     let mut allowed = BTreeMap::new();
     if !connection.versions().offers(Capability::Transactions) {
         return Ok(allowed);

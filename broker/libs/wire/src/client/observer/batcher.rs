@@ -10,13 +10,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::SUSPENDED_FOR;
 use crate::client::admin::Each;
 use crate::client::{Client, ClientError};
 
 /// The longest time for which a broker that hangs delays the clients that do not need it.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
-/// After such a delay, the clients send their own requests for this time.
-const SUSPENDED_FOR: Duration = Duration::from_secs(30);
 
 pub(super) type Outcomes<K, V> = BoxFuture<'static, Result<Each<K, V>, ClientError>>;
 

@@ -4,7 +4,7 @@
 //! (`queries`), and sends the short requests that have no batched form on a few shared connections. Every
 //! result comes from a request that was sent after the call, so the urgency changes only how long a call takes.
 //!
-//! Writes, retries and all urgent requests use the client's own connections.
+//! Writes and all urgent requests use the client's own connections, and so do polls that the sharing has delayed.
 
 mod batcher;
 mod queries;
@@ -19,10 +19,16 @@ use tokio::task::futures::TaskLocalFuture;
 
 use self::queries::Batchers;
 use super::{Client, ClientConfig, ClientError, ClusterMetadata, Connection, To};
+use crate::private::{LinkTopicsRequest, TopicsOp};
 
 /// A broker handles the requests of one connection in turn, so a lane serves a limited number of clients.
 const CLIENTS_PER_LANE: usize = 64;
 const LANES_MAX: usize = 8;
+/// A request quota mutes a connection after each response, so a lane may serve only one request a second.
+/// Heartbeats must not wait for that.
+const LANE_RESPONSE_MAX: Duration = Duration::from_secs(3);
+/// After a delayed batch or lane, the clients send their own requests for this time.
+const SUSPENDED_FOR: Duration = Duration::from_secs(30);
 /// Clients that wake on the same tick need about this long each to submit their queries.
 const LINGER_PER_CLIENT: Duration = Duration::from_micros(100);
 const LINGER_MIN: Duration = Duration::from_millis(2);
@@ -62,15 +68,47 @@ pub struct ClusterObserver(Mutex<Weak<Shared>>);
 /// Only members refer to it, so its reference count is their number.
 struct Shared {
     batchers: Batchers,
-    lanes: Vec<Lane>,
+    lanes: Vec<Lanes>,
 }
 
-struct Lane {
+/// The lanes of up to [`CLIENTS_PER_LANE`] clients.
+struct Lanes {
     /// For heartbeats, and other requests to which a broker responds immediately.
-    short: Client,
+    short: Lane,
     /// For listings of topics, ACLs and users, and for polls that a Towpath broker passes on to its peers. The
     /// latter take seconds during a takeover.
-    slow: Client,
+    slow: Lane,
+    /// For checks of permissions. A proxy may close the connection after a request that it does not allow, and a
+    /// Towpath broker passes some checks on to a source, which may hang. Neither disturbs the other polls.
+    probes: Lane,
+}
+
+/// One shared connection to each broker.
+pub(super) struct Lane {
+    pub(super) client: Client,
+    /// On the monotonic clock.
+    suspended_until: Mutex<Duration>,
+}
+
+impl Lane {
+    fn unless_suspended(&self) -> Option<&Lane> {
+        (self.client.env().elapsed() >= *self.suspended_until.lock()).then_some(self)
+    }
+
+    /// Awaits a request on this lane. `None` if `sender` must repeat the request on its own connection, because
+    /// the lane is slow, or because a move has begun that may need a lock of the caller.
+    pub(super) async fn response<T>(&self, sender: &Client, request: impl Future<Output = T>) -> Option<T> {
+        let env = self.client.env();
+        tokio::select! {
+            biased;
+            response = request => Some(response),
+            () = sender.guarded() => None,
+            () = env.sleep(LANE_RESPONSE_MAX) => {
+                *self.suspended_until.lock() = env.elapsed() + SUSPENDED_FOR;
+                None
+            }
+        }
+    }
 }
 
 /// A client's part of the observer.
@@ -106,9 +144,10 @@ impl Shared {
             client
         };
         let config = first.config();
+        let new_lane = || Lane { client: new_client(config.clone()), suspended_until: Mutex::default() };
         let mut lanes = Vec::new();
         for _ in 0..LANES_MAX {
-            lanes.push(Lane { short: new_client(config.clone()), slow: new_client(config.clone()) });
+            lanes.push(Lanes { short: new_lane(), slow: new_lane(), probes: new_lane() });
         }
         // The retries for one client's partition would delay the whole batch.
         let without_retries = ClientConfig { request_timeout: Duration::ZERO, ..config.clone() };
@@ -129,7 +168,7 @@ impl Member {
         (LINGER_PER_CLIENT * self.clients() as u32).clamp(LINGER_MIN, LINGER_MAX)
     }
 
-    fn lane(&self) -> &Lane {
+    fn lanes(&self) -> &Lanes {
         &self.shared.lanes[self.lane]
     }
 
@@ -177,7 +216,18 @@ impl Client {
     /// As [`Client::connection`].
     pub async fn slow_poll_connection(&self) -> Result<Arc<Connection>, ClientError> {
         match self.inner.observer.get().filter(|member| member.clients() > 1) {
-            Some(member) => member.lane().slow.shared_connection(&To::Any).await,
+            Some(member) => member.lanes().slow.client.shared_connection(&To::Any).await,
+            None => self.connection(To::Any).await,
+        }
+    }
+
+    /// A connection for a request that only tests a permission. No other kind of request uses it.
+    ///
+    /// # Errors
+    /// As [`Client::connection`].
+    pub async fn probe_connection(&self) -> Result<Arc<Connection>, ClientError> {
+        match self.observer() {
+            Some(member) => member.lanes().probes.client.shared_connection(&To::Any).await,
             None => self.connection(To::Any).await,
         }
     }
@@ -189,22 +239,42 @@ impl Client {
         (is_periodic && member.is_sharing()).then_some(member)
     }
 
-    /// The client that sends a request of this API.
-    pub(super) fn for_api(&self, api_key: i16) -> &Client {
+    /// `None`, here and below, if the request must use the client's own connections.
+    pub(super) fn lane_for_api(&self, api_key: i16) -> Option<&Lane> {
         if api_key == ApiKey::Heartbeat as i16 {
-            self.for_short_request()
+            self.short_lane()
         } else if SLOW_APIS.iter().any(|api| *api as i16 == api_key) {
-            self.for_slow_request()
+            self.slow_lane()
         } else {
-            self
+            None
         }
     }
 
-    pub(super) fn for_short_request(&self) -> &Client {
-        self.observer().map_or(self, |member| &member.lane().short)
+    pub(super) fn lane_for_link_topics(&self, request: &LinkTopicsRequest) -> Option<&Lane> {
+        match request.op {
+            TopicsOp::CheckAwaited { .. } => self.short_lane(),
+            TopicsOp::Describe if request.check_forwarding.is_some() => {
+                self.observer()?.lanes().probes.unless_suspended()
+            }
+            TopicsOp::Describe | TopicsOp::WrittenBack { .. } => self.slow_lane(),
+            TopicsOp::Hold { .. }
+            | TopicsOp::Move { .. }
+            | TopicsOp::CheckReturn
+            | TopicsOp::Release
+            | TopicsOp::Forget => None,
+        }
     }
 
+    pub(super) fn short_lane(&self) -> Option<&Lane> {
+        self.observer()?.lanes().short.unless_suspended()
+    }
+
+    fn slow_lane(&self) -> Option<&Lane> {
+        self.observer()?.lanes().slow.unless_suspended()
+    }
+
+    /// For a listing of the whole cluster, which is too expensive to repeat when it is slow.
     pub(super) fn for_slow_request(&self) -> &Client {
-        self.observer().map_or(self, |member| &member.lane().slow)
+        self.slow_lane().map_or(self, |lane| &lane.client)
     }
 }

@@ -1,12 +1,14 @@
 //! Clients that share an observer: batches, their failures, and the clients' own connections.
 
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, HeartbeatRequest, HeartbeatResponse, MetadataRequest};
 
 use super::admin::offsets;
-use super::mock::{Call, Mock, answer};
+use super::mock::{Call, Mock, Reply, answer};
 use crate::client::admin::{OffsetSpec, cluster_operations, list_offset};
 use crate::client::{Client, ClientError, ClusterObserver, To, TopicPartition, Urgency};
 
@@ -96,6 +98,29 @@ async fn heartbeats_share_a_connection_that_no_listing_uses() {
     let heartbeats = mock.calls(ApiKey::Heartbeat);
     assert_eq!(heartbeats[0].connection, heartbeats[1].connection);
     assert_ne!(mock.calls(ApiKey::Metadata).last().unwrap().connection, heartbeats[0].connection);
+}
+
+#[tokio::test]
+async fn heartbeats_leave_a_shared_connection_that_the_broker_has_muted() {
+    let muted = OnceLock::new();
+    let mock = Mock::start(move |call: &Call| {
+        (call.api == ApiKey::Heartbeat).then(|| {
+            if call.connection == *muted.get_or_init(|| call.connection) {
+                Reply::Silence
+            } else {
+                answer::<HeartbeatRequest>(call.version, &HeartbeatResponse::default())
+            }
+        })
+    })
+    .await;
+    for client in &clients(&mock).await {
+        let heartbeat = client.send(To::Coordinator("a".into()), HeartbeatRequest::default());
+        Urgency::Periodic.scope(heartbeat).await.unwrap();
+    }
+    let heartbeats = mock.calls(ApiKey::Heartbeat);
+    let connections = BTreeSet::from_iter(heartbeats.iter().map(|call| call.connection));
+    // Only the first client has waited for the shared connection.
+    assert_eq!((heartbeats.len(), connections.len()), (4, 4));
 }
 
 #[tokio::test]
