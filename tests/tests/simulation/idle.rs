@@ -2,6 +2,7 @@
 //! prints the counts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::FutureExt;
 use kafka_protocol::messages::ApiKey;
@@ -9,8 +10,9 @@ use parking_lot::Mutex;
 use towpath_api::{Request, exit};
 use towpath_plans::Side;
 use towpath_plans::evidence::Actor;
+use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
-use towpath_wire::client::{Client, ClientConfig, TopicPartition};
+use towpath_wire::client::{Client, ClientConfig, Records, To, TopicPartition};
 
 use crate::estate::{ESTATE, Target};
 use crate::history::note;
@@ -32,6 +34,9 @@ const BATCHED: [ApiKey; 5] = [
     ApiKey::OffsetFetch,
 ];
 const STORE_WRITES: &str = "store writes";
+/// Each new connection begins with this request.
+const LOGINS: &str = "ApiVersions";
+const OPEN_CONNECTIONS: &str = "connections in all";
 const CONTROL_CONNECTIONS: &str = "connections with polls or heartbeats";
 
 /// The name under which [`seed::ONLY`] selects this course.
@@ -94,30 +99,40 @@ pub async fn run() {
         let (few, many) = both(&format!("{api:?}"));
         assert!(many <= 3 * few, "{api:?} requests grow with the families: {few} and {many}");
     }
-    // On the bundled broker, each family borrows a connection for its check of the permissions.
-    let shared: &[&str] =
-        if ESTATE.target == Target::Kafka { &[CONTROL_CONNECTIONS, STORE_WRITES] } else { &[STORE_WRITES] };
-    for &name in shared {
+    for name in [CONTROL_CONNECTIONS, OPEN_CONNECTIONS, LOGINS, STORE_WRITES] {
         let (few, many) = both(name);
         assert!(many < few + (MANY - FEW), "{name} grow with the families: {few} and {many}");
     }
 }
 
-/// Links a family with one empty topic, and one group without members.
+async fn produce_record(source: &Client, topic: &str) {
+    let mut batch = BatchBuilder::new(0);
+    batch.append(world::env().now_ms(), None, Some(b"view"), &[]);
+    let records = Records { topic: topic.into(), partition: 0, batches: batch.build().unwrap().freeze() };
+    let connection = source.connection(To::Leader(topic.into(), 0)).await.unwrap();
+    let pending = connection.begin_produce(-1, Duration::from_secs(30), [&records]).await.unwrap();
+    let response = pending.wait().await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+}
+
+/// Links a family that measures freshness, as the plans of `discover` do. Its only record waits for a group
+/// without members.
 async fn link(source: &Client, number: u64) {
     let name = format!("idle{number:02}");
     create_topic(source, NewTopic::new(name.as_str(), 1)).await.unwrap();
+    produce_record(source, &name).await;
     let offset = CommittedOffset { offset: 0, leader_epoch: -1, metadata: None };
     let offsets = BTreeMap::from([(TopicPartition::new(name.as_str(), 0), offset)]);
     let committed = offset_commit(source, &name, &CommitAs::NonMember, &offsets).await.unwrap();
     assert!(committed.values().all(Result::is_ok), "{committed:?}");
 
+    let offsets = if ESTATE.target == Target::Kafka { "offsets: identical\n" } else { "" };
     let deadline = now() + 30_000;
     loop {
         let file = format!("{name}.yaml");
         let plan = format!(
-            "family: {name}\nsource: old\ntarget: new\ntopics: [{name}]\n\
-             groups: [{{ name: {name}, uncommitted: earliest }}]\n"
+            "family: {name}\nsource: old\ntarget: new\ntopics: [{name}]\nfreshness: {{ enabled: true }}\n\
+             groups: [{{ name: {name}, uncommitted: earliest }}]\n{offsets}"
         );
         let ended = daemons::call(move |service| {
             async move {
@@ -149,7 +164,7 @@ async fn count() -> BTreeMap<String, u64> {
     let wake_ups = parks().await - parks_before;
     by_name.insert("wake-ups of the service's thread".to_owned(), wake_ups);
     by_name.insert(CONTROL_CONNECTIONS.to_owned(), control_connections.len() as u64);
-    by_name.insert("connections in all".to_owned(), network::open_connections(Host::ServiceA) as u64);
+    by_name.insert(OPEN_CONNECTIONS.to_owned(), network::open_connections(Host::ServiceA) as u64);
     by_name
 }
 

@@ -9,10 +9,11 @@ use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::readiness::FreshnessStage;
 use towpath_plans::readiness::freshness::Cursor;
-use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommittedOffset, Each, offset_fetch_groups};
+use towpath_wire::client::{TopicPartition, Urgency};
 
-use super::session::{Clients, Session};
+use super::clients::Clients;
+use super::session::Session;
 use super::state::State;
 use super::{GroupProgress, measured_groups};
 use crate::link::Link;
@@ -128,9 +129,10 @@ impl Session {
         }
         let names = Vec::from_iter(polled.keys().cloned());
         let sent_ms = self.now_ms();
+        let urgency = self.urgency();
         let request = async {
             tokio::select! {
-                fetched = Box::pin(self.fetch(&self.polling, side, &names)) => fetched,
+                fetched = Box::pin(urgency.scope(self.fetch(&self.polling, side, &names))) => fetched,
                 fetched = Box::pin(self.keep_retrying(side, &names)) => Ok(fetched),
             }
         };
@@ -154,7 +156,9 @@ impl Session {
         }
         let link = freshness.link();
         // A broker that responds late has been slow to read the offsets, unless the delay was this process's.
-        let read_ms = if was_suspended { sent_ms..now_ms } else { now_ms..now_ms };
+        // A batch also waits for the coordinators of other groups.
+        let may_be_old = was_suspended || urgency == Urgency::Periodic;
+        let read_ms = if may_be_old { sent_ms..now_ms } else { now_ms..now_ms };
         let poll = Poll { side, link: link.as_deref(), read_ms, interrupted_ms };
         if was_suspended {
             freshness.state.lock().blind_until_ms = now_ms;

@@ -15,7 +15,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::first_batch;
 
 use super::Freshness;
-use super::session::Clients;
+use super::clients::Clients;
 use super::state::{SharedSample, Unread};
 use crate::readiness::probes::Probe;
 use crate::readiness::reading::records_of;

@@ -141,7 +141,7 @@ impl Session {
 
     /// Returns whether there were gaps.
     async fn list_and_look_up(&self, known: &mut KnownPartitions) -> Result<bool, LinkerError> {
-        let (origin, mut gaps) = self.list_ends(known).await?;
+        let (origin, mut gaps) = self.urgency().scope(self.list_ends(known)).await?;
         if gaps.is_empty() {
             return Ok(false);
         }

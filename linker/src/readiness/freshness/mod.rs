@@ -2,6 +2,7 @@
 //! it misses. [`commits`] counts every record up to each group's commit, and [`follow`] takes weighted samples
 //! through the probes. These run in a [`session`], share one [`state`], and end in a [`report`].
 
+mod clients;
 mod commits;
 mod follow;
 mod holds;
@@ -19,11 +20,13 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use towpath_env::Problem;
+use towpath_linker_base::cluster::shared_query::PerCluster;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::readiness::freshness::Trace;
 use towpath_plans::readiness::{FreshnessStage, Measurement};
 use towpath_plans::{Plan, Side};
 
+pub(crate) use self::clients::SharedPolls;
 pub(crate) use self::metrics::FreshnessMetrics;
 pub(crate) use self::report::Findings;
 use self::state::State;
@@ -42,6 +45,7 @@ pub(crate) struct Freshness {
     /// By name.
     probes: BTreeMap<String, Arc<Probe>>,
     metrics: FreshnessMetrics,
+    shared_polls: Arc<PerCluster<SharedPolls>>,
     state: Mutex<State>,
     progress: broadcast::Sender<GroupProgress>,
     /// While a drill's failure lasts: the worst result that it may explain, by group and side.
@@ -88,7 +92,11 @@ fn measured_groups(plan: &Plan) -> impl Iterator<Item = &GroupPlan> {
 }
 
 impl Freshness {
-    pub fn new(family: MeasuredFamily, metrics: FreshnessMetrics) -> Arc<Freshness> {
+    pub fn new(
+        family: MeasuredFamily,
+        metrics: FreshnessMetrics,
+        shared_polls: Arc<PerCluster<SharedPolls>>,
+    ) -> Arc<Freshness> {
         let fields = Fields::new(family.config.clone(), &family.plan, family.env());
         let names =
             family.plan.groups.iter().flat_map(|group| group.feature_store.iter().chain(&group.ranker));
@@ -101,6 +109,7 @@ impl Freshness {
             fields,
             probes,
             metrics,
+            shared_polls,
             state: Mutex::new(State::new(&family.plan, family.origin())),
             progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
             withheld: Mutex::new(None),

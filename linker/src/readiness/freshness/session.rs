@@ -1,26 +1,27 @@
 //! Observes a family while it has traffic. In between, the mirror reports the next record, so an idle family
 //! has no connections and sends no requests.
+//!
+//! A session also continues without traffic: while records wait for a stopped group, while the mirror is paused,
+//! and after the completion. Such quiet sessions batch their polls, and give up their connections.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
 use towpath_plans::readiness::freshness::between;
-use towpath_wire::client::Client;
+use towpath_wire::client::Urgency;
 
+use super::clients::Clients;
 use super::{Freshness, follow};
 use crate::link::Link;
 
-/// A request outlasts a short freeze of a broker, so that its response shows the state at the end of the freeze.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often an idle family checks that its mirror would still report a record.
 const IDLE_CHECK: Duration = Duration::from_secs(15);
-/// A session ends after this time without a record, if nothing waits.
+/// After this time without a record, a session is quiet. It ends if nothing waits.
 const LINGER_MS: u64 = 30_000;
 /// A mirror that lags by more reports its records too late.
 const MIRROR_LAG_MS_MAX: i64 = 1_000;
@@ -37,22 +38,6 @@ const SLOW_RETRY_MS: u64 = 5_000;
 const PUBLISH_MS_MIN: u64 = 1_000;
 const PUBLISH_MS_MAX: u64 = 5_000;
 
-/// Connects to each side on first use.
-#[derive(Default)]
-pub(super) struct Clients([OnceCell<Client>; 2]);
-
-impl Clients {
-    fn of_link(link: &Link) -> Clients {
-        Clients([&link.source, &link.target].map(|cluster| OnceCell::new_with(Some(cluster.client.clone()))))
-    }
-
-    pub async fn of(&self, freshness: &Freshness, side: Side) -> Result<&Client, LinkerError> {
-        let connect =
-            || async move { Ok(freshness.family.connect(side, "freshness", REQUEST_TIMEOUT).await?.client) };
-        self.0[side as usize].get_or_try_init(connect).await
-    }
-}
-
 /// Its connections close when it is dropped.
 pub(super) struct Session {
     pub freshness: Arc<Freshness>,
@@ -61,7 +46,7 @@ pub(super) struct Session {
     /// For the polls that are repeated while another one is unanswered.
     pub retrying: Clients,
     pub reading: Arc<Clients>,
-    /// When the session began, or last found a record or a commit.
+    /// When the measurement began, or last found a record or a commit.
     active_ms: watch::Sender<i64>,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -78,6 +63,7 @@ pub(super) async fn run(freshness: &Arc<Freshness>) {
         }
         None => false,
     };
+    let mut active_ms = env.now_ms();
     loop {
         while is_idle {
             if !freshness.is_dormant.load(Ordering::Relaxed) {
@@ -86,12 +72,17 @@ pub(super) async fn run(freshness: &Arc<Freshness>) {
             let Some(arrivals) = freshness.link().map(|link| link.mirror.arrivals.clone()) else { break };
             let _ = tokio::time::timeout(IDLE_CHECK, arrivals.arrived()).await;
             let has_records = freshness.collect() || arrivals.has_open_transaction(freshness.family.origin());
+            // An outage or an overload delays all mirrors at once. Only a record justifies frequent polls.
+            if has_records {
+                active_ms = env.now_ms();
+            }
             is_idle = !has_records && freshness.check_mirror() && !freshness.state.lock().is_waiting();
         }
         freshness.is_dormant.store(false, Ordering::Relaxed);
         let session = Session::new(freshness, Clients::default(), Clients::default());
-        session.active_ms.send_replace(env.now_ms());
+        session.active_ms.send_replace(active_ms);
         Box::pin(session.run()).await;
+        active_ms = *session.active_ms.borrow();
         is_idle = true;
     }
 }
@@ -180,6 +171,14 @@ impl Session {
         self.active_ms.send_replace(self.now_ms());
     }
 
+    fn is_quiet(&self) -> bool {
+        between(*self.active_ms.borrow(), self.now_ms()) >= LINGER_MS
+    }
+
+    pub fn urgency(&self) -> Urgency {
+        if self.is_quiet() { Urgency::Periodic } else { Urgency::Urgent }
+    }
+
     /// The pause before the next request, at least `min_ms`. It grows with the age of the newest record, so the
     /// error stays a small part of every record's time.
     pub fn pause_ms(&self, min_ms: u64) -> u64 {
@@ -190,13 +189,23 @@ impl Session {
         (quiet_ms / PAUSE_PART).min(max_ms).min(PAUSE_MS_MAX).max(min_ms)
     }
 
-    /// Waits for `min_ms`, and then until a new record arrives or `pause_ms` have passed in all.
+    /// Waits for `min_ms`, and then until a new record arrives or at most `pause_ms` have passed in all.
     pub async fn rest(&self, min_ms: u64, pause_ms: u64) {
+        let env = self.freshness.family.env();
         let mut active = self.active_ms.subscribe();
-        self.freshness.family.env().sleep(Duration::from_millis(min_ms)).await;
-        let _ =
-            tokio::time::timeout(Duration::from_millis(pause_ms.saturating_sub(min_ms)), active.changed())
-                .await;
+        let began = env.elapsed();
+        let pause = Duration::from_millis(pause_ms);
+        let until = if self.is_quiet() && pause.as_secs() > 0 {
+            // Quiet sessions wake on whole seconds, so that their polls share a batch.
+            env.next_tick(Duration::from_secs(pause.as_secs()))
+        } else {
+            began + pause
+        };
+        let _ = tokio::time::timeout(until.saturating_sub(began), active.changed()).await;
+        let remaining = (began + Duration::from_millis(min_ms)).saturating_sub(env.elapsed());
+        if !remaining.is_zero() {
+            env.sleep(remaining).await;
+        }
     }
 
     pub fn has_recent_records(&self) -> bool {
@@ -253,7 +262,10 @@ impl Session {
         loop {
             self.rest(min_ms, self.pause_ms(min_ms)).await;
             freshness.publish();
-            let is_quiet = between(*self.active_ms.borrow(), self.now_ms()) >= LINGER_MS;
+            let is_quiet = self.is_quiet();
+            for clients in [&self.polling, &self.retrying, &self.reading] {
+                clients.lend_connections(is_quiet);
+            }
             self.follow_samples();
             let has_tasks = !self.tasks.lock().is_empty();
             if is_quiet && !has_tasks && freshness.check_mirror() && !freshness.state.lock().is_waiting() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_api::FamilyFreshness;
 use towpath_env::Env;
+use towpath_linker_base::cluster::shared_query::PerCluster;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::journal::Journal;
@@ -19,7 +20,7 @@ use towpath_plans::readiness::{Check, Measurement, Scorecard};
 use towpath_plans::transition::LinkState;
 
 use super::drills::leftovers::Leftovers;
-use super::freshness::FreshnessMetrics;
+use super::freshness::{FreshnessMetrics, SharedPolls};
 use super::{MeasuredFamily, governance, migration, tables};
 use crate::evidence::Evidence;
 use crate::family::locks::FamilyLocks;
@@ -48,6 +49,7 @@ pub struct Measuring {
     leftovers: Arc<Leftovers>,
     tables: Arc<Tables>,
     metrics: FreshnessMetrics,
+    shared_polls: Arc<PerCluster<SharedPolls>>,
     samplers: Mutex<BTreeMap<String, sampling::Sampler>>,
     recordings: Mutex<BTreeMap<String, Arc<history::Recording>>>,
     /// The families with a drill or an erasure check in progress.
@@ -99,6 +101,7 @@ impl Measuring {
             leftovers,
             tables,
             metrics,
+            shared_polls: Arc::default(),
             samplers: Default::default(),
             recordings: Default::default(),
             busy: Default::default(),

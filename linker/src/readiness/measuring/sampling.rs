@@ -67,7 +67,7 @@ impl Measuring {
         if !is_wanted || self.tasks.stop().is_cancelled() {
             return None;
         }
-        let freshness = Freshness::new(family.clone(), self.metrics.clone());
+        let freshness = Freshness::new(family.clone(), self.metrics.clone(), self.shared_polls.clone());
         let (running, stop): (_, CancellationToken) = (freshness.clone(), self.tasks.stop().child_token());
         let sampler = Sampler {
             family: family.clone(),
