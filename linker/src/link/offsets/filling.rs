@@ -51,7 +51,7 @@ pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
         if !link.mirror.identical_offsets {
             stop.cancelled().await;
         }
-        while stop.run_until_cancelled(link.env.sleep_until_tick(POLL)).await.is_some() {
+        while stop.run_until_cancelled(link.mirror.next_check(POLL)).await.is_some() {
             if link.mirrors_both_ways() && !link.is_paused() {
                 stop.run_until_cancelled(Box::pin(link.mirror.pad_origin())).await;
             }
@@ -106,7 +106,7 @@ impl Filling<'_> {
             tokio::select! {
                 () = finishing => {}
                 _ = grown.changed() => {}
-                () = self.link.env.sleep_until_tick(5 * POLL) => {}
+                () = self.link.mirror.next_check(5 * POLL) => {}
                 () = self.stop.cancelled() => {}
             }
         }

@@ -107,14 +107,17 @@ pub(super) async fn keep_comparing(link: &Link) {
         return std::future::pending().await;
     }
     loop {
-        let mut delay = POLL;
         let failure = compare_due(link).await.err().map(|error| error.one_line());
         if let Some(error) = failure.as_deref() {
             tracing::info!(family = link.family(), error, "cannot compare searches by timestamp; retrying");
-            delay = RETRY_AFTER;
         }
+        let has_failed = failure.is_some();
         *link.searches.failure.lock() = failure;
-        link.env.sleep(delay).await;
+        if has_failed {
+            link.env.sleep(RETRY_AFTER).await;
+        } else {
+            link.mirror.next_check(POLL).await;
+        }
     }
 }
 

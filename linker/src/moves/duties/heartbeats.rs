@@ -47,7 +47,7 @@ impl<'a> Heartbeats<'a> {
         loop {
             let record = self.journal.record();
             let is_shared = record.left_at_source().is_some() && record.hold_kind() != Some(HoldKind::Seats);
-            self.link.env.sleep(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
+            self.link.env.sleep_until_tick(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
             let record = self.journal.record();
             let superseded = self.link.journal.check_ownership().is_err();
             if superseded || record.fence_duty() == FenceDuty::None {

@@ -59,8 +59,20 @@ impl LinkedGroup {
                     sent.extend(ends);
                 }
             }
-            env.sleep(if has_members { CONFIRM_INTERVAL } else { CONFIRM_ALL_INTERVAL }).await;
+            if has_members {
+                env.sleep(CONFIRM_INTERVAL).await;
+            } else if self.has_nothing_to_confirm() {
+                // Only a move of this family changes that, and a move ends the longer wait of a resting mirror.
+                self.link.mirror.next_check(CONFIRM_ALL_INTERVAL).await;
+            } else {
+                env.sleep(CONFIRM_ALL_INTERVAL).await;
+            }
         }
+    }
+
+    fn has_nothing_to_confirm(&self) -> bool {
+        let is_mirrored_forward = self.link.plan.uses.is_empty() && self.link.mirror.origin() == Side::Source;
+        is_mirrored_forward || self.journal.with_record(|record| record.state == GroupState::OnTarget)
     }
 
     pub(super) fn redeploy(&self, at_source: &Members, state: &LinkGroupState) -> Option<GroupRedeploy> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use towpath_linker_base::error::Side;
 use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
 use towpath_linker_groups::members::Members;
@@ -60,11 +61,13 @@ pub struct RolloutWatch {
     topics: Topics,
     journal: GroupJournal,
     polls: Mutex<Polls>,
+    /// Notified after each poll, and when a move is armed.
+    changed: Notify,
 }
 
 impl RolloutWatch {
     pub fn new(link: Arc<Link>, group: GroupPlan, topics: Topics, journal: GroupJournal) -> RolloutWatch {
-        RolloutWatch { link, group, topics, journal, polls: Mutex::default() }
+        RolloutWatch { link, group, topics, journal, polls: Mutex::default(), changed: Notify::new() }
     }
 
     /// Whether the target forwarded the group's members at the latest poll.
@@ -80,7 +83,11 @@ impl RolloutWatch {
     pub async fn run(&self, source: &SourceSide, target: &TargetGroup) {
         let (env, family, group) = (&self.link.env, self.link.family(), self.group.name.as_str());
         let (mut raised, mut has_warned, mut tried) = (None, false, env.elapsed());
+        self.link.mirror.metrics.groups.set_stopped(group, false);
         loop {
+            if raised.is_none() {
+                self.wait_while_calm(tried).await;
+            }
             // All groups wake up together, so that their requests to the source are batched.
             env.sleep_until_tick(TICK).await;
             if self.is_poll_due(tried) {
@@ -110,6 +117,33 @@ impl RolloutWatch {
                 }
             }
         }
+    }
+
+    /// Waits as long as the status polls are frequent enough, no move is armed, and no alarm is imminent.
+    async fn wait_while_calm(&self, tried: Duration) {
+        while let Some(remaining) = self.calm_for(tried) {
+            tokio::select! {
+                biased;
+                () = self.changed.notified() => {}
+                () = self.link.env.sleep(remaining) => {}
+            }
+        }
+    }
+
+    fn calm_for(&self, tried: Duration) -> Option<Duration> {
+        let record = self.journal.record();
+        let moves = possible_moves(&record);
+        if record.state.is_over() {
+            return Some(POLL_RARELY);
+        }
+        let now = self.link.env.elapsed();
+        let polls = self.polls.lock();
+        let due = polls.requested.max(tried) + POLL_RARELY;
+        let may_stop = moves.iter().any(|&kind| {
+            let is_fenced = is_fenced(&record, kind);
+            [now, due].into_iter().any(|at| polls.rollout.stopped_at(kind, is_fenced, at).is_some())
+        });
+        if may_stop || now < polls.armed_until || now >= due { None } else { Some(due - now) }
     }
 
     fn is_poll_due(&self, tried: Duration) -> bool {
@@ -190,6 +224,7 @@ impl RolloutWatch {
                 poll.target.retain(|member| watched.target_members.is_instance(&member.member_id));
             }
             watched.rollout.observe(active, poll);
+            self.changed.notify_one();
         }
     }
 
@@ -199,6 +234,7 @@ impl RolloutWatch {
         let (record, now) = (self.journal.record(), self.link.env.elapsed());
         let mut watched = self.polls.lock();
         watched.armed_until = now + POLL_RARELY;
+        self.changed.notify_one();
         (watched.is_current(&record, now) && watched.requested >= since).then(|| watched.rollout.counts(verb))
     }
 

@@ -80,7 +80,8 @@ impl<'a> Rounds<'a> {
                 GroupState::OnSource => self.keep_copies_on_target(&state).await,
                 GroupState::OnTarget => {
                     Box::pin(group.watch_old_deployment()).await?;
-                    if let Membership::Gone(_) = group.source.commit_back(&group.record()).await? {
+                    let membership = group.source.commit_back(&group.record(), Some(state.clone())).await?;
+                    if let Membership::Gone(_) = membership {
                         group.restore_fence().await;
                     }
                     Box::pin(self.watch_copies_on_source(&state)).await?;

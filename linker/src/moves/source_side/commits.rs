@@ -33,15 +33,11 @@ impl SourceSide {
     /// While the route is `target`, commits the target's translated offsets on the source, so that a fence
     /// expiry redelivers only seconds of records. Skips the commit if the source has acknowledged these
     /// offsets, no client has overwritten them, and they cannot expire.
+    /// `described` is the group on the target, if the caller has just described it.
     ///
     /// # Errors
     /// A request to either cluster fails, a topic's owning link is not running, or the service is stopping.
-    pub async fn commit_back(&self, record: &GroupMove) -> Result<Membership, LinkerError> {
-        self.commit_back_from(record, None).await
-    }
-
-    /// Like [`Self::commit_back`]. `described` is the group on the target, if the caller has just described it.
-    pub async fn commit_back_from(
+    pub async fn commit_back(
         &self,
         record: &GroupMove,
         described: Option<LinkGroupState>,
