@@ -225,7 +225,12 @@ impl<'a> ArmedGroups<'a> {
                         && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
                         && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
                     {
-                        let slot = move_slots.acquire().await;
+                        // The gates of a soak could fail during a wait in the queue.
+                        let slot = if self.is_rollback() || self.waves.soaks {
+                            move_slots.skip_queue()
+                        } else {
+                            move_slots.acquire().await
+                        };
                         if self.has_quorum(unit, since) == Some(true)
                             && self.may_move()
                             && !self.is_interrupted()
@@ -311,12 +316,18 @@ impl<'a> ArmedGroups<'a> {
 
     /// Whether consumers may be waiting for the move. They lack records until an early cutover of the producers.
     fn is_urgent(&self, unit: &Unit) -> bool {
-        !unit.groups.is_empty() || self.stage_ended.is_some()
+        !unit.groups.is_empty() || self.stage_ended.is_some() || self.is_rollback()
+    }
+
+    /// A rollback never waits for the moves of other families.
+    fn is_rollback(&self) -> bool {
+        self.armed_move.armed.verb == MoveKind::Rollback
     }
 
     async fn gates_pass(&self, unit: &mut Unit, request: &Request, slots: &Slots) -> bool {
         let _evaluation = self.evaluations.acquire().await;
-        slots.acquire().await.run(Box::pin(self.evaluate_gates(unit, request))).await
+        let slot = if self.is_rollback() { slots.skip_queue() } else { slots.acquire().await };
+        slot.run(Box::pin(self.evaluate_gates(unit, request))).await
     }
 
     async fn evaluate_gates(&self, unit: &mut Unit, request: &Request) -> bool {

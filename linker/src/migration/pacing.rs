@@ -59,6 +59,11 @@ impl Slots {
         Slot { env: &self.env, permit: self.free.acquire().await.ok() }
     }
 
+    /// For work that must not wait for other families. It occupies a slot only if one is free.
+    pub fn skip_queue(&self) -> Slot<'_> {
+        Slot { env: &self.env, permit: self.free.try_acquire().ok() }
+    }
+
     pub fn try_acquire(&self) -> Option<Slot<'_>> {
         let permit = self.free.try_acquire().ok()?;
         Some(Slot { env: &self.env, permit: Some(permit) })

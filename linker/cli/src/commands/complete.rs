@@ -87,7 +87,9 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let shared: BTreeSet<String> =
         known.families.into_iter().filter(|it| !it.uses.is_empty()).map(|it| it.family).collect();
     selected.sort_by_key(|family| !shared.contains(family));
-    let batch_max = if selected.len() > PlanSet::FEW { PlanSet::BATCH_MAX } else { 1 };
+    // `--when-ready` also stops at a family with an armed move, which a dry run does not show.
+    let has_batches = selected.len() > PlanSet::FEW && body.when_ready_ms.is_none();
+    let batch_max = if has_batches { PlanSet::BATCH_MAX } else { 1 };
     let mut batch_size = 1;
     let mut parts = Parts::new("complete");
     let mut remaining = selected.as_slice();
@@ -103,7 +105,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
                 );
                 break;
             };
-            // A blocked family runs alone, and reports its obstacles or waits for them to end.
+            // A blocked family runs alone, and reports its obstacles.
             count = unblocked.max(1);
         }
         let (batch, rest) = remaining.split_at(count);
