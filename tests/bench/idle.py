@@ -12,8 +12,11 @@ import tempfile
 import time
 from contextlib import ExitStack
 
+from confluent_kafka import ConsumerGroupTopicPartitions
+from confluent_kafka.admin import AdminClient
 from daemon import Daemon
 from sizes import Estate, Size, Usage, binaries, line
+from waiting import until
 
 PARTITIONS = 3
 
@@ -55,6 +58,18 @@ class KafkaEstate(Estate):
         self.service = Daemon(folder, "service", "serve", config, [binary])
         self.usage = Usage(self.service.process.pid)
         self.daemons = [self.service]
+
+    def fill(self, size: Size) -> None:
+        """A new broker rejects commits until it has created and loaded `__consumer_offsets`."""
+        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.source.port}"})
+
+        def has_coordinators() -> bool:
+            groups = [ConsumerGroupTopicPartitions(f"unused-{n}") for n in range(size.families)]
+            fetches = [admin.list_consumer_group_offsets([group])[group.group_id] for group in groups]
+            return all(fetch.exception() is None for fetch in fetches)
+
+        until("the source has group coordinators", has_coordinators)
+        super().fill(size)
 
     def other_cpu_s(self) -> float:
         return self.source.cpu_s() + self.target.cpu_s()
