@@ -115,12 +115,14 @@ async fn produce_record(source: &Client, topic: &str) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
-/// Links a family that measures freshness, as the plans of `discover` do. Its only record waits for a group
-/// without members.
+/// Links a family that measures freshness, as the plans of `discover` do. Its group has no members. In every
+/// second family a record waits for that group, which at first adds a period to the evidence each minute.
 async fn link(source: &Client, number: u64) {
     let name = format!("idle{number:02}");
     create_topic(source, NewTopic::new(name.as_str(), 1)).await.unwrap();
-    produce_record(source, &name).await;
+    if number.is_multiple_of(2) {
+        produce_record(source, &name).await;
+    }
     let offset = CommittedOffset { offset: 0, leader_epoch: -1, metadata: None };
     let offsets = BTreeMap::from([(TopicPartition::new(name.as_str(), 0), offset)]);
     let committed = offset_commit(source, &name, &CommitAs::NonMember, &offsets).await.unwrap();
