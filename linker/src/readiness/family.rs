@@ -180,6 +180,20 @@ impl MeasuredFamily {
         )
     }
 
+    /// A result that leaves an earlier failure in the scorecard says so.
+    fn score(&self, measurement: &Measurement) -> CheckScore {
+        let mut score = CheckScore::of(&self.plan, measurement);
+        if let Some(failure) = self.ledger.with_measurements(|all| all.failure_despite(measurement).cloned())
+        {
+            let fix = CheckScore::of(&self.plan, &failure.measurement).fix;
+            score.details.push(format!(
+                "the failure of entry {} remains, because this run was easier or inconclusive: {fix}",
+                failure.entry
+            ));
+        }
+        score
+    }
+
     /// Records a command's measurements. The exit code is that of the worst result.
     pub async fn conclude(
         &self,
@@ -187,8 +201,7 @@ impl MeasuredFamily {
         measurements: Vec<Measurement>,
         cost: Option<CostEstimate>,
     ) -> Result<CommandResult, LinkerError> {
-        let scores: Vec<CheckScore> =
-            measurements.iter().map(|one| CheckScore::of(&self.plan, one)).collect();
+        let scores: Vec<CheckScore> = measurements.iter().map(|one| self.score(one)).collect();
         if !request.dry_run {
             let bodies = measurements.into_iter().map(|one| Body::Measured(Box::new(one)));
             self.ledger.record_signed(Some(request.actor.clone()), bodies.collect()).await?;

@@ -344,6 +344,7 @@ pub enum GateName {
     DirectWriters,
     /// Checks the domains of the scorecard that the plan requires. If a person has attested every required
     /// domain that is unknown, the gate is inconclusive and does not block the command.
+    /// The same applies to `freshness` if no group has a freshness budget and the burst drill has passed.
     ///
     /// - Applies to: producer cutover, and completion of a family.
     /// - Limit: each domain in `readiness.require` passes.

@@ -191,6 +191,9 @@ pub struct Measurement {
     pub figures: BTreeMap<String, u64>,
     /// Further findings, one sentence each.
     pub details: Vec<String>,
+    /// The entry under `failures` in the service configuration that a recovery drill has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured_failure: Option<String>,
     /// Only in the entries of the [freshness history](super::history), which are no results of a check.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub periods: Periods,
@@ -208,6 +211,7 @@ impl Measurement {
             shortfall: None,
             figures: BTreeMap::new(),
             details: Vec::new(),
+            configured_failure: None,
             periods: Periods::new(),
         }
     }
@@ -228,6 +232,10 @@ impl Measurement {
     pub fn with_figures<'a>(mut self, figures: impl IntoIterator<Item = (&'a str, u64)>) -> Measurement {
         self.figures.extend(figures.into_iter().map(|(name, figure)| (name.to_owned(), figure)));
         self
+    }
+
+    pub(super) fn figure(&self, name: &str) -> Option<u64> {
+        self.figures.get(name).copied()
     }
 
     pub fn with_details(mut self, details: impl IntoIterator<Item = String>) -> Measurement {

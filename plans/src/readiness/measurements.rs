@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::history::History;
-use super::strength::outlasts;
-use super::{Check, CheckScore, Measurement, Readiness, Shortfall};
+use super::rerun::outlasts;
+use super::{Check, CheckScore, FailureKind, Measurement, Readiness, Shortfall};
 use crate::evidence::{Actor, Body, Entry};
 use crate::transition::LinkState;
 use crate::{Plan, Side};
@@ -18,6 +18,9 @@ pub struct RecordedMeasurement {
     pub entry: u64,
     pub at_ms: i64,
     pub actor: Option<Actor>,
+    /// Of a recovery drill on the source: a later drill on the target has taken its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_superseded: bool,
 }
 
 /// What the scorecard is computed from.
@@ -53,8 +56,18 @@ impl Measurements {
         self.history.follow(entry);
         match &entry.body {
             Body::Measured(measurement) if !measurement.periods.is_empty() => {}
-            Body::Measured(measurement) if self.keeps_failure_despite(measurement) => {}
+            Body::Measured(measurement) if self.failure_on(measurement.side, measurement).is_some() => {}
             Body::Measured(measurement) => {
+                if (measurement.check, measurement.side) == (Check::Recovery, Some(Side::Target))
+                    && self.source_failure_despite(measurement).is_none()
+                    && let Some(source) = self.latest.get_mut(&(
+                        Check::Recovery,
+                        measurement.subject.clone(),
+                        Some(Side::Source),
+                    ))
+                {
+                    source.is_superseded = true;
+                }
                 // Any number of keys may be checked; the evidence keeps them all.
                 self.latest.retain(|(check, subject, _), _| {
                     *check != Check::Erasure
@@ -66,6 +79,7 @@ impl Measurements {
                     entry: entry.sequence,
                     at_ms: entry.at_ms().unwrap_or_default(),
                     actor: entry.actor.clone(),
+                    is_superseded: false,
                 };
                 self.latest
                     .insert((measurement.check, measurement.subject.clone(), measurement.side), recorded);
@@ -110,9 +124,22 @@ impl Measurements {
         }
     }
 
-    fn keeps_failure_despite(&self, later: &Measurement) -> bool {
-        let both = self.plan.as_ref().zip(self.get(later.check, &later.subject, later.side));
-        both.is_some_and(|(plan, earlier)| outlasts(plan, &earlier.measurement, later))
+    /// The earlier failure that still counts after `later`.
+    pub fn failure_despite(&self, later: &Measurement) -> Option<&RecordedMeasurement> {
+        self.failure_on(later.side, later).or_else(|| self.source_failure_despite(later))
+    }
+
+    fn failure_on(&self, side: Option<Side>, later: &Measurement) -> Option<&RecordedMeasurement> {
+        let earlier = self.get(later.check, &later.subject, side)?;
+        outlasts(self.plan.as_ref()?, &earlier.measurement, later).then_some(earlier)
+    }
+
+    /// The applications move to the target, and so do their failures to recover. The source's brokers do not.
+    pub(super) fn source_failure_despite(&self, later: &Measurement) -> Option<&RecordedMeasurement> {
+        if later.check != Check::Recovery || later.subject == FailureKind::Broker.to_string() {
+            return None;
+        }
+        self.failure_on(Some(Side::Source), later).filter(|failure| !failure.is_superseded)
     }
 
     /// The failures of the current or cancelled link that no later measurement on the target has superseded.

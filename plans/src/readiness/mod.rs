@@ -11,6 +11,7 @@ pub mod history;
 mod measurement;
 mod measurements;
 mod regions;
+mod rerun;
 mod scorecard;
 mod strength;
 

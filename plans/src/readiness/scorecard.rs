@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::capacity::{counts_while_unknown, over_budget};
+use super::rerun::clearing_drill;
 use super::{
     Check, Domain, FailureKind, Measurement, Measurements, Readiness, RecordedMeasurement, Shortfall,
     drill_weakness,
@@ -105,6 +106,14 @@ impl DomainScore {
         worst.min_by_key(|check| !check.is_weak_pass())
     }
 
+    /// Whether the domain is unknown only because no group has a freshness budget. No measurement can change that.
+    pub(crate) fn lacks_only_budgets(&self) -> bool {
+        let mut open = self.checks.iter().filter(|check| check.counts && check.result != Readiness::Pass);
+        self.domain == Domain::Freshness
+            && self.result == Readiness::Unknown
+            && open.all(|check| check.check == Check::Freshness && check.subject.is_empty())
+    }
+
     /// The same check as `like`, on one side.
     pub fn on_side(&self, like: &CheckScore, side: Side) -> Option<&CheckScore> {
         let is_same = |check: &&CheckScore| (check.check, &check.subject) == (like.check, &like.subject);
@@ -156,6 +165,12 @@ impl CheckScore {
         // Without a budget, a group can neither pass nor fail. What kept it from being measured still shows.
         if !subject.is_empty() && budget.undecided.is_some() {
             own = own.filter(|own| own.result == Readiness::Unknown);
+        }
+        if let Some(own) = &mut own
+            && own.result == Readiness::Fail
+            && let Some(drill) = clearing_drill(plan, measurement, "")
+        {
+            own.fix.push_str(&format!("; to clear the failure, run {drill}"));
         }
         let own = own.or(budget.undecided);
         let shortfall = match (own, exceeded) {
@@ -285,16 +300,17 @@ impl Budget {
             let reason = format!("{reason}, but the rate limit slowed the drill");
             return Some(Shortfall::unknown(reason, format!("{again} --rate BYTES, with a higher rate")));
         }
+        let drill = clearing_drill(plan, measurement, "").unwrap_or_else(|| format!("`{again}`"));
         let remedy = match measurement.check {
             Check::Freshness => {
                 format!("find the slow stage with `{again}` (`commit` includes auto.commit.interval.ms)")
             }
-            Check::Burst => format!("add capacity to the cluster, then run `{again}`"),
-            Check::Replay => format!("shorten the retention or compact the topics, then run `{again}`"),
-            Check::Recovery => format!("shorten the restart or add capacity to catch up, then run `{again}`"),
+            Check::Burst => format!("add capacity to the cluster, then run {drill}"),
+            Check::Replay => format!("shorten the retention or compact the topics, then run {drill}"),
+            Check::Recovery => format!("add capacity to catch up, then run {drill}"),
             Check::Retention => "lower retention.ms of the topics".to_owned(),
             Check::Cost => format!("`{again}` shows the largest items"),
-            _ => format!("lower the consumers' heartbeat.interval.ms, then run `{again}`"),
+            _ => format!("lower the consumers' heartbeat.interval.ms, then run {drill}"),
         };
         Some(Shortfall::fail(reason, format!("{remedy}; or raise {key}")))
     }
@@ -314,7 +330,7 @@ fn undecided_group<'a>(plan: &'a Plan, check: Check, subject: &str) -> Option<&'
 }
 
 /// The command that takes a measurement.
-fn command(plan: &Plan, check: Check, subject: &str) -> String {
+pub(super) fn command(plan: &Plan, check: Check, subject: &str) -> String {
     let family = &plan.family;
     match check {
         Check::Freshness => format!("towpath freshness {family}"),
@@ -335,6 +351,16 @@ fn command(plan: &Plan, check: Check, subject: &str) -> String {
             format!("towpath scorecard {family}")
         }
     }
+}
+
+/// The burst drill measures only the broker, so it cannot make the domain pass alone.
+fn freshness_without_budgets() -> CheckScore {
+    let shortfall = Shortfall::unknown(
+        "no group has a freshness budget, so no consumer's freshness is evaluated",
+        "set a group's freshness_budget in the plan if its delay matters; this check blocks no command",
+    );
+    CheckScore::passing(Check::Freshness, String::new(), Some(Side::Target), "not set".into())
+        .lacking(shortfall)
 }
 
 struct Scoring<'a> {
@@ -366,7 +392,12 @@ impl Scoring<'_> {
             Domain::Freshness => {
                 let groups = plan.groups.iter().filter(|group| group.freshness_budget_ms > 0);
                 let groups = groups.flat_map(|group| self.both_sides(Check::Freshness, &group.name));
-                groups.chain(self.with_predictions(Check::Burst)).collect()
+                let mut checks: Vec<_> = groups.chain(self.with_predictions(Check::Burst)).collect();
+                if checks.iter().all(|check| check.check != Check::Freshness) {
+                    // Last, so that a burst drill that is still due decides the domain's fix.
+                    checks.push(freshness_without_budgets());
+                }
+                checks
             }
             Domain::Replay => self.with_predictions(Check::Replay),
             Domain::Recovery => {
@@ -433,13 +464,17 @@ impl Scoring<'_> {
     }
 
     /// The target decides. The source is listed for comparison; it counts only if it fails where the family's
-    /// groups run now.
+    /// groups run now, or if the drills on the target were too easy to replace its failure.
     fn both_sides(&self, check: Check, subject: &str) -> Vec<CheckScore> {
         let target = self.score(check, subject, Some(Side::Target));
         let mut source = self.score(check, subject, Some(Side::Source));
+        let outlasts_target = self
+            .measurements
+            .get(check, subject, Some(Side::Target))
+            .is_some_and(|later| self.measurements.source_failure_despite(&later.measurement).is_some());
         source.counts = matches!(check, Check::Freshness | Check::Recovery)
             && source.result == Readiness::Fail
-            && source.entry > target.entry;
+            && (source.entry > target.entry || outlasts_target);
         [source].into_iter().filter(|source| source.entry.is_some()).chain([target]).collect()
     }
 

@@ -1,9 +1,8 @@
-//! Compares a drill with the default one, and with an earlier one that has failed.
+//! Compares a drill with the default one.
 
 use std::collections::BTreeMap;
 
-use super::{Check, CheckScore, Measurement, Readiness};
-use crate::Plan;
+use super::Check;
 use crate::model::format_rounded;
 
 /// The default burst is this multiple of the family's rate.
@@ -39,9 +38,8 @@ const SETTINGS: [Setting; 4] = [
 ];
 
 impl Setting {
-    /// At most the default, so that an experiment with an extreme load does not fail a family for good.
     fn value(&self, figures: &BTreeMap<String, u64>) -> u64 {
-        figures.get(self.figure).map_or(self.default, |value| self.default.min(*value))
+        figures.get(self.figure).copied().unwrap_or(self.default)
     }
 }
 
@@ -57,18 +55,4 @@ pub fn drill_weakness(check: Check, figures: &BTreeMap<String, u64>) -> Option<S
         format!("{used} instead of {default}")
     }));
     (!phrases.is_empty()).then(|| phrases.join(", "))
-}
-
-/// Whether `earlier` is a drill's failure that `later` is too weak or too inconclusive to replace.
-pub(super) fn outlasts(plan: &Plan, earlier: &Measurement, later: &Measurement) -> bool {
-    let result = |measurement: &Measurement| CheckScore::of(plan, measurement).result;
-    let is_drill = matches!(later.check, Check::Burst | Check::Replay | Check::Recovery);
-    if !is_drill || result(earlier) != Readiness::Fail {
-        return false;
-    }
-    // A newer capacity withdraws a predicted failure, even if it is too low a bound for a pass.
-    let is_prediction = later.check != Check::Recovery && !later.subject.is_empty() && later.value.is_some();
-    (result(later) == Readiness::Unknown && !is_prediction)
-        || settings(later.check)
-            .any(|setting| setting.value(&later.figures) < setting.value(&earlier.figures))
 }

@@ -124,6 +124,127 @@ fn a_weak_drill_replaces_no_failure_and_its_pass_is_marked() {
     assert_eq!(weak.deciding().unwrap().details, ["weaker than the default drill: 2x instead of 5x"]);
 }
 
+fn drill(check: Check, subject: &str, figures: &[(&str, u64)]) -> Measurement {
+    Measurement::new(check, TARGET, "a time")
+        .about(subject)
+        .with_value(1)
+        .with_figures(figures.iter().copied())
+}
+
+fn outage(gap_ms: u64) -> Measurement {
+    drill(Check::Recovery, "consumer", &[("gap_ms", gap_ms)])
+}
+
+/// The fix of the failure that counts after `failed` has exceeded its budget, and the `later` drills have run.
+fn remaining_fix(failed: &Measurement, later: &[Measurement]) -> Option<String> {
+    let mut bodies = vec![measured(failed.clone().with_value(u64::MAX))];
+    bodies.extend(later.iter().cloned().map(measured));
+    let domains = scorecard(&plan("readiness: { recovery_max: 1m }"), &bodies, 0).domains;
+    let failing = domains.iter().find(|domain| domain.result == Readiness::Fail)?;
+    Some(failing.deciding().unwrap().fix.clone())
+}
+
+/// No `easier` drill replaces the failure, whose fix contains `fix`. A pass of the same drill does.
+#[track_caller]
+fn assert_outlasts(failed: &Measurement, easier: &[Measurement], fix: &str) {
+    let printed = remaining_fix(failed, easier).expect("an easier drill has replaced the failure");
+    assert!(printed.contains(fix), "{printed}");
+    assert_eq!(remaining_fix(failed, &[Measurement { shortfall: None, ..failed.clone() }]), None);
+}
+
+#[test]
+fn a_shorter_outage_replaces_no_failure_to_recover() {
+    let shorter = [outage(5_000).with_value(u64::MAX), outage(5_000), outage(39_000)];
+    let fix = "`towpath drill recovery views --failure consumer` with an outage of at least 40s";
+    assert_outlasts(&outage(39_200), &shorter, fix);
+    assert_outlasts(&outage(39_200).lacking(Shortfall::fail("not recovered", "restore it")), &shorter, fix);
+    assert_outlasts(&outage(90_000), &shorter, "a readiness.recovery_max above that outage");
+    let watching = |groups| outage(39_200).with_figures([("groups", groups)]);
+    assert_outlasts(&watching(1), &[watching(0)], fix);
+    assert_eq!(remaining_fix(&watching(2), &[watching(1)]), None, "the plan has only one group left");
+}
+
+#[test]
+fn only_the_same_configured_failure_shows_a_faster_restart() {
+    let run = |name: &str, restore_after_ms, gap_ms| Measurement {
+        configured_failure: Some(name.into()),
+        ..outage(gap_ms).with_figures([("restore_after_ms", restore_after_ms)])
+    };
+    let failed = run("kill", 10_000, 90_000);
+    let easier = [run("kill", 1_000, 90_000), run("stop", 10_000, 12_000), outage(12_000)];
+    assert_outlasts(&failed, &easier, "--run kill` with a restore_after_ms of at least 10000;");
+    assert_eq!(remaining_fix(&failed, &[run("kill", 10_000, 12_000)]), None);
+}
+
+#[test]
+fn a_shorter_outage_on_the_target_hides_no_failure_of_an_application_on_the_source() {
+    let failed = Measurement { side: Some(Side::Source), ..outage(40_000) };
+    assert_outlasts(&failed, &[outage(5_000)], "at least 40s");
+    assert_eq!(remaining_fix(&failed, &[outage(5_000), outage(40_000), outage(5_000)]), None);
+    assert_eq!(remaining_fix(&failed.about("broker"), &[outage(5_000).about("broker")]), None);
+}
+
+#[test]
+fn the_default_burst_or_one_in_a_quiet_hour_replaces_no_harder_failure() {
+    for (subject, load) in [("", "bytes_per_s"), ("ranker", "records_per_min")] {
+        let figures = [("factor", 10), ("duration_ms", 45_000), (load, 6_000), ("best_case_ms", 9_000)];
+        let failed = drill(Check::Burst, subject, &figures);
+        let with = |figure| failed.clone().with_figures([figure]);
+        let easier = [("factor", 5), ("duration_ms", 30_000), (load, 3_000)].map(with);
+        assert_outlasts(&failed, &easier, "`towpath drill burst views --factor 10 --duration 45s");
+        assert_eq!(remaining_fix(&failed, &[with((load, 5_800))]), None);
+    }
+}
+
+#[test]
+fn a_shorter_or_throttled_replay_replaces_no_failure() {
+    let failed = drill(Check::Replay, "", &[("read_bytes", 48_000_000_000), ("took_ms", 600_000)]);
+    let easier = [("cut_off_ms", REPLAY_MS), ("capped_at_bytes_per_s", 50_000_000), ("range_percent", 60)];
+    let easier = easier.map(|figure| drill(Check::Replay, "", &[figure]));
+    assert_outlasts(&failed, &easier, "`towpath drill replay views --duration 10m --rate 80MB`");
+}
+
+#[test]
+fn a_drill_that_has_delayed_a_group_is_replaced_only_while_the_group_is_fresh() {
+    for check in [Check::Burst, Check::Replay] {
+        let failed = drill(check, "", &[("live_delayed_groups", 1)]);
+        assert!(remaining_fix(&failed, &[drill(check, "", &[("live_fresh_groups", 0)])]).is_some());
+        assert_eq!(remaining_fix(&failed, &[drill(check, "", &[("live_fresh_groups", 1)])]), None);
+    }
+}
+
+#[test]
+fn an_inconclusive_rollback_or_cost_replaces_no_failure() {
+    let rollback = Measurement { side: None, ..drill(Check::Rollback, "ranker", &[]) };
+    let doubt = Shortfall::unknown("", "");
+    let fix = "`towpath drill rollback views --group 'ranker'` with consumers on both sides";
+    assert_outlasts(&rollback, &[rollback.clone().lacking(doubt.clone())], fix);
+    let costs = [valued(Check::Cost, "", TARGET, 900), measured(drill(Check::Cost, "", &[]).lacking(doubt))];
+    assert_eq!(result(&plan("readiness: { monthly_cost_max: 1 }"), &costs, 0, Domain::Cost), Readiness::Fail);
+}
+
+#[test]
+fn freshness_without_a_budget_never_passes_and_its_gate_needs_only_the_burst() {
+    let mut exempt = plan("readiness: { require: [freshness] }");
+    exempt.groups[0].freshness_budget_ms = 0;
+    let mut without_groups = exempt.clone();
+    without_groups.groups.clear();
+    for mut plan in [exempt, without_groups] {
+        let gate = |plan: &Plan, bodies: &[Body]| evaluate_readiness(&scorecard(plan, bodies, 0)).unwrap();
+        let passed = [valued(Check::Burst, "", TARGET, 1)];
+        assert_eq!(result(&plan, &passed, 0, Domain::Freshness), Readiness::Unknown);
+        let open = gate(&plan, &passed);
+        assert_eq!((open.verdict, open.accepted), (Verdict::Inconclusive, true));
+        assert!(open.reason.starts_with("no group has a freshness budget"), "{open:?}");
+        for bodies in [vec![], vec![valued(Check::Burst, "", TARGET, u64::MAX)]] {
+            let blocked = gate(&plan, &bodies);
+            assert!(!blocked.accepted && blocked.fix.contains("towpath drill burst"), "{blocked:?}");
+        }
+        plan.readiness.require.push(Domain::Replay);
+        assert!(!gate(&plan, &passed).accepted);
+    }
+}
+
 #[test]
 fn a_pass_expires_and_a_failure_does_not() {
     let plan = plan("readiness: { replay_max: 1s, age_max: 1d }");

@@ -25,7 +25,7 @@ pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
             None if side == Side::Target => observed(check),
             _ => domain.on_side(check, side).map_or_else(|| NOTHING.to_owned(), observed),
         };
-        let title = if check.check == Check::Freshness {
+        let title = if check.check == Check::Freshness && !check.subject.is_empty() {
             check.subject.clone()
         } else {
             check.check.title(if check.check == Check::Rollback { "" } else { &check.subject })

@@ -101,7 +101,7 @@ impl Drill {
                 format_count(result.unread, "record"),
                 format_rounded(result.recovery_ms)
             );
-            Shortfall::fail(reason, "add capacity to the cluster, then run the drill again")
+            Shortfall::fail(reason, "add capacity to the cluster")
         });
         let measurement = Measurement::new(
             Check::Burst,

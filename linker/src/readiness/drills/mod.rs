@@ -89,21 +89,28 @@ impl Drill {
             return measurement.with_details(["live freshness: not measured by this plan".to_owned()]);
         };
         let (now_ms, mut all) = (self.family.env().now_ms(), [Vec::new(), Vec::new()]);
+        let mut fresh_groups = 0;
+        let mut delayed_groups = 0;
         for group in &self.family.plan.groups {
             let (budget_ms, mut totals) = (group.freshness_budget_ms, [Vec::new(), Vec::new()]);
             for trace in freshness.traces(&group.name) {
                 totals[usize::from(trace.appended_ms >= began_ms)].extend(trace.total_ms(budget_ms, now_ms));
             }
-            if !group.is_budget_undecided
-                && totals.each_ref().map(|totals| totals.iter().any(|total| *total > budget_ms))
-                    == [false, true]
-            {
+            let [was_late, is_late] =
+                totals.each_ref().map(|totals| totals.iter().any(|total| *total > budget_ms));
+            let is_evaluated = group.freshness_budget().is_some() && !totals[1].is_empty();
+            if is_evaluated && !is_late {
+                fresh_groups += 1;
+            } else if is_evaluated && !was_late {
+                delayed_groups += 1;
                 let reason = format!("group {} exceeded its freshness budget during the drill", group.name);
                 measurement = measurement
                     .lacking(Shortfall::fail(reason, "add capacity, or limit such clients with a quota"));
             }
             all.iter_mut().zip(totals).for_each(|(all, totals)| all.extend(totals));
         }
+        measurement = measurement
+            .with_figures([("live_fresh_groups", fresh_groups), ("live_delayed_groups", delayed_groups)]);
         let [before, during] =
             all.map(|totals| Percentiles::of(totals.into_iter()).map(|found| found.p99_ms));
         let said = |p99_ms: Option<u64>| {

@@ -170,7 +170,13 @@ impl Watch<'_> {
             }
         };
         let outage_ms = recovered.began_ms..=recovered.began_ms.saturating_add_unsigned(recovered.waited_ms);
-        let measurement = family.interruptible(operation, self.measurement(recovered)).await?;
+        let mut measurement = family.interruptible(operation, self.measurement(recovered)).await?;
+        if let Some(failure) = failure {
+            let restore_after_ms =
+                if failure.restore.is_empty() { 0 } else { failure.restore_after_ms.unwrap_or(0) };
+            measurement = measurement.with_figures([("restore_after_ms", restore_after_ms)]);
+            measurement.configured_failure.clone_from(&self.drill.options.run);
+        }
         if self.passes(&measurement) {
             for group in &self.groups {
                 self.freshness.attribute_to_drill(group, &outage_ms);
@@ -416,7 +422,7 @@ impl Watch<'_> {
             format!("the longest stall was {}", format_rounded(gap_ms))
         };
         let measurement = measurement
-            .with_figures([("gap_ms", gap_ms)])
+            .with_figures([("gap_ms", gap_ms), ("groups", self.groups.len() as u64)])
             .with_details(disruption.sign.map(|(sign, _)| sign).into_iter().chain([gap]));
         let Some(running) = family.running() else {
             return Ok(measurement.with_details([

@@ -3,6 +3,7 @@
 use super::{Capacity, format_rate};
 use crate::gates::quoted;
 use crate::model::{format_count, format_rounded};
+use crate::readiness::rerun::clearing_drill;
 use crate::readiness::{Check, Measurement, Shortfall};
 use crate::{Plan, Side};
 
@@ -130,10 +131,16 @@ pub(in crate::readiness) fn over_budget(
             format!("run `towpath drill burst {}` when the group is within its budget", plan.family),
         );
     }
+    let drill = |options: &str| clearing_drill(plan, prediction, options).unwrap_or_default();
+    let again = if prediction.check == Check::Burst {
+        drill(&format!(" --group {} --hold 30s", quoted(group)))
+    } else {
+        format!("`{hold}` and {}", drill(""))
+    };
     match best_ms {
         Some(best_ms) if *best_ms > limit_ms => Shortfall::fail(
             format!("{group} needs at least {}, which exceeds {key} ({limit})", format_rounded(*best_ms)),
-            format!("add consumers or make them faster, then run `{hold}`; or raise {key}"),
+            format!("add consumers or make them faster, then run {again}; or raise {key}"),
         ),
         _ => Shortfall::unknown(
             format!(
