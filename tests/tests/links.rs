@@ -4,6 +4,8 @@
 mod budget;
 #[path = "links/compaction.rs"]
 mod compaction;
+#[path = "links/complete_all.rs"]
+mod complete_all;
 #[path = "links/deletions.rs"]
 mod deletions;
 #[path = "links/discovery/mod.rs"]
