@@ -10,12 +10,12 @@ use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::MoveKind;
-use towpath_tests::daemon;
 use towpath_tests::mirroring::{broker, connect, produce};
+use towpath_tests::{daemon, wait};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
-use super::{FAMILY, Sides, request, serve};
+use super::{FAMILY, LIMIT, Sides, request, serve};
 
 const FAMILIES: usize = 12;
 const SHARED_BY_GATES: [&str; 3] = ["DescribeAcls", "DescribeCluster", "DescribeQuorum"];
@@ -60,14 +60,24 @@ async fn the_groups_of_a_wave_share_the_observations_of_their_gates_and_their_st
             offset_commit(&client, &format!("g{number}"), &CommitAs::NonMember, &offsets).await.unwrap();
             groups.push(format!("{{ name: g{number}, pause_max: 30s }}"));
         }
-        assert_eq!(sides.link(&groups.join(", ")).await.exit_code, Some(exit::DONE));
+        // The time limits of the gates are not part of the claim.
+        let plan = format!(
+            "family: {FAMILY}\nsource: legacy\ntarget: towpath\ntopics: [views]\ngroups: [{}]\n\
+             gates: {{ lag_max: 10m, uncompared_max: 10m }}\n",
+            groups.join(", ")
+        );
+        let linked = sides.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await;
+        assert_eq!(linked.exit_code, Some(exit::DONE), "{:?}", linked.problem);
 
         let running = sides.service.family(FAMILY).unwrap();
         let request = request();
         let count_requests = || join_all(SHARED_BY_GATES.map(|api| requests(&sides.source, api)));
         let evaluate = || join_all(running.movers.values().map(|it| it.blocked(MoveKind::Cutover, &request)));
-        // The first evaluation of each group waits until its offsets are known to be stable.
-        evaluate().await;
+        // A group that still waits for the mirror, the diff or stable offsets would fall out of step.
+        let ready = wait::until("the gates of all groups to pass", LIMIT, async || {
+            Ok(evaluate().await.iter().all(Option::is_none).then_some(()))
+        });
+        ready.await.unwrap();
         let before = count_requests().await;
         evaluate().await;
         let after = count_requests().await;

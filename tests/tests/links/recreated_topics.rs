@@ -1,5 +1,6 @@
 //! Offsets belong to a topic ID: topics that are deleted, created again or retired during a migration.
 
+use kafka_protocol::messages::ApiKey;
 use towpath_api::{OperationView, Request, exit};
 use towpath_linker::producers::Direct;
 use towpath_linker_base::state::Entry as JournalEntry;
@@ -198,18 +199,17 @@ async fn the_target_rejects_writes_before_its_topic_is_deleted() {
     let target = &estate.target.client;
     commit(target, 10).await;
     recreate(&estate.source.client, 4).await;
+    let deletion = estate.target.pause_requests(ApiKey::DeleteTopics);
     let late_write = async {
-        let rejecting = wait::until("the topic to reject writes", LIMIT, async || {
-            let described = describe_topic_configs(target, &["views"]).await?.remove("views");
-            let bytes_max = described.and_then(|configs| configs.ok()?.remove("max.message.bytes")?.value);
-            // A lower limit would reject transaction markers too.
-            Ok((bytes_max.as_deref() == Some("78")).then_some(()))
-        });
-        rejecting.await.unwrap();
-        produce(target, &partition("views"), 1).await
+        deletion.await_first().await;
+        let configs =
+            describe_topic_configs(target, &["views"]).await.unwrap().remove("views").unwrap().unwrap();
+        // A lower limit would reject transaction markers too.
+        assert_eq!(configs["max.message.bytes"].value.as_deref(), Some("78"));
+        assert!(produce(target, &partition("views"), 1).await.is_err());
+        deletion.release();
     };
-    let (resumed, written) = tokio::join!(resume(&estate, request()), late_write);
-    assert!(written.is_err());
+    let (resumed, ()) = tokio::join!(resume(&estate, request()), late_write);
     done(resumed);
     await_end(target, 4).await;
     estate.stop().await;

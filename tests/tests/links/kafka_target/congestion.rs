@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::{ApiKey, MetadataRequest};
 use towpath_env::Env;
 use towpath_tests::mirroring::{RawLog, ends};
 use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, Codec, RecordView};
 use towpath_wire::client::admin::{NewTopic, create_topic};
-use towpath_wire::client::{Records, To, TopicPartition};
+use towpath_wire::client::{DISTANT_ROUND_TRIP, Records, To, TopicPartition};
 
 use super::proxy::{Cluster, Rules};
 use super::{Estate, FAMILY, LIMIT, assert_done, request, serve};
@@ -52,11 +53,28 @@ async fn link(estate: &Estate) {
     assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
 }
 
+/// On a busy machine, the first responses are as slow as those of a distant target, which gets merged batches.
+async fn await_near_target(estate: &Estate) {
+    let near = wait::until("a fast response of the target", LIMIT, async || {
+        let Ok(running) = estate.service.family(FAMILY) else { return Ok(None) };
+        let client = &running.link.mirror.target;
+        let broker = To::Broker(client.brokers()[0].id);
+        client.send(broker.clone(), MetadataRequest::default()).await?;
+        Ok((client.round_trip(&broker).await? < DISTANT_ROUND_TRIP).then_some(()))
+    });
+    near.await.unwrap();
+}
+
 /// Links the family, and keeps the target slow until its rules meet `condition`.
 async fn link_slowly_until(estate: &Estate, condition: fn(&Rules) -> bool) {
     let rules = &estate.target.rules;
     rules.lock().produce_delay = PRODUCE_DELAY;
-    link(estate).await;
+    // The writer connects, and evaluates the distance, when it has its first batch.
+    let fetches = estate.source.pause_requests(ApiKey::Fetch);
+    tokio::join!(link(estate), async {
+        await_near_target(estate).await;
+        fetches.release();
+    });
     wait::until("concurrent requests", LIMIT, async || Ok(condition(&rules.lock()).then_some(())))
         .await
         .unwrap();

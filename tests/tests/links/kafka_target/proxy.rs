@@ -31,6 +31,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
 use towpath_tests::mirroring::connect;
@@ -114,6 +115,25 @@ pub struct Rules {
     pub denies_unknown_topics: bool,
     /// Runs at the first JoinGroup request.
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
+    /// See [`Cluster::pause_requests`].
+    pub paused: Option<PausedRequests>,
+}
+
+#[derive(Clone)]
+pub struct PausedRequests {
+    api: ApiKey,
+    arrived: CancellationToken,
+    released: CancellationToken,
+}
+
+impl PausedRequests {
+    pub async fn await_first(&self) {
+        timeout(LIMIT, self.arrived.cancelled()).await.expect("no request has arrived");
+    }
+
+    pub fn release(self) {
+        self.released.cancel();
+    }
 }
 
 pub struct Cluster {
@@ -151,6 +171,14 @@ impl Cluster {
         let pending = connection.begin_produce(-1, LIMIT, [&records]).await.unwrap();
         let response = pending.wait_within(LIMIT).await.unwrap();
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+
+    /// The requests of this API wait in the proxy until they are released.
+    pub fn pause_requests(&self, api: ApiKey) -> PausedRequests {
+        let paused =
+            PausedRequests { api, arrived: CancellationToken::new(), released: CancellationToken::new() };
+        self.rules.lock().paused = Some(paused.clone());
+        paused
     }
 
     pub async fn stop(self) {
@@ -213,6 +241,13 @@ impl Relay {
             if let Some(rejection) = self.rejection(&head, request.slice(head.body_start..))? {
                 let _ = responses.send(ready(Ok(rejection)).boxed());
                 continue;
+            }
+            let paused = self.rules.lock().paused.clone();
+            if let Some(paused) = paused
+                && api == Some(paused.api)
+            {
+                paused.arrived.cancel();
+                paused.released.cancelled().await;
             }
             let round_trip = self.rules.lock().round_trip;
             if !round_trip.is_zero() {
