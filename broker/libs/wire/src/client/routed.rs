@@ -264,7 +264,7 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         if let Some(lane) = self.lane_for_api(R::KEY) {
             let shared = Box::pin(lane.client.send_unshared(&to, request, versions));
-            if let Some(result) = lane.response(self, shared).await {
+            if let Some(result) = lane.response(self, R::KEY, shared).await {
                 return result;
             }
         }
@@ -418,7 +418,7 @@ impl Client {
             // The client of a lane has no observer, so it sends the request itself.
             if request.op == GroupOp::Describe
                 && let Some(lane) = self.short_lane()
-                && let Some(result) = lane.response(self, lane.client.link_group(request)).await
+                && let Some(result) = lane.response(self, LINK_GROUP, lane.client.link_group(request)).await
             {
                 return result;
             }
@@ -459,7 +459,8 @@ impl Client {
     /// Never for an error inside the response.
     pub async fn link_topics(&self, request: &LinkTopicsRequest) -> Result<LinkTopicsResponse, ClientError> {
         if let Some(lane) = self.lane_for_link_topics(request)
-            && let Some(result) = lane.response(self, Box::pin(lane.client.send_link_topics(request))).await
+            && let Some(result) =
+                lane.response(self, LINK_TOPICS, Box::pin(lane.client.send_link_topics(request))).await
         {
             return result;
         }

@@ -8,13 +8,12 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
-use super::SUSPENDED_FOR;
+use super::{SUSPENDED_FOR, sleep_without_own_delays};
 use crate::client::admin::Each;
 use crate::client::{Client, ClientError};
 
-/// The longest time for which a broker that hangs delays the clients that do not need it.
+/// The longest time for which a broker that hangs delays the clients that do not need it, unless they are many.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) type Outcomes<K, V> = BoxFuture<'static, Result<Each<K, V>, ClientError>>;
@@ -74,6 +73,7 @@ where
         self: &Arc<Self>,
         keys: Vec<K>,
         linger: Duration,
+        tolerance: Duration,
     ) -> Option<oneshot::Receiver<Each<K, V>>> {
         if self.sender.is_suspended() || keys.is_empty() || keys.len() > self.keys_max {
             return None;
@@ -83,12 +83,12 @@ where
         waiting.push(Query { keys, reply });
         if waiting.len() == 1 {
             // In a task of its own, the batch does not depend on a caller that may be dropped.
-            tokio::spawn(self.clone().send_waiting(linger));
+            tokio::spawn(self.clone().send_waiting(linger, RESPONSE_MAX + tolerance));
         }
         Some(result)
     }
 
-    fn send_waiting(self: Arc<Self>, linger: Duration) -> BoxFuture<'static, ()> {
+    fn send_waiting(self: Arc<Self>, linger: Duration, timeout: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.sender.client.env().sleep(linger).await;
             // A broker handles them in turn anyway. If they were sent together, the wait for the earlier ones
@@ -97,7 +97,7 @@ where
                 if self.sender.is_suspended() {
                     return;
                 }
-                self.send(batch).await;
+                self.send(batch, timeout).await;
             }
         })
     }
@@ -120,12 +120,16 @@ where
         batches
     }
 
-    async fn send(&self, batch: Batch<K, V>) {
+    async fn send(&self, batch: Batch<K, V>, timeout: Duration) {
         let client = &self.sender.client;
         let request = (self.request)(client.clone(), Vec::from_iter(batch.keys));
-        let Ok(response) = timeout(RESPONSE_MAX, request).await else {
-            *self.sender.suspended_until.lock() = client.env().elapsed() + SUSPENDED_FOR;
-            return;
+        let response = tokio::select! {
+            biased;
+            response = request => response,
+            () = sleep_without_own_delays(client.env(), timeout) => {
+                *self.sender.suspended_until.lock() = client.env().elapsed() + SUSPENDED_FOR;
+                return;
+            }
         };
         let Ok(outcomes) = response else { return };
         for query in batch.queries {

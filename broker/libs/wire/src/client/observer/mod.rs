@@ -16,6 +16,7 @@ use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::futures::TaskLocalFuture;
+use towpath_env::Env;
 
 use self::queries::Batchers;
 use super::{Client, ClientConfig, ClientError, ClusterMetadata, Connection, To};
@@ -23,12 +24,17 @@ use crate::private::{LinkTopicsRequest, TopicsOp};
 
 /// A broker handles the requests of one connection in turn, so a lane serves a limited number of clients.
 const CLIENTS_PER_LANE: usize = 64;
-const LANES_MAX: usize = 8;
+const LANES_MAX: usize = 32;
 /// A request quota mutes a connection after each response, so a lane may serve only one request a second.
 /// Heartbeats must not wait for that.
 const LANE_RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// After a delayed batch or lane, the clients send their own requests for this time.
 const SUSPENDED_FOR: Duration = Duration::from_secs(30);
+/// A suspension costs a connection for each client, so an observer with many clients tolerates longer delays.
+const TOLERANCE_PER_LANE: Duration = Duration::from_millis(500);
+const TOLERANCE_MAX: Duration = Duration::from_secs(8);
+/// See [`sleep_without_own_delays`].
+const TIMEOUT_STEP: Duration = Duration::from_millis(250);
 /// Clients that wake on the same tick need about this long each to submit their queries.
 const LINGER_PER_CLIENT: Duration = Duration::from_micros(100);
 const LINGER_MIN: Duration = Duration::from_millis(2);
@@ -97,17 +103,36 @@ impl Lane {
 
     /// Awaits a request on this lane. `None` if `sender` must repeat the request on its own connection, because
     /// the lane is slow, or because a move has begun that may need a lock of the caller.
-    pub(super) async fn response<T>(&self, sender: &Client, request: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn response<T>(
+        &self,
+        sender: &Client,
+        api_key: i16,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
         let env = self.client.env();
+        let mut timeout = LANE_RESPONSE_MAX;
+        if api_key != ApiKey::Heartbeat as i16
+            && let Some(member) = sender.inner.observer.get()
+        {
+            timeout += member.tolerance();
+        }
         tokio::select! {
             biased;
             response = request => Some(response),
             () = sender.guarded() => None,
-            () = env.sleep(LANE_RESPONSE_MAX) => {
+            () = sleep_without_own_delays(env, timeout) => {
                 *self.suspended_until.lock() = env.elapsed() + SUSPENDED_FOR;
                 None
             }
         }
+    }
+}
+
+/// The timeout of a shared request. Each step ends late if this process is overloaded, and that delay does not
+/// count: it is no sign of a slow broker, and more connections would increase it.
+async fn sleep_without_own_delays(env: &Env, timeout: Duration) {
+    for _ in 0..timeout.as_millis().div_ceil(TIMEOUT_STEP.as_millis()) {
+        env.sleep(TIMEOUT_STEP).await;
     }
 }
 
@@ -168,6 +193,11 @@ impl Member {
         (LINGER_PER_CLIENT * self.clients() as u32).clamp(LINGER_MIN, LINGER_MAX)
     }
 
+    /// Added to the timeout of a shared request.
+    fn tolerance(&self) -> Duration {
+        (TOLERANCE_PER_LANE * (self.clients() / CLIENTS_PER_LANE) as u32).min(TOLERANCE_MAX)
+    }
+
     fn lanes(&self) -> &Lanes {
         &self.shared.lanes[self.lane]
     }
@@ -200,6 +230,11 @@ impl Client {
             guards.send_modify(|count| *count += 1);
         }
         OwnConnections(guards)
+    }
+
+    /// Whether an [`OwnConnections`] guard exists.
+    pub fn uses_own_connections(&self) -> bool {
+        self.inner.observer.get().is_some_and(|member| *member.guards.borrow() > 0)
     }
 
     /// Resolves when an [`OwnConnections`] guard exists; never for a client without an observer.

@@ -73,7 +73,7 @@ impl Member {
         K: Ord + Clone + Send + Sync + 'static,
         V: Clone + Send + Sync + 'static,
     {
-        let submitted = batcher.submit(keys, self.linger());
+        let submitted = batcher.submit(keys, self.linger(), self.tolerance());
         Box::pin(async move {
             let result = submitted?;
             tokio::select! {
