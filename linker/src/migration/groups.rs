@@ -19,7 +19,7 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::MoveKind;
 
-use super::pacing::{Slot, Slots};
+use super::pacing::{Pacing, Slot, Slots};
 use super::waves::Waves;
 use super::{ArmedMove, TICK};
 use crate::family::{Running, mover_of};
@@ -55,6 +55,7 @@ pub(super) struct ArmedGroups<'a> {
     /// The migration's `--until` when this stage began; `None` for any other armed move.
     until: Option<Until>,
     waves: Waves,
+    pacing: Arc<Pacing>,
     evaluations: Semaphore,
     /// The last result of [`ArmedGroups::may_move_recently`], with its time on the monotonic clock.
     last_check: Mutex<Option<(Duration, bool)>>,
@@ -92,6 +93,7 @@ impl<'a> ArmedGroups<'a> {
     pub fn new(armed_move: &'a ArmedMove, running: Arc<Running>, scope: Scope) -> ArmedGroups<'a> {
         ArmedGroups {
             waves: Waves::of_armed(running.clone(), &armed_move.armed, &scope, armed_move.operation.clone()),
+            pacing: armed_move.migrations.pacing_of(&running),
             armed_move,
             running,
             scope,
@@ -209,7 +211,7 @@ impl<'a> ArmedGroups<'a> {
         let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
         let (since, mut delay) = (env.elapsed(), GATES_RETRY);
         let turns = if self.is_joint() { TURNS } else { 1 };
-        let pacing = &self.armed_move.migrations.pacing;
+        let pacing = &self.pacing;
         let (gate_slots, move_slots) = if self.is_urgent(unit) {
             (&pacing.group_gates, &pacing.group_moves)
         } else {

@@ -68,7 +68,8 @@ pub(crate) struct Migrations {
     tasks: Tasks,
     runner: Runner,
     measuring: Arc<Measuring>,
-    pacing: Pacing,
+    /// By the names of source and target, so that a cluster that hangs occupies no slot of the others.
+    pacing: Mutex<BTreeMap<(String, String), Arc<Pacing>>>,
 }
 
 impl Migrations {
@@ -82,8 +83,13 @@ impl Migrations {
             tasks: shared.tasks.clone(),
             runner: Runner::new(shared),
             measuring,
-            pacing: Pacing::new(&shared.env),
+            pacing: Mutex::default(),
         })
+    }
+
+    fn pacing_of(&self, running: &Running) -> Arc<Pacing> {
+        let clusters = (running.link.source.name.clone(), running.link.target.name.clone());
+        self.pacing.lock().entry(clusters).or_insert_with(|| Arc::new(Pacing::new(&self.env))).clone()
     }
 
     /// See [`ARMED_AT_FULL_RATE`].

@@ -1,4 +1,4 @@
-//! Limits the work that the armed moves of all families do at the same time. Thousands of them can become
+//! Limits the work that the armed moves between two clusters do at the same time. Thousands of them can become
 //! ready together, and their moves would then slow each other down until they exceed `pause_max`.
 
 use std::time::Duration;

@@ -110,7 +110,8 @@ impl ArmedMove {
                 link.env.sleep(self.migrations.scaled_interval(REPORT_INTERVAL)).await;
                 continue;
             }
-            let slot = self.migrations.pacing.comparisons.acquire().await;
+            let pacing = self.migrations.pacing_of(running);
+            let slot = pacing.comparisons.acquire().await;
             match slot.run(running.diff.verify(false, &self.operation)).await {
                 Ok(report) if report.differences > 0 => {}
                 Ok(report) if report.verdict == Verdict::Pass => return,
