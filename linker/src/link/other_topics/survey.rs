@@ -50,6 +50,7 @@ impl TopicSurveys {
             history: StoredHistory::new(store.clone(), &source.id, &target.id),
             listing: Default::default(),
             listers: listers.clone(),
+            gate_listers: PerCluster::default(),
             prepared: Default::default(),
             unlinked_topics: Mutex::default(),
             uses: Default::default(),
@@ -64,6 +65,8 @@ impl TopicSurveys {
 pub struct TopicSurvey {
     pub(super) history: StoredHistory,
     listers: Arc<PerCluster<TopicLister>>,
+    /// Only gates use these, so that a gate never waits for a periodic listing on a shared connection.
+    gate_listers: PerCluster<TopicLister>,
     listing: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
     /// The listing of the latest `link`. The plans that were checked together reserve the source's topics
     /// once.
@@ -128,6 +131,10 @@ pub(super) struct TopicListing {
 impl TopicSurvey {
     pub(super) async fn source_topics(&self, source: &Cluster) -> Result<Arc<ClusterTopics>, LinkerError> {
         let lister = self.listers.of(source);
+        // A lister shares only the listings of a large cluster, which are too expensive to overlap.
+        if !lister.is_small() {
+            return self.gate_listers.of(source).list(&source.client, Side::Source, Duration::ZERO).await;
+        }
         let query = lister.list(&source.client, Side::Source, Duration::ZERO);
         self.source_topics.get(source.name.clone(), query).await
     }
