@@ -172,12 +172,14 @@ impl Families {
 
     /// A sentence that says when and by whom the family was completed; `None` if it was not.
     pub fn completed(&self, family: &str) -> Option<String> {
-        let record =
-            self.record_of(family).ok().filter(|record| record.link.state == LinkState::Completed)?;
-        let ended = record.producers?;
-        let (at, actor) = (second(ended.since_ms), ended.actor);
-        let target = record.linked.plan.target;
-        Some(format!("family {family} was completed at {at} by {actor}: it is permanently on {target}"))
+        self.journal.with(|recorded| {
+            let record =
+                recorded.families.get(family).filter(|record| record.link.state == LinkState::Completed)?;
+            let ended = record.producers.as_ref()?;
+            let (at, actor) = (second(ended.since_ms), &ended.actor);
+            let target = &record.linked.plan.target;
+            Some(format!("family {family} was completed at {at} by {actor}: it is permanently on {target}"))
+        })
     }
 }
 

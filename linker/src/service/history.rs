@@ -25,6 +25,9 @@ use crate::tasks::Tasks;
 const FOLDER: &str = "linker/history";
 /// Operations that end together are saved together.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
+/// Each save rewrites the whole index, so a long history is saved less often.
+const SAVE_DELAY_PER_OPERATION: Duration = Duration::from_millis(2);
+const SAVE_DELAY_MAX: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The time for the last write when the service stops.
 const LAST_SAVE_MAX: Duration = Duration::from_secs(1);
@@ -103,7 +106,10 @@ impl History {
             match self.save_history().await {
                 Ok(()) => {
                     self.operations.changed().await;
-                    self.env.sleep(SAVE_DELAY).await;
+                    let count = self.index.lock().as_ref().map_or(0, Vec::len) as u32;
+                    self.env
+                        .sleep((SAVE_DELAY_PER_OPERATION * count).clamp(SAVE_DELAY, SAVE_DELAY_MAX))
+                        .await;
                 }
                 Err(error) => {
                     tracing::debug!(error = error.one_line(), "cannot save the history of operations yet");

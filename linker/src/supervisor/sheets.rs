@@ -11,6 +11,7 @@ use std::time::Duration;
 use object_store::path::PathPart;
 use towpath_env::Env;
 use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::journal::Journal;
 
 use crate::moves::recovery_sheets;
@@ -28,13 +29,15 @@ impl SheetWriter {
     pub async fn run(self) {
         let (mut saved, mut failing) =
             (BTreeMap::<PathBuf, Option<String>>::new(), BTreeSet::<PathBuf>::new());
+        let mut rendered = BTreeMap::new();
         loop {
             self.env.sleep(POLL_INTERVAL).await;
-            for (path, sheet) in self.sheet_files() {
+            for (path, sheet) in self.sheet_files(&mut rendered) {
                 if saved.get(&path) == Some(&sheet) {
                     continue;
                 }
                 if let Err(error) = replace(&path, sheet.as_deref()).await {
+                    rendered.clear();
                     if failing.insert(path.clone()) {
                         let fix = "make the data folder writable, and keep the output of `towpath recovery`";
                         tracing::warn!(path = %path.display(), %error, fix, "cannot save a recovery sheet; retrying");
@@ -48,15 +51,17 @@ impl SheetWriter {
     }
 
     /// `None` if the group cannot be rolled back. A moving group is omitted, because it needs its sheet until
-    /// its rollback has ended.
-    fn sheet_files(&self) -> Vec<(PathBuf, Option<String>)> {
+    /// its rollback has ended. So is a family whose record is the one in `rendered`.
+    fn sheet_files(&self, rendered: &mut BTreeMap<String, FamilyRecord>) -> Vec<(PathBuf, Option<String>)> {
         let families: Vec<String> = self.journal.with(|recorded| recorded.families.keys().cloned().collect());
         let mut files = Vec::new();
         for family in &families {
             // Moves wait for the journal's lock, so the sheets are rendered from a copy.
-            let Some(record) = &self.journal.with(|recorded| recorded.families.get(family).cloned()) else {
-                continue;
-            };
+            let changed = self.journal.with(|recorded| {
+                recorded.families.get(family).filter(|record| rendered.get(family) != Some(*record)).cloned()
+            });
+            let Some(record) = &changed else { continue };
+            rendered.insert(family.clone(), record.clone());
             let sheets =
                 if record.is_over() { Ok(BTreeMap::new()) } else { recovery_sheets(&self.config, record) };
             let Ok(mut sheets) = sheets else { continue };

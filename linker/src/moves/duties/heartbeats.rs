@@ -45,8 +45,9 @@ impl<'a> Heartbeats<'a> {
     /// Heartbeats on the source. Sends the record to `fence_gone` when its fence is no longer in place.
     pub async fn on_source(self, fence_gone: mpsc::Sender<GroupMove>) {
         loop {
-            let record = self.journal.record();
-            let is_shared = record.left_at_source().is_some() && record.hold_kind() != Some(HoldKind::Seats);
+            let is_shared = self.journal.with_record(|record| {
+                record.left_at_source().is_some() && record.hold_kind() != Some(HoldKind::Seats)
+            });
             self.link.env.sleep_until_tick(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
             let record = self.journal.record();
             let superseded = self.link.journal.check_ownership().is_err();
@@ -84,7 +85,7 @@ impl<'a> Heartbeats<'a> {
                 self.target.keep_session().await;
                 continue;
             }
-            let is_at_rest = self.journal.record().state.is_at_rest();
+            let is_at_rest = self.journal.with_record(|record| record.state.is_at_rest());
             if let Err(error) = Urgency::Periodic.scope(self.target.keep(is_at_rest)).await {
                 let error = error.one_line();
                 tracing::info!(
