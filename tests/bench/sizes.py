@@ -11,6 +11,7 @@ producers, and `complete --all` follows. A second table has the times of these c
 service, and with that of the command and both brokers.
 
 Each phase reports its time, its CPU time and any failure on stderr. A failure does not stop the later phases.
+A size that exceeds --minutes-max ends the run.
 
 TOWPATH_BINARIES names what is measured, `LABEL=PATH` separated by commas, one row for each in every size; without it
 the debug build. Results go to stdout as a table in Markdown, and to tests/bench/results/sizes.json.
@@ -21,6 +22,7 @@ import glob
 import json
 import os
 import re
+import signal
 import statistics
 import subprocess
 import sys
@@ -50,8 +52,10 @@ STEP_MAX_S = 180
 ESTATE_STEP_MAX_S = 3600
 CAUGHT_UP_MAX_S = 120
 REST_S = 5
-# An estate rests longer, because its surveys run only twice a minute.
-ESTATE_REST_S = 30
+# With more groups, the service stretches its polls: after QUIET_AFTER_S, and to at most ESTATE_REST_S.
+UNSTRETCHED_GROUPS_MAX = 25
+QUIET_AFTER_S = 45
+ESTATE_REST_S = 60
 TOPICS_PER_REQUEST = 100
 TOPICS_PER_PRODUCER = 100
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -208,7 +212,9 @@ class Estate:
             committed += [admin.alter_consumer_group_offsets([group], request_timeout=STEP_MAX_S) for group in groups]
         for answers in committed:
             for answer in answers.values():
-                answer.result()
+                rejected = [at for at in answer.result().topic_partitions if at.error]
+                if rejected:
+                    raise RuntimeError(f"the source rejected {len(rejected)} offsets of a group: {rejected[0]}")
 
     def towpath(self, *words: str, limit_s: int = STEP_MAX_S) -> tuple[int | None, str, float]:
         """Exit code, what it said, seconds; `None` for the exit code when it took too long."""
@@ -332,6 +338,21 @@ def group_names(size: Size, family: int) -> list[str]:
     return [f"group-{family}-{n}" for n in range(size.groups)]
 
 
+@contextmanager
+def time_limit(size: Size, minutes: int) -> Iterator[None]:
+    """No phase catches SystemExit, so the command in progress and the daemons are stopped."""
+
+    def expire(*_: object) -> None:
+        raise SystemExit(f"{size.name} has not finished within {minutes} min; raise --minutes-max to wait longer")
+
+    signal.signal(signal.SIGALRM, expire)
+    signal.alarm(60 * minutes)
+    try:
+        yield
+    finally:
+        signal.alarm(0)
+
+
 def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
     row: Json = {
         "binary": label,
@@ -357,10 +378,13 @@ def measure(label: str, binary: str, size: Size, limits: Json) -> Json:
                 row["families"] = linked if linked == size.families else f"{linked} of {size.families}"
                 row["caught_up"] = estate.wait_until_equal(linked)
             service = estate.service
+            is_stretched = row["groups"] > UNSTRETCHED_GROUPS_MAX
+            if is_stretched:
+                time.sleep(QUIET_AFTER_S)
             with estate.phase(row, "rest"):
                 asked, before = estate.requests(), estate.usage.cpu_s()
                 began = time.monotonic()
-                time.sleep(ESTATE_REST_S if size.discovered else REST_S)
+                time.sleep(ESTATE_REST_S if size.discovered or is_stretched else REST_S)
                 rested_s = time.monotonic() - began
                 row["cpu_percent"] = 100 * (estate.usage.cpu_s() - before) / rested_s
                 row["requests_per_s"] = (estate.requests() - asked) / rested_s
@@ -457,11 +481,10 @@ def binaries() -> list[tuple[str, str]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument(
-        "--full", action="store_true", help="the large sizes too, which take from minutes to hours each"
-    )
+    parser.add_argument("--full", action="store_true", help="the large sizes too, which take minutes each")
     parser.add_argument("--only", metavar="NAME,...", help=", ".join(size.name for size in SIZES))
     parser.add_argument("--limits", metavar="JSON", type=json.loads, default={}, help="the service's `limits`")
+    parser.add_argument("--minutes-max", metavar="N", type=int, default=45, help="the limit for each size; 0 for none")
     options = parser.parse_args()
     wanted = options.only.split(",") if options.only else None
     sizes = [size for size in SIZES if (size.name in wanted if wanted else options.full or not size.large)]
@@ -472,7 +495,8 @@ def main() -> None:
     line(["---"] * len(COLUMNS))
     for size in sizes:
         for label, binary in binaries():
-            row = measure(label, binary, size, options.limits)
+            with time_limit(size, options.minutes_max):
+                row = measure(label, binary, size, options.limits)
             rows.append(row)
             line([measured(cell, row) for _, cell in COLUMNS])
             os.makedirs(os.path.dirname(RESULTS), exist_ok=True)
