@@ -64,6 +64,7 @@ impl Runner {
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
         let link = &running.link;
+        link.mirror.mark_active();
         let entry = requested(verb, group, &request, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), entry).await?;
         let operation = self.operations.begin(verb, link.family(), &request);

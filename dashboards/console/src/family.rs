@@ -1,7 +1,7 @@
 //! The state of one linked family, and the badges that summarize it. A figure that is out of date never gets
 //! a good tone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use towpath_api::{Activity, CatchUp, FamilyStatus, GroupStatus, Outage, TopicStatus, UnplannedGroup};
@@ -34,6 +34,8 @@ pub struct Family {
     has_doubts: bool,
     /// The groups whose rollback window could not be computed.
     without_window: BTreeSet<String>,
+    /// When the service last skipped a poll of each group on purpose.
+    skipped_polls_ms: BTreeMap<String, i64>,
 }
 
 impl Family {
@@ -64,12 +66,15 @@ impl Family {
             is_ready_to_complete: true,
             has_doubts: false,
             without_window: BTreeSet::new(),
+            skipped_polls_ms: BTreeMap::new(),
         })
     }
 
     pub fn running(status: FamilyStatus, running: &Running) -> Family {
         let without_window = running.movers.iter().filter(|(_, mover)| !mover.is_window_current());
         let without_window = without_window.map(|(name, _)| name.clone()).collect();
+        let skipped_polls_ms =
+            running.movers.iter().map(|(name, mover)| (name.clone(), mover.skipped_poll_ms()));
         let (plan, has_doubts) = (running.link.plan.clone(), running.diff.has_doubts());
         let next_stage = running.next_stage(Until::Producers);
         let is_ready_to_complete = running.is_ready_to_complete(&status.alarm_details);
@@ -82,6 +87,7 @@ impl Family {
             is_ready_to_complete,
             has_doubts,
             without_window,
+            skipped_polls_ms: skipped_polls_ms.collect(),
         }
     }
 
@@ -234,7 +240,8 @@ impl Family {
 
     pub fn is_stale(&self, group: &GroupStatus) -> bool {
         let age_max_ms = POLL_MARGIN_MS.saturating_add_unsigned(3 * self.plan.link.sync_interval_ms);
-        !self.is_current() || self.status.observed_ms - group.observed_ms > age_max_ms
+        let skipped_ms = self.skipped_polls_ms.get(&group.record.group).copied().unwrap_or(0);
+        !self.is_current() || self.status.observed_ms - group.observed_ms.max(skipped_ms) > age_max_ms
     }
 
     /// Whether the group's members were described recently, and after its last move.

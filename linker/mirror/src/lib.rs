@@ -600,7 +600,7 @@ impl Mirror {
 
     /// A side counts as reachable for this long after its last response: two long polls and a margin.
     pub fn fresh_ms(&self) -> i64 {
-        2 * self.limits.fetch_wait_ms as i64 + RESPONSE_MARGIN_MS
+        2 * self.limits.fetch_wait_ms as i64 + RESPONSE_MARGIN_MS + self.parked_margin_ms()
     }
 
     /// Handles OFFSET_OUT_OF_RANGE from the origin. An empty mirror starts at the log start offset. Any other

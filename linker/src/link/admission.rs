@@ -309,7 +309,7 @@ impl AdmissionWatch {
                     };
                 *self.0.lock() = Some(admission);
                 sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
-                link.env.sleep_until_tick(interval).await;
+                link.mirror.sleep_until_poll(interval).await;
             }
         };
         stop.run_until_cancelled(polling).await;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::try_join_all;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
@@ -95,6 +96,10 @@ pub struct Follow {
     identities: Mutex<BTreeMap<String, Uuid>>,
     /// Locked during a comparison, so that the mirror does not change its direction meanwhile.
     pub(crate) comparing: tokio::sync::Mutex<()>,
+    /// When the next comparison would be due if it were not stretched, on the monotonic clock. `None` if it is not.
+    unstretched_due: Mutex<Option<Duration>>,
+    /// The gates of many groups share one comparison.
+    refreshing: tokio::sync::Mutex<()>,
     pub(super) gone_since: GoneSince,
     pub(crate) linked: LinkedTopics,
     pub(super) creator: Arc<TopicCreator>,
@@ -134,6 +139,8 @@ impl Follow {
             alarms: Mutex::default(),
             identities: Mutex::default(),
             comparing: tokio::sync::Mutex::default(),
+            unstretched_due: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
             gone_since: GoneSince::default(),
             linked: LinkedTopics::default(),
             creator: Arc::default(),
@@ -219,12 +226,15 @@ impl Follow {
                 () = stop.cancelled() => return,
                 polled = urgency.scope(self.sync_with_listing(interval)) => polled,
             };
-            if let Err(error) = polled {
+            if let Err(error) = &polled {
                 tracing::info!(link = %self.mirror.link, %error, "cannot compare the topics of both clusters; retrying");
             }
+            let may_stretch = polled.is_ok() && self.mirror.rests_in_large_estate() && self.is_settled();
+            *self.unstretched_due.lock() = may_stretch.then(|| self.mirror.env.next_tick(interval));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.env.sleep_until_tick(interval) => urgency = Urgency::Periodic,
+                () = self.mirror.sleep_until_poll(interval), if may_stretch => urgency = Urgency::Periodic,
+                () = self.mirror.env.sleep_until_tick(interval), if !may_stretch => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
                 () = self.mirror.placement_wanted() => {
                     urgency = Urgency::Urgent;
@@ -232,6 +242,34 @@ impl Follow {
                 }
             }
         }
+    }
+
+    /// Makes up for the comparisons that a quiet family has omitted, because gates read their results.
+    pub(crate) async fn refresh_for_gates(&self) {
+        let env = &self.mirror.env;
+        let is_overdue = || self.unstretched_due.lock().is_some_and(|due| due <= env.elapsed());
+        if !is_overdue() {
+            return;
+        }
+        // A periodic comparison may have the lock, and must stop waiting for the polls of other families.
+        let _own = [self.mirror.source.use_own_connections(), self.mirror.target.use_own_connections()];
+        let _refreshing = self.refreshing.lock().await;
+        if !is_overdue() {
+            return;
+        }
+        // As after a periodic comparison, the gates' own requests report a cluster that fails.
+        let compared = tokio::time::timeout(REFRESH_MAX, self.sync_topics().boxed()).await;
+        if !matches!(compared, Ok(Ok(()))) || !self.is_settled() {
+            self.mirror.mark_active();
+        }
+        if let Some(due) = self.unstretched_due.lock().as_mut() {
+            *due = env.elapsed() + Duration::from_millis(self.mirror.limits.topic_check_ms);
+        }
+    }
+
+    /// Whether nothing waits for the next comparison. Only a comparison finds the new topics of a pattern.
+    fn is_settled(&self) -> bool {
+        self.selection.patterns.is_empty() && self.gone_since.is_empty() && self.alarms().is_empty()
     }
 
     /// Compares both clusters once: creates missing mirror topics, adds partitions, sets configs and assigns
@@ -354,6 +392,9 @@ impl Follow {
         problems: Vec<TopicProblem>,
         source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
+        if *self.differences.lock() != found {
+            self.mirror.mark_active();
+        }
         *self.differences.lock() = found;
         update_alarms(&mut self.alarms.lock(), &problems, source);
         problems.into_iter().next().map_or(Ok(()), |problem| Err(problem.error))
@@ -811,6 +852,8 @@ pub(super) type Selected<'a> = BTreeMap<&'a String, &'a TopicMetadata>;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// How long a new topic may take to have leaders.
 const CREATED_WITHIN: Duration = Duration::from_secs(10);
+/// How long gates wait for a comparison.
+const REFRESH_MAX: Duration = Duration::from_secs(10);
 const STARTS_AT_ONCE: usize = 32;
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 /// Prefix of Towpath's own configs.

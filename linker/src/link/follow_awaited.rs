@@ -16,7 +16,7 @@ impl Follow {
     pub(super) async fn check_awaited_offsets(&self) {
         let mirror = &self.mirror;
         loop {
-            mirror.env.sleep_until_tick(Duration::from_millis(mirror.limits.topic_check_ms)).await;
+            mirror.sleep_until_poll(Duration::from_millis(mirror.limits.topic_check_ms)).await;
             if mirror.features.has_mirror_topics
                 && mirror.origin() == Side::Source
                 && let Err(error) = self.check_awaited_once().await

@@ -54,6 +54,10 @@ impl GoneSince {
         self.0.lock().remove(&(side, topic.to_owned()));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// Whether either cluster has not listed the topic at the last comparison.
     pub(super) fn is_missing(&self, topic: &str) -> bool {
         self.0.lock().keys().any(|(_, name)| name == topic)

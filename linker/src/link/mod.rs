@@ -103,6 +103,7 @@ impl Link {
 
     /// While the guards exist, no request of this family waits behind those of another family.
     pub(crate) fn use_own_connections(&self) -> [OwnConnections; 2] {
+        self.mirror.mark_active();
         [self.source.client.use_own_connections(), self.target.client.use_own_connections()]
     }
 

@@ -288,10 +288,10 @@ impl Rights {
             // While a required permission is missing, frequent checks show the operator that a grant has
             // worked.
             let check = Duration::from_millis(self.mirror.limits.topic_check_ms);
-            let wait = if complete { check * TOPIC_CHECKS_PER_POLL } else { check };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep_until_tick(wait) => {}
+                () = self.mirror.sleep_until_poll(check * TOPIC_CHECKS_PER_POLL), if complete => {}
+                () = env.sleep_until_tick(check), if !complete => {}
                 () = self.mirror.refused(), if complete => {}
             }
             // The source denies every request until the permission is granted, so the rate of checks needs a

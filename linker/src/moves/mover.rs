@@ -231,6 +231,12 @@ impl Mover {
         self.published.borrow().is_window_current
     }
 
+    /// When a poll was last skipped because the group was quiet, in milliseconds since the epoch. The status was
+    /// not overdue until then.
+    pub fn skipped_poll_ms(&self) -> i64 {
+        self.published.borrow().skipped_ms
+    }
+
     /// How long the group stays held without this service. A partial cutover holds the group on both
     /// clusters.
     pub fn hold_timeout_ms(&self) -> Option<u64> {

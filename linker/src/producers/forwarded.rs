@@ -208,7 +208,7 @@ impl ForwardedOffsets {
         }
         let mut saved = Vec::new();
         loop {
-            self.link.env.sleep(SAVE_EVERY).await;
+            self.link.mirror.sleep_between_polls(SAVE_EVERY).await;
             let accounts = self.current().await;
             let ends: Vec<_> = accounts.values().map(|account| (account.range, account.tail)).collect();
             if ends != saved && self.save(&accounts).await.is_some() {

@@ -198,6 +198,7 @@ impl Producers {
                 None,
             )));
         }
+        self.link.follow.refresh_for_gates().await;
         self.check_link()?;
         let denied = if direct.deny && verb == MoveKind::Cutover {
             self.direct_writers(direct, operation).await?
@@ -321,6 +322,7 @@ impl Producers {
         request: &Request,
         operation: &Operation,
     ) -> Result<GateReport, LinkerError> {
+        self.link.follow.refresh_for_gates().await;
         self.check_link()?;
         Box::pin(self.gates(verb, direct, request, &operation.silent(), Duration::ZERO)).await
     }

@@ -42,8 +42,10 @@ impl Producers {
         }
         let mut watch = Watch::default();
         loop {
-            link.env
-                .sleep(Duration::from_millis(link.plan.link.sync_interval_ms).max(POLL_INTERVAL_MIN))
+            link.mirror
+                .sleep_between_polls(
+                    Duration::from_millis(link.plan.link.sync_interval_ms).max(POLL_INTERVAL_MIN),
+                )
                 .await;
             let described = Box::pin(watch.describe(link)).await;
             *self.throttled.lock() = forwarded_producers(link, described.as_deref().unwrap_or_default());

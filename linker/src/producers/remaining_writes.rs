@@ -208,12 +208,12 @@ impl Producers {
                 // The first sample precedes the first wait, because the rate omits the copies before it.
                 let copied = self.link.mirror.continuously_copied();
                 self.remaining_writes.lock().copy_rate.sample(env.now_ms(), copied);
-                self.link.mirror.next_check(SAMPLE_INTERVAL).await;
+                self.link.mirror.next_sample(SAMPLE_INTERVAL).await;
             }
         };
         let periods = async {
             loop {
-                self.link.mirror.next_check(SAMPLE_INTERVAL).await;
+                self.link.mirror.next_sample(SAMPLE_INTERVAL).await;
                 if let Some(moved) = self.last_move()
                     && let Err(error) = self.sample_periods(&moved).await
                 {

@@ -123,8 +123,8 @@ impl Producers {
         let mut twins = Twins::default();
         let mut polled_side = link.mirror.origin();
         loop {
-            link.env
-                .sleep_until_tick(
+            link.mirror
+                .sleep_until_poll(
                     Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL,
                 )
                 .await;

@@ -86,6 +86,10 @@ pub(super) fn record(check: &mut FamilyCheck<'_>, clusters: Both<&ClusterLogs>, 
 }
 
 impl Deletions {
+    pub(super) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     fn find_gaps(&mut self, check: &FamilyCheck<'_>, clusters: Both<&ClusterLogs>, now: Duration) {
         let mut earlier = std::mem::take(&mut self.watches);
         for (name, group) in check.history.groups.iter().filter(|(_, group)| !group.record.state.is_over()) {

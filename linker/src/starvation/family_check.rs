@@ -34,6 +34,8 @@ pub(super) struct History {
     pub deletions: Deletions,
     /// The family's topics that have another ID on the source than the link has mirrored.
     pub recreated_topics: BTreeSet<String>,
+    /// When the latest check began, if it was [clear](FamilyCheck::is_clear), on the monotonic clock.
+    pub clear_at: Option<Duration>,
     /// Since when every check has been incomplete, on the monotonic clock.
     pub unknown_since: Option<Duration>,
     /// When the first complete check received its offsets, and when the latest check requested them.
@@ -331,6 +333,11 @@ impl<'a> FamilyCheck<'a> {
     pub(super) fn has_result(&self) -> bool {
         let has_transaction = self.history.backlogs.values().any(|watched| watched.transaction.is_some());
         self.history.observed.as_ref().is_some_and(|observed| !observed.is_empty() || !has_transaction)
+    }
+
+    /// Whether the check was complete, and has found nothing that the next one must follow.
+    pub(super) fn is_clear(&self) -> bool {
+        self.unknown.is_none() && self.history.backlogs.is_empty() && !self.history.deletions.has_gaps()
     }
 
     /// The shortest limit of the family's groups.

@@ -24,7 +24,9 @@ pub(super) struct WatchedGroup {
     committed: Vec<PositionSeen>,
     /// The `observed_ms` of that poll; 0 before the first.
     polled_ms: i64,
-    /// When a check first saw that poll, on the monotonic clock.
+    /// See [`Mover::skipped_poll_ms`].
+    skipped_ms: i64,
+    /// When a check first saw that poll or that skip, on the monotonic clock.
     polled_at: Duration,
     has_new_poll: bool,
 }
@@ -52,6 +54,7 @@ impl WatchedGroup {
             members: Members::default(),
             committed: Vec::new(),
             polled_ms: 0,
+            skipped_ms: 0,
             polled_at: Duration::ZERO,
             has_new_poll: false,
         }
@@ -63,6 +66,11 @@ impl WatchedGroup {
         }
         self.record = record;
         self.has_new_poll = false;
+        let skipped_ms = mover.skipped_poll_ms();
+        if skipped_ms != self.skipped_ms {
+            self.skipped_ms = skipped_ms;
+            self.polled_at = now;
+        }
         let Some(status) = mover.status() else { return };
         if status.observed_ms == 0 || status.observed_ms == self.polled_ms {
             return;

@@ -93,6 +93,12 @@ impl StarvationWatch {
         Some(catch_up)
     }
 
+    /// A quiet family is still checked in its turn, because the check must not rely on the mirror.
+    fn is_due(&self) -> bool {
+        let Some(clear_at) = self.history.lock().clear_at else { return true };
+        !self.link.plan.uses.is_empty() || !self.link.mirror.may_skip_poll(clear_at)
+    }
+
     fn cluster(&self, side: Side) -> &Cluster {
         match side {
             Side::Source => &self.link.source,
@@ -101,7 +107,7 @@ impl StarvationWatch {
     }
 }
 
-/// Observes each cluster once, and updates the alarms of all `watches`. Checks must not overlap.
+/// Observes each cluster once, and updates the alarms of the `watches` that are due. Checks must not overlap.
 pub(crate) async fn check(env: &Env, watches: &[Arc<StarvationWatch>]) {
     let mut by_family: BTreeMap<&str, &StarvationWatch> = BTreeMap::new();
     for watch in watches {
@@ -109,7 +115,7 @@ pub(crate) async fn check(env: &Env, watches: &[Arc<StarvationWatch>]) {
     }
     let mut checks = Vec::new();
     let mut queries: BTreeMap<String, LogQuery> = BTreeMap::new();
-    for watch in watches {
+    for watch in watches.iter().filter(|watch| watch.is_due()) {
         let family = FamilyCheck::begin(watch.as_ref(), &by_family);
         for side in [Side::Source, Side::Target] {
             let cluster = watch.cluster(side);
@@ -139,7 +145,8 @@ pub(crate) async fn check(env: &Env, watches: &[Arc<StarvationWatch>]) {
     inquiries::search_backlogs(&mut checks, time.received).await;
     inquiries::describe_transactions(&mut checks).await;
     deletions::report(&mut checks).await;
-    for family in checks {
+    for mut family in checks {
+        family.history.clear_at = family.is_clear().then_some(requested);
         *family.watch.findings.lock() = alarms::findings(&family, time.received);
         *family.watch.history.lock() = family.history;
     }

@@ -62,13 +62,13 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     }
 }
 
-/// Only a family without alarms is polled less often during a rest.
+/// In a small estate, only a family without alarms is polled less often during a rest.
 async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
     let has_alarms = !history.lock().active.is_empty();
-    if has_alarms {
+    if has_alarms && !link.mirror.rests_in_large_estate() {
         link.env.sleep_until_tick(POLL_INTERVAL).await;
     } else {
-        link.mirror.next_check(POLL_INTERVAL).await;
+        link.mirror.next_sample(POLL_INTERVAL).await;
     }
 }
 

@@ -318,6 +318,7 @@ impl Supervisor {
             maps,
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
+        mirror.set_group_count(plan.groups.len());
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }

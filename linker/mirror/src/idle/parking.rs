@@ -134,11 +134,13 @@ impl Parked {
             record_unchanged(&observed, broker, &partitions)
         });
         let _counted = ParkedFetcher::count(mirror);
-        tokio::select! {
+        let wake = tokio::select! {
             biased;
             wake = membership.woken() => wake,
             () = mirror.awaited.any() => Wake::Interrupted,
-        }
+        };
+        *mirror.idleness.unparked_at.lock() = mirror.env.elapsed();
+        wake
     }
 }
 

@@ -16,6 +16,7 @@ use towpath_linker_base::error::Side;
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
+use super::quiet::Quiet;
 use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Watched};
 use crate::session::Terms;
 use crate::{Mirror, Running};
@@ -24,7 +25,7 @@ use crate::{Mirror, Running};
 /// its own high watermark (KIP-392).
 const LEADER_ONLY_FETCH_VERSION: i16 = 10;
 
-/// The longest interval of [`Mirror::next_check`].
+/// The longest interval of [`Mirror::next_sample`].
 const RESTING_CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// The end offsets of the offset maps, for the partitions that one broker of the written side leads.
@@ -34,7 +35,10 @@ type WrittenEnds = Vec<(TopicPartition, i64)>;
 pub(crate) struct Idleness {
     /// Also notifies its receivers when a fetcher is added.
     pub(super) parked_fetchers: watch::Sender<usize>,
+    /// When a fetcher was last woken, on the monotonic clock.
+    pub(super) unparked_at: Mutex<Duration>,
     is_resting: watch::Sender<bool>,
+    pub(super) quiet: Quiet,
 }
 
 impl Idleness {
@@ -68,6 +72,13 @@ impl Mirror {
     /// The wait of a loop that reads only the service's memory. While the mirror rests and no move is in
     /// progress, news comes from the polls of the clusters, so the loop runs at their interval.
     pub async fn next_check(&self, interval: Duration) {
+        if !self.wait_for_turn(interval).await {
+            self.next_sample(interval).await;
+        }
+    }
+
+    /// Like [`Mirror::next_check`], but never stretched. For results that change without news of the family.
+    pub async fn next_sample(&self, interval: Duration) {
         if self.is_resting() {
             let polls = Duration::from_millis(self.limits.topic_check_ms).min(RESTING_CHECK_MAX);
             tokio::select! {
@@ -207,6 +218,9 @@ impl<'a> Rest<'a> {
         self.0.source.lend_connections(is_resting);
         self.0.target.lend_connections(is_resting);
         self.0.idleness.is_resting.send_replace(is_resting);
+        self.0.shared.source.sessions.count_rest(is_resting);
+        self.0.shared.target.sessions.count_rest(is_resting);
+        self.0.count_rest(is_resting);
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::messages::FetchRequest;
@@ -24,6 +25,13 @@ use crate::session::{Session, Terms, Wanted};
 pub(crate) const ONE_BATCH_BYTES: i32 = 1;
 /// How long the members may go unobserved beyond a long poll, because the broker is silent or throttles.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Each woken member opens its own connection, which a broker that is slow under load can least afford.
+const SILENCE_PER_MEMBER: Duration = Duration::from_millis(25);
+const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(25);
+/// Both ends visit every partition in each poll, so a poll is extended by its own length for this many resting
+/// families. That delays no record, because a record ends the poll.
+const FAMILIES_PER_EXTENSION: u32 = 100;
+const EXTENSION_MAX: Duration = Duration::from_millis(1_500);
 
 /// The parameters that all partitions of a session have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,9 +167,24 @@ impl Drop for Membership {
 pub(super) struct SharedSessions {
     /// Has an entry for each session whose task runs, with the members that its next request adds.
     joining: Mutex<BTreeMap<SessionKey, Vec<Arc<Member>>>>,
+    resting_families: AtomicU32,
 }
 
 impl SharedSessions {
+    pub(super) fn count_rest(&self, is_resting: bool) {
+        if is_resting {
+            self.resting_families.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.resting_families.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// How much longer than `long_poll` the sessions wait for news.
+    pub(super) fn poll_extension(&self, long_poll: Duration) -> Duration {
+        let extensions = self.resting_families.load(Ordering::Relaxed) / FAMILIES_PER_EXTENSION;
+        (long_poll * extensions).min(EXTENSION_MAX)
+    }
+
     /// The partitions are not watched until the membership is confirmed, because a poll in progress cannot be
     /// extended. A session that does not exist yet uses this `client` and `long_poll`.
     pub(super) fn join(
@@ -233,9 +256,12 @@ impl Poller {
         let mut observed_at = env.elapsed();
         while self.update_members() {
             let began = env.elapsed();
-            let request = self.request(&mut session, version);
+            let long_poll = self.long_poll + self.sessions.poll_extension(self.long_poll);
+            let silence_max =
+                (SILENCE_PER_MEMBER * self.members.len() as u32).clamp(SILENCE_MAX, CROWDED_SILENCE_MAX);
+            let request = self.request(&mut session, version, long_poll);
             let pending = connection.begin(&request, version).await?;
-            let response = pending.wait_within(self.long_poll + SILENCE_MAX).await?;
+            let response = pending.wait_within(long_poll + silence_max).await?;
             if session.is_lost(response.error_code) {
                 continue;
             }
@@ -248,7 +274,7 @@ impl Poller {
                 observed_at = now;
                 self.distribute(responses, now - began);
             }
-            if now + throttle > observed_at + SILENCE_MAX {
+            if now + throttle > observed_at + silence_max {
                 return Ok(());
             }
             let wait = throttle.max(rest(self.partitions.len(), now - began));
@@ -283,12 +309,12 @@ impl Poller {
         !self.has_retired
     }
 
-    fn request(&self, session: &mut Session, version: i16) -> FetchRequest {
+    fn request(&self, session: &mut Session, version: i16, long_poll: Duration) -> FetchRequest {
         let watched = self.members.iter().flat_map(|member| &member.partitions);
         let wanted = watched.map(|one| Wanted { id: &one.id, topic_id: one.topic_id, terms: one.terms });
         session
             .request(wanted, version >= FETCH_BY_TOPIC_ID)
-            .with_max_wait_ms(self.long_poll.as_millis() as i32)
+            .with_max_wait_ms(long_poll.as_millis() as i32)
             .with_min_bytes(1)
             .with_max_bytes(ONE_BATCH_BYTES)
             .with_isolation_level(self.key.reads_committed.into())
@@ -324,8 +350,6 @@ impl Drop for Poller {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
-
     use bytes::Bytes;
     use kafka_protocol::ResponseError;
     use kafka_protocol::messages::fetch_response::EpochEndOffset;

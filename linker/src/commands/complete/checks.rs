@@ -56,6 +56,7 @@ impl Checks<'_> {
     /// Changes nothing. Deny ACLs are not required for clients that have not moved yet, because the ACLs
     /// would stop them.
     pub async fn run(&self) -> Findings {
+        self.running.link.follow.refresh_for_gates().await;
         let mut found = Findings::default();
         let (stop, direct, groups, unplanned) = tokio::join!(
             self.running.producers.check_deny_acls(self.request),

@@ -2,7 +2,8 @@
 //! side.
 //!
 //! The status polls supply most observations. This duty polls only if those are too rare: with a long
-//! `sync_interval`, shortly before the alarm, and while a move is armed.
+//! `sync_interval`, shortly before the alarm, and while a move is armed. It also knows whether the group is so
+//! quiet that its rounds may be skipped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ const TICK: Duration = Duration::from_millis(500);
 const POLL_OFTEN: Duration = Duration::from_millis(750);
 /// Slightly longer than the default `sync_interval`, which therefore causes no additional requests.
 const POLL_RARELY: Duration = Duration::from_millis(5_250);
+/// In a large estate, a round is late because of load, to which another poll would add.
+const POLL_RARELY_IN_LARGE_ESTATE: Duration = Duration::from_secs(12);
 /// No move relies on an older poll. Only the alarm does, because a failed poll does not show that the group
 /// consumes again.
 const POLL_AGE_MAX: Duration = Duration::from_secs(15);
@@ -52,6 +55,25 @@ struct Polls {
     armed_until: Duration,
     /// Whether the target forwards the members while the group is on the source.
     forwards: bool,
+    /// An armed move needs a poll that was requested at this time or later.
+    wanted_since: Duration,
+    /// When a round was last skipped.
+    skipped: Duration,
+    summary: Summary,
+    /// When a poll last had another summary than its predecessor.
+    changed_at: Duration,
+}
+
+/// The parts of a poll that show whether anything happens in a group.
+#[derive(Default, PartialEq)]
+struct Summary {
+    active: Option<Side>,
+    /// The members of both sides.
+    member_ids: BTreeSet<String>,
+    held_fetchers: usize,
+    source_offsets_sum: i128,
+    target_offsets_sum: i128,
+    has_lag: bool,
 }
 
 /// Owns what the polls have shown of one group's redeploy.
@@ -77,6 +99,53 @@ impl RolloutWatch {
 
     pub fn has_only_offset_requests(&self) -> bool {
         self.polls.lock().rollout.has_only_offset_requests()
+    }
+
+    /// Whether the polls have long shown no change, and nothing depends on the next one.
+    pub fn is_quiet(&self) -> bool {
+        let (link, plan) = (&self.link, &self.link.plan);
+        let (state, is_partial) = self.journal.with_record(|record| (record.state, record.share.is_some()));
+        // The records of another family do not end this family's rest, and a soak evaluates the status polls.
+        let may_soak = state == GroupState::OnTarget && !plan.waves.is_default();
+        if !state.is_at_rest() || is_partial || may_soak || !plan.uses.is_empty() {
+            return false;
+        }
+        let armed: Vec<MoveKind> =
+            link.journal.with(|recorded| recorded.armed_in(link.family()).map(|armed| armed.verb).collect());
+        let polls = self.polls.lock();
+        let summary = &polls.summary;
+        let counts = polls.rollout.counts(MoveKind::Cutover);
+        let is_redeployed = state == GroupState::OnSource && counts.waiting + counts.forwarded > 0;
+        let may_move = armed.contains(&MoveKind::Rollback) || (is_redeployed && !armed.is_empty());
+        // Any other group with lag may commit, or must be found stalled, without a new record.
+        let is_unused = state == GroupState::OnSource
+            && summary.member_ids.is_empty()
+            && summary.held_fetchers == 0
+            && !polls.rollout.had_members();
+        let is_unchanged = state.is_over() || polls.requested >= polls.changed_at + link.mirror.quiet_after();
+        is_unchanged && !may_move && (!summary.has_lag || is_unused)
+    }
+
+    /// This duty does not make up for a round that was skipped on purpose.
+    pub fn note_skipped_round(&self) {
+        self.polls.lock().skipped = self.link.env.elapsed();
+    }
+
+    /// Whether an armed move needs more polls than the rounds supply. In a large estate, it needs only its first
+    /// poll early, unless records wait for the group.
+    fn is_hurried(&self, polls: &Polls, now: Duration) -> bool {
+        let has_waiting_records = polls.summary.has_lag && !polls.summary.member_ids.is_empty();
+        now < polls.armed_until
+            && (polls.requested < polls.wanted_since
+                || has_waiting_records
+                || !self.link.plan.uses.is_empty()
+                || !self.link.mirror.rests_in_large_estate())
+    }
+
+    fn rare_poll_at(&self, polls: &Polls, tried: Duration) -> Duration {
+        let interval =
+            if self.link.mirror.rests_in_large_estate() { POLL_RARELY_IN_LARGE_ESTATE } else { POLL_RARELY };
+        polls.requested.max(polls.skipped).max(tried) + interval
     }
 
     /// Runs beside the group's commands, and changes nothing on a cluster.
@@ -138,12 +207,12 @@ impl RolloutWatch {
         }
         let now = self.link.env.elapsed();
         let polls = self.polls.lock();
-        let due = polls.requested.max(tried) + POLL_RARELY;
+        let due = self.rare_poll_at(&polls, tried);
         let may_stop = moves.iter().any(|&kind| {
             let is_fenced = is_fenced(&record, kind);
             [now, due].into_iter().any(|at| polls.rollout.stopped_at(kind, is_fenced, at).is_some())
         });
-        if may_stop || now < polls.armed_until || now >= due { None } else { Some(due - now) }
+        if may_stop || self.is_hurried(&polls, now) || now >= due { None } else { Some(due - now) }
     }
 
     fn is_poll_due(&self, tried: Duration) -> bool {
@@ -154,8 +223,12 @@ impl RolloutWatch {
             let is_fenced = is_fenced(&record, verb);
             rollout.stopped(verb, is_fenced).is_none() && rollout.stopped_at(verb, is_fenced, now).is_some()
         });
-        let interval = if is_alarm_due || now < watched.armed_until { POLL_OFTEN } else { POLL_RARELY };
-        !verbs.is_empty() && now >= watched.requested.max(tried) + interval
+        let due = if is_alarm_due || self.is_hurried(&watched, now) {
+            watched.requested.max(tried) + POLL_OFTEN
+        } else {
+            self.rare_poll_at(&watched, tried)
+        };
+        !verbs.is_empty() && now >= due
     }
 
     /// Adds a description of the group on both clusters, which was `requested` at this time.
@@ -214,8 +287,24 @@ impl RolloutWatch {
             committed: positions.iter().map(|at| i128::from(at.offset)).sum(),
             has_lag: positions.iter().any(has_lag),
         };
+        let summary = Summary {
+            active,
+            member_ids: poll.source.iter().chain(&poll.target).map(|it| it.member_id.clone()).collect(),
+            held_fetchers: poll.held_fetchers,
+            source_offsets_sum: at_source.values().map(|at| i128::from(at.offset)).sum(),
+            target_offsets_sum: target.offsets.iter().map(|at| i128::from(at.offset)).sum(),
+            has_lag: poll.has_lag,
+        };
         let mut watched = self.polls.lock();
         if requested >= watched.requested {
+            if summary != watched.summary {
+                // The starvation check must notice that records have begun to wait for this group.
+                if summary.has_lag {
+                    self.link.mirror.mark_active();
+                }
+                watched.summary = summary;
+                watched.changed_at = requested;
+            }
             watched.requested = requested;
             watched.forwards = target.forwarding.is_some();
             let topics = GroupTopics { plan: &self.link.plan, subscribed: &subscribed };
@@ -234,7 +323,10 @@ impl RolloutWatch {
         let (record, now) = (self.journal.record(), self.link.env.elapsed());
         let mut watched = self.polls.lock();
         watched.armed_until = now + POLL_RARELY;
-        self.changed.notify_one();
+        watched.wanted_since = watched.wanted_since.max(since);
+        if self.is_hurried(&watched, now) {
+            self.changed.notify_one();
+        }
         (watched.is_current(&record, now) && watched.requested >= since).then(|| watched.rollout.counts(verb))
     }
 

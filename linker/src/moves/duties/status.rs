@@ -46,6 +46,8 @@ pub struct Published {
     pub members: Option<Arc<PolledMembers>>,
     /// False if the status has an old rollback window, or none, because it could not be computed.
     pub is_window_current: bool,
+    /// When a poll of the quiet group was last skipped, in milliseconds since the epoch.
+    pub skipped_ms: i64,
 }
 
 /// The members of a group, as of its last complete poll.
@@ -62,6 +64,8 @@ pub struct StatusPoller<'a> {
     published: &'a watch::Sender<Published>,
     since_move: SinceMove,
     no_members: NoMembers,
+    /// When the latest poll was requested, on the monotonic clock; `None` if it has failed or found an alarm.
+    healthy_at: Option<Duration>,
 }
 
 /// What polls have seen since the last move began.
@@ -78,11 +82,29 @@ struct SinceMove {
 
 impl<'a> StatusPoller<'a> {
     pub fn new(group: &'a LinkedGroup, published: &'a watch::Sender<Published>) -> StatusPoller<'a> {
-        StatusPoller { group, published, since_move: SinceMove::default(), no_members: NoMembers::default() }
+        StatusPoller {
+            group,
+            published,
+            since_move: SinceMove::default(),
+            no_members: NoMembers::default(),
+            healthy_at: None,
+        }
     }
 
     pub fn set_recovered(&self, is_recovered: bool) {
         self.published.send_modify(|published| published.is_recovered = is_recovered);
+    }
+
+    /// Skips the round that is due, if both the group and its family are quiet. Returns whether it has.
+    pub fn skip_if_quiet(&self) -> bool {
+        let (group, link) = (self.group, &self.group.link);
+        let skips =
+            self.healthy_at.is_some_and(|at| link.mirror.may_skip_poll(at)) && group.rollout.is_quiet();
+        if skips {
+            group.rollout.note_skipped_round();
+            self.published.send_modify(|published| published.skipped_ms = link.env.now_ms());
+        }
+        skips
     }
 
     /// Publishes the current status. If a cluster does not respond, the last observations are kept.
@@ -94,12 +116,14 @@ impl<'a> StatusPoller<'a> {
     /// of that request on the monotonic clock.
     pub async fn poll_with(&mut self, requested: Duration, at_source: impl Future<Output = AtSource>) {
         let record = self.group.record();
+        let mut has_failed = false;
         let status = if record.state.is_over() {
             self.final_status(record).await
         } else {
             match self.observed(requested, at_source).await {
                 Ok(status) => status,
                 Err(error) => {
+                    has_failed = true;
                     let error = error.one_line();
                     tracing::info!(
                         group = self.group.name(),
@@ -112,7 +136,9 @@ impl<'a> StatusPoller<'a> {
                 }
             }
         };
-        self.group.link.mirror.metrics.groups.observe(&status, &self.group.alarms());
+        let alarms = self.group.alarms();
+        self.healthy_at = (!has_failed && alarms.is_empty()).then_some(requested);
+        self.group.link.mirror.metrics.groups.observe(&status, &alarms);
         self.published.send_modify(|published| published.status = Some(status));
     }
 

@@ -22,6 +22,7 @@ mod transactions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use towpath_plans::gates::{
     ClockSkewObserved, DiffObserved, GateName, LagObserved, MemberlessObserved, MembersObserved,
@@ -63,8 +64,10 @@ use crate::producers::forwards;
 /// How long to wait for the end of a rebalance, which hides the subscriptions.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 const SETTLE_AGAIN: Duration = Duration::from_millis(100);
-/// The mirror fetches several times a second, so an older response does not show the current lag.
+/// Even an idle mirror fetches every two seconds, so an older response does not show the current lag.
 const LAG_FRESH_MS: i64 = 5_000;
+/// A shared group may read the topics of thousands of families.
+const COMPARISONS_AT_ONCE: usize = 32;
 
 /// Observes one group and its topics on both clusters. It changes nothing there, and is independent of the
 /// steps of a move.
@@ -127,6 +130,17 @@ impl Observer<'_> {
         group_settings: Option<&GroupSettings>,
         with_producers: bool,
     ) -> Result<Snapshot, LinkerError> {
+        let mut owning_links = self.topics.owning_links();
+        owning_links.retain(|owner| {
+            owner.link.family() == self.link.family() || self.link.plan.reads_from(&owner.link.plan)
+        });
+        for links in owning_links.chunks(COMPARISONS_AT_ONCE) {
+            let mut comparisons = Vec::new();
+            for owner in links {
+                comparisons.push(owner.link.follow.refresh_for_gates());
+            }
+            join_all(comparisons).await;
+        }
         match self.observe_all(verb, record, group_settings, with_producers).await {
             Err(refused) => {
                 Ok(Snapshot { seen: self.only_permissions(verb, refused).await?, empty: BTreeMap::new() })

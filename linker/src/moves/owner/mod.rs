@@ -221,8 +221,15 @@ impl Work<'_> {
                         stop.run_until_cancelled(Box::pin(self.observed(group.restore_fence()))).await;
                     }
                 }
-                Some(()) = notices.consumed_at_target.recv() => self.rounds.forget_synced(),
+                Some(()) = notices.consumed_at_target.recv() => {
+                    self.rounds.forget_synced();
+                    group.link.mirror.mark_active();
+                }
                 () = self.schedule.due() => {
+                    if self.status.skip_if_quiet() {
+                        self.schedule.advance();
+                        continue;
+                    }
                     // After a partial cutover, the members on the source may wait for the round's heartbeat.
                     let is_shared = group.record().share.is_some();
                     let urgency = if is_shared { Urgency::Urgent } else { Urgency::Periodic };
