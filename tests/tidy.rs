@@ -133,7 +133,7 @@ const LAYERS: [(&str, &str); 3] = [
         "linker/base/src/",
         "error text safeguard failpoint files metrics config operation cluster state outage evidence",
     ),
-    ("linker/mirror/src/", "budget maps * diff"),
+    ("linker/mirror/src/", "budget maps * diff worker_session"),
     (
         "linker/src/",
         "load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \

@@ -129,6 +129,7 @@ impl Link {
             source_cluster_id: source.cluster_id(),
             target: target.clone(),
             shared: options.shared,
+            workers: Default::default(),
             limits: options.limits,
             backoff_fetch_ms: 500,
             bandwidth_bytes_per_s: options.bandwidth_bytes_per_s,

@@ -58,6 +58,16 @@ pub enum Safeguard {
     MirrorPaused,
     /// A group that cannot receive records raises an alarm, whatever the cause.
     StarvationWatched,
+    /// A worker writes nothing after its lease has ended.
+    WorkerLease,
+    /// The service removes a worker that sends no heartbeats.
+    SilentWorkerRemoved,
+    /// A move does not wait for the usual timeouts of a silent or stalled worker.
+    MoveBypassesWorker,
+    /// The service takes over the partitions for which a worker's jobs fail.
+    FailingWorkerSuspended,
+    /// A worker's fetch is repeated if the link got another producer ID meanwhile.
+    LinkProducersRechecked,
 }
 
 impl Safeguard {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use towpath_plans::Side;
 use towpath_plans::readiness::freshness::{Span, between};
@@ -33,12 +34,30 @@ struct Pending {
     /// The side whose offsets these are.
     origin: Option<Side>,
     partitions: BTreeMap<TopicPartition, VecDeque<Arrival>>,
+    sampler: Sampler,
+}
+
+/// Turns fetched batches into events, in the service or in a worker.
+#[derive(Default)]
+pub(crate) struct Sampler {
     /// The current second since the epoch, and the size of the batches whose records were read in it.
     second: i64,
     read_bytes: usize,
 }
 
-struct Arrival {
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ArrivalEvent {
+    Records(Arrival),
+    TransactionEnd {
+        producer_id: i64,
+        is_aborted: bool,
+    },
+    /// Earlier events were dropped, and may have ended transactions.
+    Overflow,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Arrival {
     span: Span,
     /// The producer ID, while the transaction is open.
     transaction: Option<i64>,
@@ -112,47 +131,82 @@ fn blur_ms(span: &Span) -> u64 {
     (between(span.last_ms, span.readable_ms) / 20).max(BLUR_MS)
 }
 
+impl Sampler {
+    /// The events of a fetch at the offset `from`, without those that a partition's queue would drop.
+    pub fn summarize(&mut self, mut from: i64, records: &[u8], now_ms: i64) -> Vec<ArrivalEvent> {
+        if self.second != now_ms / 1_000 {
+            *self = Sampler { second: now_ms / 1_000, read_bytes: 0 };
+        }
+        let mut events = Vec::new();
+        let add = |events: &mut Vec<ArrivalEvent>, new: Arrival| {
+            if let Some(ArrivalEvent::Records(last)) = events.last_mut()
+                && last.extend(&new)
+            {
+                return;
+            }
+            events.push(ArrivalEvent::Records(new));
+        };
+        for batch in batch::views(records).map_while(Result::ok) {
+            if from < batch.base_offset() {
+                add(&mut events, Arrival { span: Span::empty(from..batch.base_offset()), transaction: None });
+            }
+            from = batch.next_offset();
+            let mut transaction = batch.is_transactional().then(|| batch.producer_id());
+            if batch.is_control()
+                && let Some(producer_id) = transaction.take()
+            {
+                let is_aborted = batch.control_kind() == Some(ControlKind::Abort);
+                events.push(ArrivalEvent::TransactionEnd { producer_id, is_aborted });
+            }
+            if self.read_bytes < READ_BYTES_PER_S {
+                self.read_bytes += batch.size_bytes();
+                for span in spans_of_records(&batch, now_ms) {
+                    add(&mut events, Arrival { span, transaction });
+                }
+            } else {
+                add(&mut events, Arrival { span: span_of(&batch, now_ms), transaction });
+            }
+        }
+        // At least every second event has a span.
+        let surplus = events.len().saturating_sub(2 * SPANS_MAX);
+        if surplus > 0 {
+            events.splice(..surplus, [ArrivalEvent::Overflow]);
+        }
+        events
+    }
+}
+
 impl Arrivals {
     /// Takes in the batches of a fetch from `origin` at the offset `from`.
-    pub(crate) fn record(
+    pub(crate) fn record(&self, origin: Side, id: &TopicPartition, from: i64, records: &[u8], now_ms: i64) {
+        if !records.is_empty() && self.is_watched.load(Ordering::Relaxed) {
+            let events = self.pending.lock().sampler.summarize(from, records, now_ms);
+            self.record_events(origin, id, events, now_ms);
+        }
+    }
+
+    pub(crate) fn record_events(
         &self,
         origin: Side,
         id: &TopicPartition,
-        mut from: i64,
-        records: &[u8],
+        events: Vec<ArrivalEvent>,
         now_ms: i64,
     ) {
-        if records.is_empty() || !self.is_watched.load(Ordering::Relaxed) {
+        if events.is_empty() || !self.is_watched.load(Ordering::Relaxed) {
             return;
         }
         let mut pending = self.pending.lock();
         if pending.origin.replace(origin) != Some(origin) {
             pending.partitions.clear();
         }
-        let Pending { partitions, second, read_bytes, .. } = &mut *pending;
-        if *second != now_ms / 1_000 {
-            *second = now_ms / 1_000;
-            *read_bytes = 0;
-        }
-        let queue = partitions.entry(id.clone()).or_default();
-        for batch in batch::views(records).map_while(Result::ok) {
-            if from < batch.base_offset() {
-                push(queue, Arrival { span: Span::empty(from..batch.base_offset()), transaction: None });
-            }
-            from = batch.next_offset();
-            let mut transaction = batch.is_transactional().then(|| batch.producer_id());
-            if batch.is_control()
-                && let Some(producer) = transaction.take()
-            {
-                end_transaction(queue, producer, batch.control_kind() == Some(ControlKind::Abort), now_ms);
-            }
-            if *read_bytes < READ_BYTES_PER_S {
-                *read_bytes += batch.size_bytes();
-                for span in spans_of_records(&batch, now_ms) {
-                    push(queue, Arrival { span, transaction });
+        let queue = pending.partitions.entry(id.clone()).or_default();
+        for event in events {
+            match event {
+                ArrivalEvent::Records(arrival) => push(queue, arrival),
+                ArrivalEvent::TransactionEnd { producer_id, is_aborted } => {
+                    end_transaction(queue, producer_id, is_aborted, now_ms);
                 }
-            } else {
-                push(queue, Arrival { span: span_of(&batch, now_ms), transaction });
+                ArrivalEvent::Overflow => queue.clear(),
             }
         }
         self.arrived.notify_one();
@@ -192,13 +246,22 @@ impl Arrivals {
     }
 }
 
+impl Arrival {
+    /// Includes the next arrival if one span can describe both.
+    fn extend(&mut self, new: &Arrival) -> bool {
+        if self.transaction == new.transaction
+            && (self.span.records > 0) == (new.span.records > 0)
+            && let Some(both) = self.span.join(&new.span, blur_ms(&new.span))
+        {
+            self.span = both;
+            return true;
+        }
+        false
+    }
+}
+
 fn push(queue: &mut VecDeque<Arrival>, new: Arrival) {
-    if let Some(last) = queue.back_mut()
-        && last.transaction == new.transaction
-        && (last.span.records > 0) == (new.span.records > 0)
-        && let Some(both) = last.span.join(&new.span, blur_ms(&new.span))
-    {
-        last.span = both;
+    if queue.back_mut().is_some_and(|last| last.extend(&new)) {
         return;
     }
     if queue.len() == SPANS_MAX {

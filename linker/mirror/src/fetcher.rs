@@ -10,13 +10,14 @@
 //! A topic may be deleted and re-created at any time. Fetches name topics by ID where the source supports it;
 //! elsewhere the ID is looked up before a topic is first read by name, and again after an error.
 
-use std::collections::{HashMap, HashSet};
+mod response;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -25,26 +26,27 @@ use towpath_api::Bottleneck;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_wire::client::{
-    Capability, ClientError, Connection, FetchConnections, FetchSize, To, TopicPartition,
+    Capability, ClientError, Connection, DISTANT_ROUND_TRIP, FetchConnections, FetchSize, To, TopicPartition,
 };
 
+use self::response::{PartitionResponse, readable_end, take};
 use crate::backlog::Backlog;
-use crate::batches::CompleteBatches;
-use crate::chunk::Chunk;
 use crate::follower_turns::{FollowerTurns, POLL_INTERVAL};
 use crate::followers::{Followers, Spliced};
 use crate::idle::parking::{Parked, Parking, QuietPartition};
 use crate::idle::shared_session::{SessionKey, Wake};
 use crate::pace::{Pace, rest};
-use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition, FetchedRange, Replicator};
+use crate::replicator::{FetchAt, Replicator};
+use crate::route::BrokerRoute;
 use crate::session::{Session, Terms, Wanted};
+use crate::workers::fetch::{FetchOptions, Path, RemoteFetches};
 use crate::{Mirror, Placed, truncation};
 
 /// From this Fetch version on partitions are named by topic ID, so that a re-created topic cannot be
 /// mistaken.
 pub(crate) const FETCH_BY_TOPIC_ID: i16 = 13;
 /// Highest Fetch version whose partitions carry everything read here and nothing more.
-const FETCH_VERSION_MAX: i16 = 16;
+pub(crate) const FETCH_VERSION_MAX: i16 = 16;
 /// The size of a fetch from a near broker. A larger one would only need more memory.
 const USUAL_BYTES: usize = 8 << 20;
 const USUAL_PARTITION_BYTES: usize = 2 << 20;
@@ -54,7 +56,7 @@ const TAIL_BYTES: usize = USUAL_PARTITION_BYTES - 1;
 /// The backoff when none of the broker's partitions can be fetched.
 const NOTHING_TO_READ: Duration = Duration::from_millis(50);
 /// The connection counts as dead if a response takes this much longer than the long poll.
-const FETCH_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
+pub(crate) const FETCH_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 /// With a bandwidth limit, one fetch requests at most a second's bytes divided by this, to keep the rate
 /// smooth.
 const FETCHES_PER_S: u64 = 4;
@@ -67,18 +69,20 @@ const COMMON_FETCHES: u32 = 8;
 /// The number of partitions whose last records are compared concurrently.
 const COMPARISONS_MAX: usize = 16;
 
-/// Reads all partitions that `broker` leads until it leads none, or until `stop`.
-pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
+/// Reads all partitions of the route until it has none, or until `stop`.
+pub(crate) async fn run(mirror: Arc<Mirror>, route: BrokerRoute, stop: CancellationToken) {
+    let broker = route.broker;
+    let used = mirror.broker_limits.lock().entry((mirror.origin(), broker)).or_default().clone();
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
     let limit = mirror.bandwidth_bytes_per_s();
     let (total_limit, backlog_limit) = if mirror.limits_live_writes { (limit, 0) } else { (0, limit) };
     let mut fetcher = Fetcher {
         mirror: &mirror,
-        broker,
+        route,
         session: Session::default(),
         followers: Followers::new(mirror.source.config()),
-        pace: Pace::new(total_limit, Duration::from_millis(mirror.backoff_fetch_ms)),
-        backlog: Backlog::new(mirror.share.account(broker), backlog_limit),
+        pace: Pace::new(total_limit, Duration::from_millis(mirror.backoff_fetch_ms)).sharing(used.total),
+        backlog: Backlog::new(mirror.share.account(broker), backlog_limit).sharing(used.backlog),
         starved: HashMap::new(),
         common_fetches: CommonFetches::default(),
         identified: HashSet::new(),
@@ -90,6 +94,9 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
             result = fetcher.read_until_error(&mut delays) => result,
         };
         let Err(error) = result else { return };
+        if fetcher.route.has_lost_worker() && mirror.retire_fetcher(fetcher.route.key()) {
+            return;
+        }
         tracing::info!(side = %mirror.origin(), broker, %error, "cannot fetch from the broker; retrying");
         mirror.errors(mirror.origin()).inc();
         mirror.placement_stale();
@@ -102,7 +109,7 @@ pub async fn run(mirror: Arc<Mirror>, broker: i32, stop: CancellationToken) {
 
 struct Fetcher<'a> {
     mirror: &'a Arc<Mirror>,
-    broker: i32,
+    route: BrokerRoute,
     session: Session,
     followers: Followers,
     pace: Pace,
@@ -125,7 +132,9 @@ struct Requested {
 
 /// The connections to the broker, and what was learned on them. An error discards all of it.
 struct Connected {
+    /// If a worker fetches, these carry only the other requests.
     connections: FetchConnections,
+    remote: Option<RemoteFetches>,
     size: FetchSize,
     follower_turns: FollowerTurns,
 }
@@ -171,7 +180,7 @@ impl Fetcher<'_> {
         let client = mirror.client(mirror.origin());
         let mut wake = Wake::Interrupted;
         loop {
-            let connection = client.borrow_connection(To::Broker(self.broker)).await?;
+            let connection = client.borrow_connection(To::Broker(self.route.broker)).await?;
             if wake == Wake::Interrupted {
                 self.identified.clear();
                 self.compared.clear();
@@ -180,7 +189,7 @@ impl Fetcher<'_> {
             client.return_connection(connection);
             self.followers = Followers::new(mirror.source.config());
             let partitions = parked.partitions.clone();
-            wake = parked.wait(mirror).await;
+            wake = parked.wait(mirror, self.route.key()).await;
             if mirror.origin() == Side::Source {
                 // Records after a long time without a response would count as a backlog, not as live writes.
                 for QuietPartition { placed, at, log_start, .. } in partitions {
@@ -201,6 +210,7 @@ impl Fetcher<'_> {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let mut connected = Connected {
             connections: FetchConnections::new(connection.clone()),
+            remote: self.route.worker.clone().map(|member| RemoteFetches::new(member, self.route.broker)),
             size: FetchSize::new(USUAL_BYTES, mirror.limits.fetch_bytes_max),
             follower_turns: FollowerTurns::default(),
         };
@@ -218,7 +228,7 @@ impl Fetcher<'_> {
                 self.identify(connection, &mut requested).await?;
             }
             if requested.is_empty() {
-                if mirror.retire_fetcher(self.broker) {
+                if mirror.retire_fetcher(self.route.key()) {
                     return Ok(None);
                 }
                 mirror.env.sleep(NOTHING_TO_READ).await;
@@ -231,20 +241,30 @@ impl Fetcher<'_> {
             delays.reset();
             self.common_fetches.fetched(requested[0].at.alone, fetch.bytes);
             connected.size.adapt_to_quota(fetch.bytes, !fetch.throttled.is_zero());
+            let round_trip = self.path(&connected).round_trip;
             if fetch.has_backlog {
-                connected.size.adapt_to_distance(fetch.bytes, fetch.latency, connection.round_trip());
+                connected.size.adapt_to_distance(fetch.bytes, fetch.latency, round_trip);
             }
             if let Some(limit) = deferred_by {
                 self.note_deferral(limit, chosen_at);
             } else if fetch.has_backlog {
-                self.note_transfer(&fetch, connection);
+                self.note_transfer(&fetch, round_trip);
             }
             self.wait_after(&fetch).await;
             let quiet = if deferred_by.is_none() { fetch.quiet } else { Vec::new() };
-            let key =
-                SessionKey { broker: self.broker, version_max: version, reads_committed: mirror.produces() };
+            let key = SessionKey {
+                broker: self.route.broker,
+                version_max: version,
+                reads_committed: mirror.produces(),
+            };
             if let Some(parked) = parking.after_fetch(mirror, key, has_epochs, quiet) {
-                std::mem::take(&mut self.session).close(connection, version).await?;
+                // The broker closes a connection that is idle while a worker fetches.
+                let connection = if connection.is_usable() {
+                    connection.clone()
+                } else {
+                    mirror.client(mirror.origin()).connection(To::Broker(self.route.broker)).await?
+                };
+                std::mem::take(&mut self.session).close(&connection, version).await?;
                 return Ok(Some(parked));
             }
         }
@@ -280,6 +300,17 @@ impl Fetcher<'_> {
         usual.min(self.backlog.poll_time(self.mirror.env.elapsed()))
     }
 
+    fn path(&self, connected: &Connected) -> Path {
+        if let Some(remote) = &connected.remote {
+            return remote.path;
+        }
+        Path {
+            round_trip: connected.connections.main().round_trip(),
+            has_rack: self.mirror.client(self.mirror.origin()).config().rack.is_some(),
+            uses_followers: self.followers.is_active(&self.mirror.source),
+        }
+    }
+
     /// Fetches once, and delivers the response. `None` means that the fetch must be repeated.
     async fn fetch(
         &mut self,
@@ -291,17 +322,40 @@ impl Fetcher<'_> {
         let mirror = self.mirror;
         let client = mirror.client(mirror.origin());
         let backlogs = backlogs(requested);
-        let parts = connected.connections.prepare(client, client.config(), self.broker, backlogs).await;
+        let path = self.path(connected);
+        let parts = match &connected.remote {
+            None => connected.connections.prepare(client, client.config(), self.route.broker, backlogs).await,
+            Some(_) if path.round_trip >= DISTANT_ROUND_TRIP => backlogs,
+            Some(_) => 1,
+        };
         let connections = &connected.connections;
         let turns = &mut connected.follower_turns;
-        let may_redirect = self.may_redirect(turns, requested);
+        let may_redirect = path.uses_followers && self.may_redirect(turns, requested);
         let mut single = (requested[0].at.alone || parts > 1 || may_redirect).then(Session::single);
         let session = single.as_mut().unwrap_or(&mut self.session);
         let started = mirror.env.elapsed();
         let request = request(mirror, connections.main(), session, version, requested, connected.size)
             .with_max_wait_ms(poll_time.as_millis() as i32);
         let leader = |request| connections.fetch(request, version, parts, poll_time + FETCH_TIMEOUT_MARGIN);
-        let Spliced { response, was_redirected, follower_bytes } = if may_redirect {
+        let Spliced { response, was_redirected, follower_bytes } = if let Some(remote) = &mut connected.remote
+        {
+            let options = FetchOptions {
+                version,
+                parts,
+                may_redirect,
+                link_producers: link_producers(mirror, requested),
+            };
+            tokio::select! {
+                biased;
+                spliced = Box::pin(remote.fetch(mirror, request, options)) => spliced?,
+                () = mirror.awaited.any(), if may_redirect => {
+                    self.session.restart();
+                    self.identified.clear();
+                    self.compared.clear();
+                    return Ok(None);
+                }
+            }
+        } else if may_redirect {
             tokio::select! {
                 biased;
                 spliced = Box::pin(self.followers.fetch(client, request, version, leader)) => spliced?,
@@ -314,12 +368,18 @@ impl Fetcher<'_> {
         if session.is_lost(response.error_code) {
             return Ok(None);
         }
-        let what = || format!("{} broker {}", mirror.origin(), self.broker);
+        let what = || format!("{} broker {}", mirror.origin(), self.route.broker);
         ClientError::check("Fetch", what, response.error_code, None)?;
         let throttled = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-        let responses = session.answered(response);
-        if client.config().rack.is_some() {
-            for (index, data) in &responses {
+        let mut responses = Vec::new();
+        for (index, data) in session.answered(response) {
+            let Requested { placed, at } = &requested[index];
+            let in_worker =
+                connected.remote.as_mut().and_then(|it| it.take(&placed.replicator.id, at.topic_id));
+            responses.push(PartitionResponse { index, data, in_worker });
+        }
+        if path.has_rack {
+            for PartitionResponse { index, data, .. } in &responses {
                 let placed = &requested[*index].placed;
                 let is_intact = data.error_code == 0 && data.diverging_epoch.epoch < 0;
                 turns.checked(&placed.replicator.id, placed.leader_epoch, is_intact);
@@ -331,6 +391,7 @@ impl Fetcher<'_> {
         let quiet = if was_redirected { None } else { all_quiet(mirror, requested, &responses) };
         let bytes = self.deliver(requested, responses).await;
         turns.fetched(bytes);
+        mirror.workers.count_fetched(bytes, started);
         mirror.metrics.fetched_bytes.inc_by(bytes);
         mirror.metrics.follower_bytes.inc_by(follower_bytes);
         mirror.metrics.fetch_seconds.observe(latency.as_secs_f64());
@@ -352,15 +413,12 @@ impl Fetcher<'_> {
         let now = self.mirror.env.elapsed();
         let epochs =
             requested.iter().map(|Requested { placed, .. }| (&placed.replicator.id, placed.leader_epoch));
-        self.followers.is_active(self.mirror.client(Side::Source))
-            && self.mirror.origin() == Side::Source
-            && self.mirror.awaited.is_empty()
-            && turns.is_due(epochs, now)
+        self.mirror.origin() == Side::Source && self.mirror.awaited.is_empty() && turns.is_due(epochs, now)
     }
 
     /// Attributes the time of a backlog's fetch and delivery, for the status.
-    fn note_transfer(&self, fetch: &Fetch, connection: &Connection) {
-        let is_distance = 2 * connection.round_trip() > fetch.latency && connection.is_distant();
+    fn note_transfer(&self, fetch: &Fetch, round_trip: Duration) {
+        let is_distance = 2 * round_trip > fetch.latency && round_trip >= DISTANT_ROUND_TRIP;
         let cause = if is_distance { Bottleneck::Network } else { Bottleneck::SourceOrNetwork };
         let delivery = self.mirror.env.elapsed().saturating_sub(fetch.started + fetch.latency);
         let mut spent = self.mirror.delays.lock();
@@ -439,7 +497,7 @@ impl Fetcher<'_> {
     /// that defers them.
     fn choose(&mut self) -> (Vec<Requested>, Option<Bottleneck>) {
         let now = self.mirror.env.elapsed();
-        let placed = self.mirror.placed_on(self.broker).into_iter();
+        let placed = self.mirror.placed_on(self.route.key()).into_iter();
         let mut requested: Vec<Requested> = placed
             .filter_map(|placed| placed.replicator.fetch_at(now).map(|at| Requested { placed, at }))
             .collect();
@@ -521,16 +579,16 @@ impl Fetcher<'_> {
     async fn compare_last_records(
         &mut self,
         requested: &[Requested],
-        responses: &[(usize, PartitionData)],
+        responses: &[PartitionResponse],
     ) -> HashSet<usize> {
         let (mirror, mut due, mut unconfirmed) = (self.mirror, Vec::new(), HashSet::new());
-        for (index, data) in responses {
-            let Requested { placed, at } = &requested[*index];
-            if data.records.as_ref().is_some_and(|records| !records.is_empty())
+        for response in responses {
+            let Requested { placed, at } = &requested[response.index];
+            if response.size_bytes() > 0
                 && !self.compared.contains(&placed.replicator.id)
                 && truncation::needs_comparison(mirror, *at)
             {
-                due.push(*index);
+                due.push(response.index);
             }
         }
         for indexes in due.chunks(COMPARISONS_MAX) {
@@ -550,18 +608,19 @@ impl Fetcher<'_> {
 
     /// Queues the response's batches for the target, in order; waits while too much is in flight. Returns the
     /// bytes read.
-    async fn deliver(&mut self, requested: &[Requested], responses: Vec<(usize, PartitionData)>) -> u64 {
+    async fn deliver(&mut self, requested: &[Requested], responses: Vec<PartitionResponse>) -> u64 {
         let mut bytes = 0;
         let now = self.mirror.env.elapsed();
         // The write-back has no limit, so its partitions stay unknown to `backlog`.
         let reads_source = self.mirror.origin() == Side::Source;
         let unconfirmed = Box::pin(self.compare_last_records(requested, &responses)).await;
-        for (index, data) in responses {
+        for response in responses {
+            let (index, data) = (response.index, &response.data);
             let requested = &requested[index];
-            let length = data.records.as_ref().map_or(0, |records| records.len());
+            let length = response.size_bytes();
             bytes += length as u64;
             let id = &requested.placed.replicator.id;
-            if length == 0 && readable_end(self.mirror, &data) > requested.at.offset {
+            if length == 0 && readable_end(self.mirror, data) > requested.at.offset {
                 self.starved.entry(id.clone()).or_insert(now);
             } else if !self.starved.is_empty() {
                 self.starved.remove(id);
@@ -574,7 +633,7 @@ impl Fetcher<'_> {
                 continue;
             }
             if reads_source && data.error_code == 0 && data.diverging_epoch.epoch < 0 {
-                let log = data.log_start_offset..readable_end(self.mirror, &data);
+                let log = data.log_start_offset..readable_end(self.mirror, data);
                 self.backlog.observe(id, requested.at.offset, log, now);
             } else if reads_source {
                 self.backlog.end_race(id);
@@ -583,13 +642,20 @@ impl Fetcher<'_> {
                     continue;
                 }
             }
-            if let Some(chunk) = take(self.mirror, requested, data).await {
+            if let Some(chunk) = take(self.mirror, &self.route, requested, response).await {
                 self.backlog.fetched(id, length as u64, chunk.range.to.abs_diff(chunk.range.from), now);
                 self.mirror.send(chunk).await;
             }
         }
         bytes
     }
+}
+
+/// The producer IDs under which the link has written to these partitions of the origin.
+fn link_producers(mirror: &Mirror, requested: &[Requested]) -> BTreeSet<i64> {
+    let origin = mirror.origin();
+    let mappings = requested.iter().filter_map(|requested| requested.placed.replicator.mapping());
+    mappings.flat_map(|mapping| mapping.lock().own_producers(origin)).collect()
 }
 
 fn backlogs(requested: &[Requested]) -> usize {
@@ -600,13 +666,13 @@ fn backlogs(requested: &[Requested]) -> usize {
 fn all_quiet(
     mirror: &Mirror,
     requested: &[Requested],
-    responses: &[(usize, PartitionData)],
+    responses: &[PartitionResponse],
 ) -> Option<Vec<QuietPartition>> {
-    if responses.iter().any(|(_, data)| data.records.as_ref().is_some_and(|records| !records.is_empty())) {
+    if responses.iter().any(|response| response.size_bytes() > 0) {
         return None;
     }
     let mut quiet = vec![None; requested.len()];
-    for (index, data) in responses {
+    for PartitionResponse { index, data, .. } in responses {
         let Requested { placed, at } = &requested[*index];
         quiet[*index] = QuietPartition::of(placed, *at, data, readable_end(mirror, data));
     }
@@ -656,108 +722,6 @@ fn request(
         .with_min_bytes(bytes_min)
         .with_isolation_level(mirror.produces().into())
         .with_max_bytes(bytes_max.min(size.bytes()) as i32)
-}
-
-/// Turns one partition's response into a chunk for the target, or handles its error.
-async fn take(mirror: &Arc<Mirror>, requested: &Requested, data: PartitionData) -> Option<Chunk> {
-    let (replicator, at) = (&requested.placed.replicator, requested.at);
-    if let Some(error) = ResponseError::try_from_code(data.error_code) {
-        on_error(mirror, requested, error).await;
-        return None;
-    }
-    if data.diverging_epoch.epoch >= 0 {
-        truncation::diverged(
-            mirror,
-            replicator,
-            at,
-            data.diverging_epoch.epoch,
-            data.diverging_epoch.end_offset,
-        )
-        .await;
-        return None;
-    }
-    let readable_end = readable_end(mirror, &data);
-    let complete = match CompleteBatches::of(data.records.unwrap_or_default(), at.offset) {
-        Ok(complete) => complete,
-        Err(problem) => {
-            let origin = mirror.origin();
-            let reason = format!("{} at offset {}: the {origin} sent {problem}", replicator.id, at.offset);
-            let first = format!("check that partition's log on the {origin} (kafka-dump-log)");
-            mirror.halt_until_resumed(replicator, reason, &first);
-            return None;
-        }
-    };
-    let has_new_epoch = complete.end.is_some_and(|(_, epoch)| (0..epoch).contains(&at.last_epoch));
-    if has_new_epoch
-        && !mirror.client(mirror.origin()).offers(Capability::LeaderEpochs)
-        && !Box::pin(truncation::has_last_epoch(mirror, replicator, at)).await
-    {
-        return None;
-    }
-    let answer = FetchedPartition {
-        log_start: data.log_start_offset,
-        high_watermark: data.high_watermark,
-        readable_end,
-        end: complete.end,
-    };
-    let range: FetchedRange = match replicator.fetched(at, answer, mirror.env.now_ms()) {
-        FetchOutcome::Range(range) => {
-            let now_ms = mirror.env.now_ms();
-            mirror.arrivals.record(mirror.origin(), &replicator.id, at.offset, &complete.records, now_ms);
-            if mirror.origin() == Side::Source || replicator.displaced().is_none() {
-                replicator.batch_times.mirrored(at.offset, &complete.records);
-            }
-            range
-        }
-        FetchOutcome::Nothing => {
-            if at.alone && complete.end.is_none() {
-                replicator.back_off(&mirror.env);
-            }
-            return None;
-        }
-        FetchOutcome::Gap { end } => {
-            replicator.back_off(&mirror.env);
-            if !mirror.is_gap(replicator, at).await {
-                return None;
-            }
-            tracing::info!(partition = %replicator.id, from = at.offset, to = end, "the log ends with an offset gap");
-            replicator.pass_gap(at, end)?
-        }
-    };
-    let permit = mirror.reserve(complete.records.len()).await;
-    Some(Chunk {
-        replicator: replicator.clone(),
-        range,
-        records: complete.records,
-        aborted: data.aborted_transactions.unwrap_or_default(),
-        timestamp_ms: complete.timestamp_ms,
-        leader_epoch: requested.placed.leader_epoch.max(complete.end.map_or(-1, |(_, epoch)| epoch)),
-        log_start: data.log_start_offset,
-        high_watermark: data.high_watermark,
-        permit,
-    })
-}
-
-/// A producer cannot retract a record, so the link reads only up to the last stable offset when it writes as
-/// a producer.
-fn readable_end(mirror: &Mirror, data: &PartitionData) -> i64 {
-    if mirror.produces() { data.last_stable_offset } else { data.high_watermark }
-}
-
-async fn on_error(mirror: &Arc<Mirror>, requested: &Requested, error: ResponseError) {
-    let replicator = &requested.placed.replicator;
-    match error {
-        ResponseError::OffsetOutOfRange => mirror.resolve_out_of_range(replicator, requested.at).await,
-        // Leadership moved, or the topic was deleted or re-created: the next metadata comparison shows which.
-        _ => {
-            tracing::info!(partition = %replicator.id, ?error, "cannot fetch the partition; refreshing its metadata");
-            replicator.back_off(&mirror.env);
-            mirror.placement_stale();
-            if error == ResponseError::TopicAuthorizationFailed && mirror.origin() == Side::Source {
-                mirror.report_denial();
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //!
 //! [`maps`] stores the offset maps, [`budget`] limits the bandwidth of backlogs, and [`diff`] compares both
 //! sides independently of the mirror. [`idle`] has the fetch sessions and connections that idle families share.
+//! [`workers`] send the fetchers' and writers' requests from other machines.
 
 #![forbid(unsafe_code)]
 
@@ -17,7 +18,7 @@ mod backlog;
 pub mod batch_times;
 mod batches;
 pub mod budget;
-pub mod chunk;
+mod chunk;
 mod cores;
 pub mod diff;
 mod empty_transactions;
@@ -39,12 +40,15 @@ pub mod positions;
 mod producer;
 pub mod replicator;
 mod rival;
+mod route;
 mod session;
 mod source_topic;
 pub mod strays;
 mod tail;
 pub mod translate;
 mod truncation;
+pub mod worker_session;
+pub mod workers;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -73,6 +77,9 @@ use crate::budget::Share;
 use crate::budget::delays::Delays;
 use crate::idle::SharedCluster;
 use crate::maps::{Both, Maps};
+use crate::pace::BrokerLimits;
+use crate::route::{BrokerRoute, RouteKey};
+use crate::workers::FamilyWorkers;
 use chunk::Chunk;
 pub use pieces::committed;
 use replicator::{Direction, FetchAt, HaltKind, Replicator};
@@ -102,6 +109,10 @@ impl Placed {
             Side::Target => self.target_broker,
         }
     }
+
+    fn route(&self, side: Side) -> BrokerRoute {
+        BrokerRoute { broker: self.broker(side), worker: self.replicator.worker() }
+    }
 }
 
 pub struct MirrorSpec {
@@ -114,6 +125,7 @@ pub struct MirrorSpec {
     pub target: Client,
     /// What the family shares with the other families of each cluster.
     pub shared: Both<SharedCluster>,
+    pub workers: FamilyWorkers,
     pub limits: Limits,
     /// The limit for each source broker; 0 means unlimited.
     pub bandwidth_bytes_per_s: u64,
@@ -149,6 +161,9 @@ pub struct Mirror {
     pub(crate) delays: Mutex<Delays>,
     awaited: awaited::Awaited,
     shared: Both<SharedCluster>,
+    workers: FamilyWorkers,
+    /// By broker of the origin. Its fetchers through different workers share the plan's bandwidth.
+    broker_limits: Mutex<BTreeMap<(Side, i32), BrokerLimits>>,
     idleness: idle::rest::Idleness,
     backoff_fetch_ms: u64,
     pub metrics: LinkMetrics,
@@ -184,7 +199,7 @@ pub struct Mirror {
     merge_threads: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
     /// The results of [`Mirror::placed_on`]. Locked before `partitions`, and cleared after each change of them.
-    by_broker: Mutex<BTreeMap<(Side, i32), Vec<Placed>>>,
+    by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<Placed>>>,
     stale: Notify,
     refusals: Notify,
     running: Mutex<Running>,
@@ -195,8 +210,8 @@ pub struct Mirror {
 struct Running {
     stop: CancellationToken,
     tasks: TaskTracker,
-    fetchers: HashMap<i32, CancellationToken>,
-    writers: HashMap<i32, (mpsc::Sender<Chunk>, CancellationToken)>,
+    fetchers: HashMap<RouteKey, CancellationToken>,
+    writers: HashMap<RouteKey, (mpsc::Sender<Chunk>, CancellationToken)>,
 }
 
 impl Mirror {
@@ -204,6 +219,7 @@ impl Mirror {
     pub fn new(spec: MirrorSpec) -> Arc<Mirror> {
         spec.source.use_spares(&spec.shared.source.spares);
         spec.target.use_spares(&spec.shared.target.spares);
+        spec.workers.update_members(spec.limits.mirror_in_flight_bytes_max);
         Arc::new(Mirror {
             link: spec.link,
             env: spec.env,
@@ -216,6 +232,8 @@ impl Mirror {
             delays: Mutex::default(),
             awaited: awaited::Awaited::default(),
             shared: spec.shared,
+            workers: spec.workers,
+            broker_limits: Mutex::default(),
             idleness: idle::rest::Idleness::default(),
             backoff_fetch_ms: spec.backoff_fetch_ms,
             metrics: spec.metrics,
@@ -352,9 +370,13 @@ impl Mirror {
 
     /// Adds a partition, or updates the brokers that lead it.
     pub fn place(self: &Arc<Self>, placed: Placed) {
-        let broker = placed.broker(self.origin());
+        let origin = self.origin();
         let target_broker = placed.target_broker;
-        let before = self.partitions.write().insert(placed.replicator.id.clone(), placed);
+        let mut partitions = self.partitions.write();
+        self.workers.assign(&placed);
+        let route = placed.route(origin);
+        let before = partitions.insert(placed.replicator.id.clone(), placed);
+        drop(partitions);
         self.by_broker.lock().clear();
         self.grown.send_if_modified(|()| before.is_none());
         let mut running = self.running.lock();
@@ -363,18 +385,23 @@ impl Mirror {
         {
             // The previous leader may never respond, and its chunks count as in flight until its writer ends.
             before.replicator.rewind_all();
-            if !self.partitions.read().values().any(|other| other.target_broker == before.target_broker)
-                && let Some((_, stop)) = running.writers.remove(&before.target_broker)
-            {
-                stop.cancel();
+            if !self.partitions.read().values().any(|other| other.target_broker == before.target_broker) {
+                for (_, (_, stop)) in running.writers.extract_if(|key, _| key.broker == before.target_broker)
+                {
+                    stop.cancel();
+                }
             }
         }
-        if running.stop.is_cancelled() || running.fetchers.contains_key(&broker) {
+        self.start_fetcher(&mut running, route);
+    }
+
+    fn start_fetcher(self: &Arc<Self>, running: &mut Running, route: BrokerRoute) {
+        if running.stop.is_cancelled() || running.fetchers.contains_key(&route.key()) {
             return;
         }
         let stop = running.stop.child_token();
-        running.fetchers.insert(broker, stop.clone());
-        running.tasks.spawn(fetcher::run(self.clone(), broker, stop));
+        running.fetchers.insert(route.key(), stop.clone());
+        running.tasks.spawn(fetcher::run(self.clone(), route, stop));
         self.idleness.fetcher_added();
     }
 
@@ -494,15 +521,15 @@ impl Mirror {
         Ok(None)
     }
 
-    /// The partitions that are read from this broker.
-    pub fn placed_on(&self, broker: i32) -> Vec<Placed> {
+    /// The partitions that one fetcher reads.
+    pub(crate) fn placed_on(&self, key: RouteKey) -> Vec<Placed> {
         let origin = self.origin();
         let mut by_broker = self.by_broker.lock();
-        let placed = by_broker.entry((origin, broker)).or_insert_with(|| {
+        let placed = by_broker.entry((origin, key)).or_insert_with(|| {
             self.partitions
                 .read()
                 .values()
-                .filter(|placed| placed.broker(origin) == broker)
+                .filter(|placed| placed.route(origin).key() == key)
                 .cloned()
                 .collect()
         });
@@ -530,30 +557,39 @@ impl Mirror {
     }
 
     /// Waits until `bytes` more may be in flight. A chunk larger than the limit takes all of it.
-    pub(crate) async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+    pub(crate) async fn reserve(&self, route: &BrokerRoute, bytes: usize) -> OwnedSemaphorePermit {
+        let in_flight = route.worker.as_ref().map_or(&self.in_flight, |member| &member.in_flight);
         let share = bytes.min(self.limits.mirror_in_flight_bytes_max) as u32;
         // The semaphore is never closed.
         #[allow(clippy::expect_used)]
-        self.in_flight.clone().acquire_many_owned(share).await.expect("the semaphore stays open")
+        in_flight.clone().acquire_many_owned(share).await.expect("the semaphore stays open")
+    }
+
+    /// The bytes in flight in the service and in its workers.
+    fn in_flight_bytes(&self) -> usize {
+        let members = self.workers.members();
+        let limits = members.iter().map(|member| &member.in_flight).chain([&self.in_flight]);
+        limits.map(|limit| self.limits.mirror_in_flight_bytes_max - limit.available_permits()).sum()
     }
 
     /// Queues a chunk for the broker that leads its partition on the other side.
     pub(crate) async fn send(self: &Arc<Self>, chunk: Chunk) {
         let Some(placed) = self.partition(&chunk.replicator.id) else { return };
-        let broker = placed.broker(self.origin().other());
+        let route =
+            BrokerRoute { broker: placed.broker(self.origin().other()), worker: chunk.worker.clone() };
         let queue = {
             let mut running = self.running.lock();
             let running = &mut *running;
             let (tasks, stop) = (&running.tasks, &running.stop);
             running
                 .writers
-                .entry(broker)
+                .entry(route.key())
                 .or_insert_with(|| {
                     let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
                     let (mirror, stop) = (self.clone(), stop.child_token());
                     match self.produces() {
-                        false => tasks.spawn(writer::run(mirror, broker, queued, stop.clone())),
-                        true => tasks.spawn(producer::run(mirror, broker, queued, stop.clone())),
+                        false => tasks.spawn(writer::run(mirror, route, queued, stop.clone())),
+                        true => tasks.spawn(producer::run(mirror, route, queued, stop.clone())),
                     };
                     (queue, stop)
                 })
@@ -566,14 +602,13 @@ impl Mirror {
         }
     }
 
-    /// Removes the broker's fetcher. Returns false, and keeps the fetcher, if the broker still leads a
-    /// mirrored partition.
-    pub(crate) fn retire_fetcher(&self, broker: i32) -> bool {
+    /// Removes a fetcher. Returns false, and keeps the fetcher, if it still has a partition.
+    pub(crate) fn retire_fetcher(&self, key: RouteKey) -> bool {
         // `place` adds the partition before it looks for a fetcher under this lock.
         let mut running = self.running.lock();
-        let idle = self.placed_on(broker).is_empty();
+        let idle = self.placed_on(key).is_empty();
         if idle {
-            running.fetchers.remove(&broker);
+            running.fetchers.remove(&key);
         }
         idle
     }
@@ -593,8 +628,7 @@ impl Mirror {
         self.metrics.halted_partitions.set(halted);
         self.metrics.lag_messages.set(messages);
         self.metrics.lag_ms.set(oldest.unwrap_or(-1));
-        let in_flight = self.limits.mirror_in_flight_bytes_max - self.in_flight.available_permits();
-        self.metrics.in_flight_bytes.set(in_flight as i64);
+        self.metrics.in_flight_bytes.set(self.in_flight_bytes() as i64);
         halted
     }
 
@@ -619,8 +653,12 @@ impl Mirror {
         }
         let origin = self.origin();
         let began_at = if origin == Side::Source { replicator.start } else { 0 };
-        let fresh = replicator.sent_to() == began_at;
-        if at.offset < first && fresh {
+        // A partition that is rewound before its first acknowledgement returns to the end of its empty copy.
+        let fresh = replicator.sent_to() == began_at || replicator.started_at() == Some(first);
+        if at.offset < first && first <= replicator.positions().copied_to() {
+            // The records were acknowledged after the partition was rewound.
+            replicator.rewind(at.generation);
+        } else if at.offset < first && fresh {
             self.skip_to(replicator, first);
             replicator.start_at(first);
         } else if at.offset < first && self.is_repartition_topic(&id.topic) {

@@ -1,12 +1,25 @@
 //! Limits how fast a link reads from one source broker: by bandwidth, and by backing off when the broker
 //! slows down.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Fetches whose latency is above this multiple of the usual one count as a slow broker.
 const SLOW_FACTOR: u32 = 4;
 /// Weight of one new sample in the usual latency, as a divisor.
 const SMOOTHING: u32 = 16;
+
+/// When the bytes read so far are within a bandwidth limit.
+pub(crate) type PaidUntil = Arc<Mutex<Duration>>;
+
+/// What a family's fetchers have used of the plan's limits for one broker.
+#[derive(Clone, Default)]
+pub(crate) struct BrokerLimits {
+    pub total: PaidUntil,
+    pub backlog: PaidUntil,
+}
 
 /// The pace of one fetcher. Times are durations since any fixed start.
 #[derive(Debug)]
@@ -14,15 +27,18 @@ pub struct Pace {
     bytes_per_s: u64,
     /// A latency up to this never counts as slow.
     slow_above: Duration,
-    /// When the bytes read so far are within the bandwidth limit.
-    paid_until: Duration,
+    paid_until: PaidUntil,
     usual_latency: Option<Duration>,
 }
 
 impl Pace {
     /// At most `bytes_per_s` bytes per second; 0: no limit.
     pub fn new(bytes_per_s: u64, slow_above: Duration) -> Pace {
-        Pace { bytes_per_s, slow_above, paid_until: Duration::ZERO, usual_latency: None }
+        Pace { bytes_per_s, slow_above, paid_until: PaidUntil::default(), usual_latency: None }
+    }
+
+    pub(crate) fn sharing(self, paid_until: PaidUntil) -> Pace {
+        Pace { paid_until, ..self }
     }
 
     /// How long to wait at `now` before the next fetch, after one that returned `bytes` within `latency`
@@ -36,7 +52,7 @@ impl Pace {
 
     /// Whether the bandwidth limit accounts for a wait that ends at `end`.
     pub fn limits_until(&self, end: Duration) -> bool {
-        end <= self.paid_until
+        end <= *self.paid_until.lock()
     }
 
     /// The usual latency of a fetch that brought data, once known.
@@ -49,8 +65,9 @@ impl Pace {
             return Duration::ZERO;
         }
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
-        self.paid_until = self.paid_until.max(now) + cost;
-        self.paid_until.saturating_sub(now + cost.min(BURST))
+        let mut paid_until = self.paid_until.lock();
+        *paid_until = now.max(*paid_until) + cost;
+        paid_until.saturating_sub(now + cost.min(BURST))
     }
 
     /// The backoff after a fetch that returned records within `latency`.

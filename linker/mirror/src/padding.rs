@@ -29,7 +29,7 @@ use towpath_wire::client::admin::{
 };
 use towpath_wire::client::{Capability, Client, ClientError, To, TopicPartition};
 
-use crate::chunk::Chunk;
+use crate::chunk::{Batches, Chunk};
 use crate::replicator::{Direction, FetchedRange};
 use crate::{Mirror, Placed};
 
@@ -319,6 +319,7 @@ impl Mirror {
             let Some(at) = replicator.fetch_at(self.env.elapsed()) else { continue };
             let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(0) else { continue };
             let chunk = Chunk {
+                worker: replicator.worker(),
                 replicator,
                 range: FetchedRange {
                     from: at.offset,
@@ -326,8 +327,7 @@ impl Mirror {
                     generation: at.generation,
                     last_epoch: -1,
                 },
-                records: Bytes::new(),
-                aborted: Vec::new(),
+                batches: Batches::InService(Bytes::new(), Vec::new()),
                 timestamp_ms: -1,
                 leader_epoch: -1,
                 log_start: -1,

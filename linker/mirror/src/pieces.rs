@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
 use towpath_wire::batch::{
     Batch, BatchBuilder, BatchError, Codec, HEADER_BYTES, RecordView, TimestampType, merge, patch_as_produced,
 };
@@ -67,7 +68,7 @@ pub fn to_mirror(
 /// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks
 /// `max.message.bytes` on the result, which the link cannot predict, so the bound is learned from rejections.
 /// Until the first one, no batch is decompressed for it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct SizeLimit(Option<usize>);
 
 impl SizeLimit {
@@ -95,7 +96,7 @@ impl SizeLimit {
 }
 
 /// Which consecutive batches become one.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Merging {
     /// A larger batch is worth a request of its own.
     pub small_bytes_max: usize,

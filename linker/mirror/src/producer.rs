@@ -12,9 +12,12 @@
 
 mod congestion;
 mod connections;
+mod grants;
 mod merges;
+pub(crate) mod results;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,29 +25,33 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_wire::client::{Capability, ClientError, Records, TopicPartition};
+use towpath_wire::client::{Capability, ClientError, Records, To, TopicPartition};
 
 use self::congestion::Congestion;
 use self::connections::{Connections, Route, Slot};
 use self::merges::{Merge, Merges};
-use crate::chunk::Chunk;
+use self::results::{Appended, PartitionResponses, Rejection};
+use crate::chunk::{Batches, Chunk};
 use crate::empty_transactions::{self, EmptyTransactions};
 use crate::maps::{OffsetMapping, SharedOffsetMapping};
 use crate::padding::Method;
 use crate::pieces::{Merging, Piece, SizeLimit, committed, to_mirror};
-use crate::replicator::{Acknowledgement, Replicator};
+use crate::replicator::{Acknowledgement, FetchedRange, Replicator};
 use crate::rival::OUTAGE_DELAY;
+use crate::route::BrokerRoute;
+use crate::workers::assignment::FamilyWorker;
+use crate::workers::outline::{RecordRun, RetainedRecords};
+use crate::workers::produce::ProduceOutput;
 use crate::{Mirror, padding};
 
 /// The limit per connection, and so per partition. Kafka deduplicates only the last five batches of a producer.
-const REQUESTS_IN_FLIGHT_MAX: usize = 5;
+pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 /// The size limit of one request, which its last batch may exceed.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// `acks=all`, because the offset map must not contain an offset that a leader election can truncate.
@@ -52,18 +59,27 @@ pub(crate) const ACKS: i16 = -1;
 /// The timeout of a Produce request.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader is assumed to keep the producer's state for this long after an acknowledgement.
-const KNOWN_FOR: Duration = Duration::from_secs(1);
+pub(crate) const KNOWN_FOR: Duration = Duration::from_secs(1);
+/// How often a partition that has changed its worker checks for the end of its last grant.
+const HANDOVER_POLL: Duration = Duration::from_millis(100);
 /// How long the responses of the other connections are awaited after one connection has failed.
 const REMAINING_RESPONSES_WITHIN: Duration = Duration::from_secs(2);
 
-/// Writes what arrives on `chunks` to `broker` until `stop`.
-pub async fn run(mirror: Arc<Mirror>, broker: i32, chunks: mpsc::Receiver<Chunk>, stop: CancellationToken) {
+/// Writes what arrives on `chunks` until `stop`.
+pub(crate) async fn run(
+    mirror: Arc<Mirror>,
+    route: BrokerRoute,
+    chunks: mpsc::Receiver<Chunk>,
+    stop: CancellationToken,
+) {
+    let BrokerRoute { broker, worker } = route;
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
     let side = mirror.origin().other();
     let mut writer = Writer {
         mirror: &mirror,
         side,
         broker,
+        worker,
         chunks,
         lanes: HashMap::new(),
         turns: VecDeque::new(),
@@ -94,6 +110,7 @@ struct Writer<'a> {
     /// The side that is written.
     side: Side,
     broker: i32,
+    worker: Option<Arc<FamilyWorker>>,
     chunks: mpsc::Receiver<Chunk>,
     lanes: HashMap<TopicPartition, Lane>,
     /// The partitions with queued batches, longest waiting first.
@@ -118,6 +135,7 @@ type RoundResult = Result<BTreeSet<TopicPartition>, ClientError>;
 
 enum Response {
     Records { response: ProduceResponse, bytes: usize, sent_at: Duration },
+    Grants { output: ProduceOutput, sent_at: Duration },
     Padding(WriteTxnMarkersResponse),
 }
 
@@ -152,8 +170,36 @@ struct Lane {
     route: Route,
 }
 
+enum Queued {
+    InService(Piece),
+    InWorker(RetainedRecords, RecordRun),
+}
+
+impl Queued {
+    fn offsets(&self) -> &Range<i64> {
+        match self {
+            Queued::InService(piece) => &piece.offsets,
+            Queued::InWorker(_, run) => &run.offsets,
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Queued::InService(piece) => piece.batch.size_bytes(),
+            Queued::InWorker(_, run) => run.bytes,
+        }
+    }
+
+    fn piece(&self) -> Option<&Piece> {
+        match self {
+            Queued::InService(piece) => Some(piece),
+            Queued::InWorker(..) => None,
+        }
+    }
+}
+
 struct Waiting {
-    piece: Piece,
+    records: Queued,
     generation: u64,
     /// The revision of the map that must be saved first.
     write_ahead: u64,
@@ -163,10 +209,11 @@ struct Waiting {
     _permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// A batch in flight.
+/// A batch or a grant in flight.
 struct Sent {
     id: TopicPartition,
-    piece: Piece,
+    /// `None` for a grant.
+    piece: Option<Piece>,
     round: u64,
     made_of: Vec<Waiting>,
 }
@@ -183,6 +230,7 @@ impl Writer<'_> {
                 continue;
             }
             let needs_timer = !self.turns.is_empty() || self.connections.has_additional();
+            let timer = if self.worker.is_some() { HANDOVER_POLL } else { KNOWN_FOR };
             tokio::select! {
                 biased;
                 Some((producers, written)) = self.transactions.running.next() => {
@@ -206,7 +254,7 @@ impl Writer<'_> {
                 _ = saves.changed() => {}
                 // A partition may be waiting for a response from its previous leader, or for `OUTAGE_DELAY`.
                 // Additional connections are closed when they are idle.
-                () = self.mirror.env.sleep(KNOWN_FOR), if needs_timer => {}
+                () = self.mirror.env.sleep(timer), if needs_timer => {}
             }
         }
     }
@@ -227,11 +275,11 @@ impl Writer<'_> {
             self.connections.open_first(mirror.client(self.side), self.broker).await?;
         }
         let count = wanted.min(self.connections.open.len());
+        // A worker sends many requests for one job.
+        let in_flight_max = if self.worker.is_some() { 1 } else { REQUESTS_IN_FLIGHT_MAX };
         let mut has_sent = false;
         for index in 0..count {
-            if self.connections.open[index].responses.len() < REQUESTS_IN_FLIGHT_MAX
-                && !mirror.maps.may_have_rival()
-            {
+            if self.connections.open[index].responses.len() < in_flight_max && !mirror.maps.may_have_rival() {
                 let slot = Slot { index, count };
                 self.pad(slot).await?;
                 self.begin_empty_transactions();
@@ -241,34 +289,48 @@ impl Writer<'_> {
         Ok(has_sent)
     }
 
-    fn queue(&mut self, chunk: Chunk) {
-        let Chunk { replicator, range, records, aborted, permit, high_watermark, .. } = chunk;
-        let bytes_per_offset = (records.len() as u64).div_ceil(range.to.abs_diff(range.from).max(1));
-        let (Some(shared), origin) = (replicator.mapping(), self.side.other()) else { return };
-        let mut mapping = shared.lock();
-        if mapping.flight().is_unknown || !replicator.is_current(range.generation) {
-            return;
-        }
-        let end = mapping.end();
-        let limit = self.lanes.get(&replicator.id).map(|lane| lane.size_limit).unwrap_or_default();
-        let batches: Vec<_> = committed(records, aborted).collect();
+    /// The records of a chunk that must be produced. `None` if the partition was halted or rewound.
+    fn select_records(
+        &self,
+        replicator: &Replicator,
+        mapping: &mut OffsetMapping,
+        range: &FetchedRange,
+        batches: Batches,
+    ) -> Option<Vec<Queued>> {
+        let batches: Vec<_> = match batches {
+            Batches::InService(records, aborted) => committed(records, aborted).collect(),
+            Batches::InWorker(records, outline) => {
+                return grants::runs_to_queue(self.mirror, replicator, mapping, range, &records, &outline);
+            }
+        };
+        let origin = self.side.other();
         for batch in &batches {
             if mapping.is_opposite_write(origin, batch.producer_id(), batch.base_offset()) {
                 self.mirror.note_opposite_write(&replicator.id, origin, batch.base_offset());
             }
         }
-        let pieces = match to_mirror(batches.into_iter(), range.from..range.to, origin, limit, &mut mapping) {
-            Ok(pieces) => pieces,
+        let limit = self.lanes.get(&replicator.id).map(|lane| lane.size_limit).unwrap_or_default();
+        match to_mirror(batches.into_iter(), range.from..range.to, origin, limit, mapping) {
+            Ok(pieces) => Some(pieces.into_iter().map(Queued::InService).collect()),
             Err((offset, error)) => {
+                let what = format!("the batch at offset {offset} of the {origin} is corrupt: {error}");
                 let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
-                return halt(
-                    self.mirror,
-                    &replicator,
-                    format!("the batch at offset {offset} of the {origin} is corrupt: {error}"),
-                    &fix,
-                );
+                halt(self.mirror, replicator, what, &fix);
+                None
             }
-        };
+        }
+    }
+
+    fn queue(&mut self, chunk: Chunk) {
+        let Chunk { replicator, range, batches, permit, high_watermark, .. } = chunk;
+        let bytes_per_offset = (batches.size_bytes() as u64).div_ceil(range.to.abs_diff(range.from).max(1));
+        let Some(shared) = replicator.mapping() else { return };
+        let mut mapping = shared.lock();
+        if mapping.flight().is_unknown || !replicator.is_current(range.generation) {
+            return;
+        }
+        let end = mapping.end();
+        let Some(pieces) = self.select_records(&replicator, &mut mapping, &range, batches) else { return };
         if mapping.end() != end {
             replicator.sync_with_mapping(&mapping);
             self.mirror.progressed();
@@ -298,8 +360,8 @@ impl Writer<'_> {
         }
         let (generation, write_ahead, permit) = (range.generation, mapping.write_ahead(), Arc::new(permit));
         let queued_at = self.mirror.env.elapsed();
-        lane.waiting.extend(pieces.into_iter().map(|piece| Waiting {
-            piece,
+        lane.waiting.extend(pieces.into_iter().map(|records| Waiting {
+            records,
             generation,
             write_ahead,
             queued_at,
@@ -315,6 +377,7 @@ impl Writer<'_> {
     async fn send(&mut self, slot: Slot) -> Result<bool, ClientError> {
         let connection = self.connections.open[slot.index].connection.clone();
         let (mut sent, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut grants = Vec::new();
         let sent_at = self.mirror.env.elapsed();
         let merging = if self.connections.is_distant() {
             Merging::DISTANT
@@ -335,14 +398,25 @@ impl Writer<'_> {
                 continue;
             }
             lane.discard_stale();
-            lane.merge_ahead(self.mirror, self.side, merging, busy_partitions, &mut self.merges);
-            if let Some((next, written)) = lane.next(self.mirror, self.side.other()) {
+            let next = if self.worker.is_some() {
+                let (next, grant) = lane.next_grant(self.mirror, self.side.other(), busy_partitions).unzip();
+                grants.extend(grant);
+                next
+            } else {
+                lane.merge_ahead(self.mirror, self.side, merging, busy_partitions, &mut self.merges);
+                let (next, written) = lane.next(self.mirror, self.side.other()).unzip();
+                records.extend(written);
+                next
+            };
+            if let Some(next) = next {
                 lane.route.sent(slot);
                 if let Some(oldest) = next.made_of.first() {
                     self.congestion.sent(sent_at.saturating_sub(oldest.queued_at));
                 }
-                bytes += written.batches.len();
-                records.push(written);
+                bytes += match &next.piece {
+                    Some(piece) => piece.batch.size_bytes(),
+                    None => next.made_of.iter().map(|run| run.records.size_bytes()).sum(),
+                };
                 sent.push(next);
             }
             lane.has_turn =
@@ -357,6 +431,10 @@ impl Writer<'_> {
         // The batches are recorded before the send, so that a failure marks their outcome as unknown too.
         let pipeline = &mut self.connections.open[slot.index];
         pipeline.sent.push_back(sent);
+        if let Some(member) = self.worker.clone() {
+            self.send_grants(member, slot, grants, merging);
+            return Ok(true);
+        }
         let pending = connection.begin_produce(ACKS, RESPONSE_TIMEOUT, &records).await?;
         let with_request = move |response| Response::Records { response, bytes, sent_at };
         pipeline.responses.push_back(Box::pin(pending.wait_within(RESPONSE_TIMEOUT).map_ok(with_request)));
@@ -368,7 +446,12 @@ impl Writer<'_> {
         if self.mirror.padding_method() != Some(Method::Markers) {
             return Ok(());
         }
-        let connection = self.connections.open[slot.index].connection.clone();
+        let connection = &mut self.connections.open[slot.index].connection;
+        // Without records, the connection may have been idle for longer than the broker allows.
+        if self.worker.is_some() && !connection.is_usable() {
+            *connection = self.mirror.client(self.side).connection(To::Broker(self.broker)).await?;
+        }
+        let connection = connection.clone();
         let (version, mut sent) = (connection.version::<WriteTxnMarkersRequest>(), Vec::new());
         for id in &self.turns {
             let Some(lane) = self.lanes.get_mut(id) else { continue };
@@ -469,18 +552,27 @@ impl Writer<'_> {
     fn settle(&mut self, index: usize, response: Response) -> Duration {
         match response {
             Response::Records { response, bytes, sent_at } => {
-                let now = self.mirror.env.elapsed();
-                let is_led = |id: &TopicPartition| {
-                    self.mirror.partition(id).is_some_and(|placed| placed.broker(self.side) == self.broker)
-                };
-                self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes, is_led));
-                self.settle_records(index, response)
+                self.measure_congestion(bytes, sent_at);
+                self.settle_records(index, &response)
+            }
+            Response::Grants { output, sent_at } => {
+                self.settle_grants(index, output, sent_at);
+                Duration::ZERO
             }
             Response::Padding(response) => {
                 self.settle_padding(index, &response);
                 Duration::ZERO
             }
         }
+    }
+
+    fn measure_congestion(&mut self, bytes: usize, sent_at: Duration) {
+        let route = BrokerRoute { broker: self.broker, worker: self.worker.clone() };
+        let is_led = |id: &TopicPartition| {
+            self.mirror.partition(id).is_some_and(|placed| placed.route(self.side).key() == route.key())
+        };
+        let now = self.mirror.env.elapsed();
+        self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.lanes, is_led));
     }
 
     /// Awaits the requests of the intact connections. A broker still handles requests that it has received
@@ -530,27 +622,17 @@ impl Writer<'_> {
         }
     }
 
-    fn settle_records(&mut self, index: usize, answer: ProduceResponse) -> Duration {
-        let mut partitions: HashMap<(&str, i32), &PartitionProduceResponse> = HashMap::new();
-        for topic in &answer.responses {
-            partitions.extend(
-                topic
-                    .partition_responses
-                    .iter()
-                    .map(|response| ((topic.name.as_str(), response.index), response)),
-            );
-        }
-        let unanswered =
-            PartitionProduceResponse::default().with_error_code(ResponseError::RequestTimedOut.code());
+    fn settle_records(&mut self, index: usize, response: &ProduceResponse) -> Duration {
+        let responses = PartitionResponses::of(response);
         for sent in self.connections.open[index].sent.pop_front().unwrap_or_default() {
-            let answer = partitions.get(&(sent.id.topic.as_str(), sent.id.partition)).copied();
-            if let Some(lane) = self.lanes.get_mut(&sent.id) {
+            if let (Some(lane), Some(piece)) = (self.lanes.get_mut(&sent.id), &sent.piece) {
                 lane.route.responded();
-                lane.settle(self.mirror, self.side, &sent, answer.unwrap_or(&unanswered));
+                let result = responses.result(&sent.id, piece, sent.made_of.len(), lane.size_limit);
+                lane.settle(self.mirror, self.side, sent.round, result);
             }
         }
         self.mirror.progressed();
-        Duration::from_millis(answer.throttle_time_ms.max(0) as u64)
+        Duration::from_millis(response.throttle_time_ms.max(0) as u64)
     }
 
     /// Marks the outcome of all batches in flight as unknown, after a connection was lost or closed.
@@ -607,42 +689,48 @@ impl Lane {
         let now = mirror.env.elapsed();
         let mut previous_end = None;
         self.waiting.range(from..).take(self.together_max).take_while(move |next| {
-            let offsets = &next.piece.offsets;
-            let is_adjacent = previous_end.replace(offsets.end).is_none_or(|end| end == offsets.start);
+            let offsets = next.records.offsets();
+            let gap = previous_end.replace(offsets.end).unwrap_or(offsets.start)..offsets.start;
+            let is_adjacent = gap.start == gap.end;
+            // After a change of the leader or the worker, another writer can have the records in between.
+            let is_next =
+                is_adjacent || (!gap.is_empty() && mapping.first_unmirrored(side.other(), gap).is_none());
             (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
+                && is_next
                 && (is_adjacent || !stops_at_gaps)
                 && (!is_unconfirmed || now >= next.queued_at + OUTAGE_DELAY)
         })
     }
 
-    /// The batch that is sent next, if one may be sent now.
-    fn next(&mut self, mirror: &Mirror, origin: Side) -> Option<(Sent, Records)> {
+    /// Whether the state of the partition allows its first queued records to be sent now.
+    fn may_send(&mut self, mirror: &Mirror, origin: Side, mapping: &mut OffsetMapping) -> bool {
         let replicator = &self.replicator;
-        let mut mapping = self.mapping.lock();
+        let Some(first) = self.waiting.front() else { return false };
+        let next_offset = first.records.offsets().start;
         // The partition may have been rewound since its stale batches were discarded.
-        if !replicator.is_current(self.waiting.front()?.generation) {
+        if !replicator.is_current(first.generation) {
             self.waiting.clear();
-            return None;
+            return false;
         }
         let flight = mapping.flight();
         let is_known = self
             .acknowledged
             .is_some_and(|(round, at)| round == flight.round && mirror.env.elapsed() < at + KNOWN_FOR);
-        let is_new = self.waiting.front()?.piece.offsets.start >= replicator.sent_to();
+        let is_new = next_offset >= replicator.sent_to();
         // Direct writes from before the change of direction are older than these records, so they are copied
         // first.
         let must_wait = mirror.is_flushing() || mapping.strays(origin).is_some();
         if (flight.records > 0 && !is_known) || (is_new && must_wait) {
-            return None;
+            return false;
         }
-        let (method, next_offset) = (mirror.padding_method(), self.waiting.front()?.piece.offsets.start);
+        let method = mirror.padding_method();
         let side = origin.other();
         let is_unconfirmed = mirror.maps.is_owner_unconfirmed();
         // After a successor's producer move, these apparent direct writes are the records that wait here.
         if is_unconfirmed && mapping.strays(side).is_some() {
-            return None;
+            return false;
         }
-        let awaits_padding = if pads_every_gap(mirror, side, &mapping) {
+        let awaits_padding = if pads_every_gap(mirror, side, mapping) {
             mapping.padding_due(side) > 0
                 || !flight.is_continued_by(next_offset)
                 || (is_new && mapping.keeps_offsets() && mapping.awaits_copies(side))
@@ -653,23 +741,33 @@ impl Lane {
                 && mirror.env.elapsed() >= self.records_until
         };
         if flight.is_padding || awaits_padding {
-            return None;
+            return false;
         }
         if mapping.renew_if_exhausted(origin.other()) {
             mirror.maps.want_saved();
         }
-        if mapping.awaits_author(origin.other()) {
+        !mapping.awaits_author(origin.other())
+    }
+
+    /// The batch that is sent next, if one may be sent now.
+    fn next(&mut self, mirror: &Mirror, origin: Side) -> Option<(Sent, Records)> {
+        let shared = self.mapping.clone();
+        let mut mapping = shared.lock();
+        if !self.may_send(mirror, origin, &mut mapping) {
             return None;
         }
+        let replicator = &self.replicator;
+        let side = origin.other();
+        let round = mapping.flight().round;
         let first = self.ready(0, mirror, side, &mapping).next()?;
         let (piece, count) = match &first.merge {
-            None => (first.piece.clone(), 1),
+            None => (first.records.piece()?.clone(), 1),
             Some(Merge { count, result }) => {
                 let is_ready = self.ready(0, mirror, side, &mapping).nth(count - 1).is_some();
                 // The partition waits for a job that is running.
                 match result.get()? {
                     Some(merged) if is_ready => (merged.clone(), *count),
-                    Some(_) | None => (first.piece.clone(), 1),
+                    Some(_) | None => (first.records.piece()?.clone(), 1),
                 }
             }
         };
@@ -684,74 +782,88 @@ impl Lane {
         let id = replicator.id.clone();
         let records =
             Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(author) };
-        Some((Sent { id, piece, round: flight.round, made_of }, records))
+        Some((Sent { id, piece: Some(piece), round, made_of }, records))
     }
 
-    fn settle(&mut self, mirror: &Mirror, side: Side, sent: &Sent, answer: &PartitionProduceResponse) {
-        use ResponseError as E;
-        let (replicator, piece, origin) = (&self.replicator, &sent.piece, side.other());
-        let mut mapping = self.mapping.lock();
+    fn settle(&mut self, mirror: &Mirror, side: Side, round: u64, result: Result<Appended, Rejection>) {
+        let replicator = self.replicator.clone();
+        let shared = self.mapping.clone();
+        let mut mapping = shared.lock();
         // The broker rejected an earlier batch, and therefore also this batch.
-        if mapping.flight().round != sent.round {
+        if mapping.flight().round != round {
             return;
         }
-        let (error, from) = (E::try_from_code(answer.error_code), piece.offsets.start);
-        if error.is_none()
-            && mapping.acknowledged(origin, from, answer.base_offset..answer.base_offset + piece.records())
-        {
-            let (bytes, timestamp_ms) = (piece.batch.size_bytes() as u64, piece.batch.max_timestamp_ms());
-            mirror.metrics.mirrored_bytes.inc_by(bytes);
-            mirror.copy_soon(&sent.id, &mapping, side);
-            replicator.sync_with_mapping(&mapping);
-            let (log_start, log_end) = (answer.log_start_offset, mapping.end()[side]);
-            replicator.acknowledged(Acknowledgement {
-                log_start,
-                log_end,
-                timestamp_ms,
-                last_epoch: -1,
-                bytes,
-            });
-            self.acknowledged = Some((sent.round, mirror.env.elapsed()));
-            return;
+        match result {
+            Ok(Appended { from, offsets, bytes, timestamp_ms, log_start }) => {
+                if mapping.acknowledged(side.other(), from, offsets.clone()) {
+                    mirror.metrics.mirrored_bytes.inc_by(bytes);
+                    mirror.copy_soon(&replicator.id, &mapping, side);
+                    replicator.sync_with_mapping(&mapping);
+                    let log_end = mapping.end()[side];
+                    replicator.acknowledged(Acknowledgement {
+                        log_start,
+                        log_end,
+                        timestamp_ms,
+                        last_epoch: -1,
+                        bytes,
+                    });
+                    self.acknowledged = Some((round, mirror.env.elapsed()));
+                    return;
+                }
+                tracing::info!(%side, partition = %replicator.id, offset = from, "a batch has an unexpected offset");
+                if (0..mapping.end()[side]).contains(&offsets.start) {
+                    mirror.record_loss(&replicator, &mut mapping, side, offsets.start);
+                }
+            }
+            Err(Rejection { from, lower_limit: Some(limit), .. }) => {
+                tracing::info!(%side, partition = %replicator.id, offset = from, "a batch is too large; splitting it");
+                self.size_limit = limit;
+                return mirror.mark_outcome_unknown(&replicator, &mut mapping);
+            }
+            Err(rejection) => self.on_rejection(mirror, side, &rejection, &mut mapping),
         }
-        if error.is_some_and(|error| self.size_limit.lower(error, piece)) {
-            tracing::info!(%side, partition = %sent.id, offset = from, "a batch is too large; splitting it");
-            return mirror.mark_outcome_unknown(replicator, &mut mapping);
-        }
+        mirror.errors(side).inc();
+        replicator.back_off(&mirror.env);
+        mirror.mark_outcome_unknown(&replicator, &mut mapping);
+        mirror.placement_stale();
+    }
+
+    fn on_rejection(
+        &mut self,
+        mirror: &Mirror,
+        side: Side,
+        rejection: &Rejection,
+        mapping: &mut OffsetMapping,
+    ) {
+        use ResponseError as E;
+        let (from, origin) = (rejection.from, side.other());
+        let error = E::try_from_code(rejection.error_code).unwrap_or(E::UnknownServerError);
+        tracing::info!(%side, partition = %self.replicator.id, offset = from, ?error, "the broker rejected a batch");
         // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a second rejection, the tail has shown that no
         // delayed batch is the cause.
-        let is_forgotten = error == Some(E::OutOfOrderSequenceNumber)
+        let is_forgotten = error == E::OutOfOrderSequenceNumber
             && self.out_of_order_at.replace(from) == Some(from)
             && !mirror.client(side).offers(Capability::AnyFirstSequence);
-        match if is_forgotten { Some(E::UnknownProducerId) } else { error } {
-            None if (0..mapping.end()[side]).contains(&answer.base_offset) => {
-                mirror.record_loss(replicator, &mut mapping, side, answer.base_offset);
-            }
-            None | Some(E::OutOfOrderSequenceNumber | E::DuplicateSequenceNumber | E::UnknownServerError) => {
-            }
-            Some(E::TopicAuthorizationFailed) if side == Side::Source => mirror.report_denial(),
+        match if is_forgotten { E::UnknownProducerId } else { error } {
+            E::OutOfOrderSequenceNumber | E::DuplicateSequenceNumber | E::UnknownServerError => {}
+            E::TopicAuthorizationFailed if side == Side::Source => mirror.report_denial(),
             // The broker has expired the producer's state, so it has rejected all batches in flight.
-            Some(E::UnknownProducerId) => {
+            E::UnknownProducerId => {
                 if let Some(author) = mapping.author(side) {
                     mapping.set_author(side, author.renewed());
                 }
             }
-            Some(error) if error.is_retriable() => {}
-            Some(_) if sent.made_of.len() > 1 => self.together_max = sent.made_of.len() / 2,
-            Some(error) => {
+            error if error.is_retriable() => {}
+            _ if rejection.merged_batches > 1 => self.together_max = rejection.merged_batches / 2,
+            error => {
                 let said =
-                    answer.error_message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+                    rejection.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
                 let what =
                     format!("the {side} rejects the batch at offset {from} of the {origin}: {error:?}{said}");
-                halt(mirror, replicator, what, &fix_of(error, piece, origin));
+                halt(mirror, &self.replicator, what, &fix_of(error, rejection, origin));
                 (self.together_max, self.size_limit) = (usize::MAX, SizeLimit::default());
             }
         }
-        tracing::info!(%side, partition = %sent.id, offset = from, ?error, "the broker rejected a batch");
-        mirror.errors(side).inc();
-        replicator.back_off(&mirror.env);
-        mirror.mark_outcome_unknown(replicator, &mut mapping);
-        mirror.placement_stale();
     }
 }
 
@@ -765,18 +877,17 @@ fn pads_every_gap(mirror: &Mirror, side: Side, mapping: &OffsetMapping) -> bool 
 
 /// An estimate of the bytes that are not sent yet. The unfetched bytes of a partition go to its current leader.
 fn backlog_bytes(lanes: &HashMap<TopicPartition, Lane>, is_led: impl Fn(&TopicPartition) -> bool) -> u64 {
-    let queued =
-        lanes.values().flat_map(|lane| &lane.waiting).map(|next| next.piece.batch.size_bytes() as u64);
+    let queued = lanes.values().flat_map(|lane| &lane.waiting).map(|next| next.records.size_bytes() as u64);
     let led = lanes.values().filter(|lane| lane.unfetched_bytes > 0 && is_led(&lane.replicator.id));
     led.map(|lane| lane.unfetched_bytes).chain(queued).fold(0, u64::saturating_add)
 }
 
 /// The fix for a rejected batch. The written topic has the configs of the topic on `origin`.
-fn fix_of(error: ResponseError, piece: &Piece, origin: Side) -> String {
+fn fix_of(error: ResponseError, rejection: &Rejection, origin: Side) -> String {
     let at = format!("of the topic on the {origin} (the link copies it to the {})", origin.other());
     match error {
         ResponseError::MessageTooLarge => {
-            format!("raise max.message.bytes {at} to {} or more", piece.stored_bytes_max())
+            format!("raise max.message.bytes {at} to {} or more", rejection.stored_bytes_max)
         }
         ResponseError::UnsupportedForMessageFormat => {
             format!("set message.format.version=0.11.0 on the topic on the {}", origin.other())

@@ -7,7 +7,7 @@
 //! The *origin* is the side that the mirror fetches from, and the *copy* is the partition on the other side.
 //! The source is the origin until the producer cutover.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -23,6 +23,8 @@ pub use crate::positions::{Direction, LogRange, Positions};
 use towpath_linker_base::error::Side;
 
 use crate::maps::{OffsetMapping, SharedOffsetMapping};
+use crate::workers::WorkerId;
+use crate::workers::assignment::{Assignment, FamilyWorker};
 
 /// After this many empty responses, a partition is fetched alone, because other partitions may have filled
 /// the responses.
@@ -113,6 +115,8 @@ pub struct Replicator {
     /// Set once the link has written the partition as a producer. Its lock is always taken before that of
     /// `state`.
     mapping: OnceLock<SharedOffsetMapping>,
+    /// Also locked before `state`.
+    pub(crate) assignment: Mutex<Assignment>,
     state: Mutex<State>,
     /// Locked while direct writes are copied.
     pub(crate) copying: tokio::sync::Mutex<()>,
@@ -138,6 +142,7 @@ struct State {
     /// The highest log start offset that MirrorAppend may give the copy.
     deletable_to: i64,
     loss_accepted_to: i64,
+    started_at: Option<i64>,
     marks: Marks,
     /// The end of the backoff, on the monotonic clock.
     not_before: Duration,
@@ -206,6 +211,7 @@ impl Replicator {
             purged_to: 0,
             deletable_to: i64::MAX,
             loss_accepted_to: 0,
+            started_at: None,
             marks: Marks::default(),
             not_before: Duration::ZERO,
             delays: None,
@@ -215,6 +221,7 @@ impl Replicator {
             batch_times: BatchTimes::default(),
             start: 0,
             mapping: OnceLock::new(),
+            assignment: Mutex::default(),
             state: Mutex::new(state),
             copying: tokio::sync::Mutex::default(),
             checking_order: tokio::sync::Mutex::default(),
@@ -226,6 +233,15 @@ impl Replicator {
     pub fn omitted_from(&self, offset: i64) -> Option<std::ops::Range<i64>> {
         let from = offset.max(self.state.lock().positions.source_log_start).max(0);
         (from < self.start).then_some(from..self.start)
+    }
+
+    /// `None` while the service handles the partition's records itself.
+    pub(crate) fn worker(&self) -> Option<Arc<FamilyWorker>> {
+        self.assignment.lock().worker.clone()
+    }
+
+    pub(crate) fn worker_id(&self) -> Option<WorkerId> {
+        self.worker().map(|member| member.worker.id)
     }
 
     /// The source's ID of the topic; nil while the source has no topic IDs.
@@ -303,6 +319,7 @@ impl Replicator {
             ..positions.clone()
         };
         state.marks = Marks::default();
+        state.started_at = None;
         // The leader epochs of the two clusters are unrelated.
         state.copy_epoch = -1;
         (state.sent_to, state.readable_end) = (end[origin], end[origin]);
@@ -333,7 +350,8 @@ impl Replicator {
     pub fn fetched(&self, at: FetchAt, response: FetchedPartition, now_ms: i64) -> FetchOutcome {
         let mut state = self.state.lock();
         let state = &mut *state;
-        if state.next.generation != at.generation || state.halt.is_some() {
+        // Two fetchers can request the same offset while the partition changes its leader or its worker.
+        if state.next.generation != at.generation || state.next.offset != at.offset || state.halt.is_some() {
             return FetchOutcome::Nothing;
         }
         state.positions.record_origin(response.log_start, response.high_watermark, now_ms);
@@ -381,6 +399,12 @@ impl Replicator {
         state.next = Next::at(offset, -1, state.next.generation + 1);
         // The target accepts a gap only before the log start offset.
         state.deletable_to = state.deletable_to.max(offset);
+        state.started_at = Some(offset);
+    }
+
+    /// The origin's offset of the last [`Replicator::start_at`].
+    pub(crate) fn started_at(&self) -> Option<i64> {
+        self.state.lock().started_at
     }
 
     /// From now on, the copy follows the source's log start offset only up to [`Replicator::allow_deletion`].

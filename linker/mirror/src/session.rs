@@ -18,7 +18,7 @@ use uuid::Uuid;
 /// Epoch of a request that names all partitions and requests a session.
 const FIRST_EPOCH: i32 = 0;
 /// Epoch of a request that names all partitions and wants no session.
-const NO_SESSION_EPOCH: i32 = -1;
+pub(crate) const NO_SESSION_EPOCH: i32 = -1;
 /// Session ID of a response without a session.
 const NO_SESSION: i32 = 0;
 

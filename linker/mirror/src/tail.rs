@@ -82,7 +82,7 @@ impl Mirror {
                 self.update_unfetched_lag().await;
             }
         };
-        tokio::join!(tails, lag, self.maps.keep_saved());
+        tokio::join!(tails, lag, self.maps.keep_saved(), self.keep_assigned());
     }
 
     /// Updates the lag of partitions that are not fetched because a batch has an unknown outcome.

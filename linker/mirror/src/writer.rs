@@ -22,7 +22,10 @@ use towpath_wire::private::{
     MirrorAppendResponse, MirrorAppendTopic, code,
 };
 
+use crate::chunk::Batches;
 use crate::replicator::{Acknowledgement, HaltKind};
+use crate::route::BrokerRoute;
+use crate::workers::append::RemoteAppends;
 use crate::{Chunk, Mirror, Placed};
 
 /// Most requests in flight to one target broker.
@@ -32,18 +35,19 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// How long the target may take to make one request durable before it responds with a time-out.
 const APPEND_TIMEOUT_MS: i32 = 30_000;
 
-/// Appends what arrives on `chunks` to `broker` until `stop`.
-pub async fn run(
+/// Appends what arrives on `chunks` until `stop`.
+pub(crate) async fn run(
     mirror: Arc<Mirror>,
-    broker: i32,
+    route: BrokerRoute,
     mut chunks: mpsc::Receiver<Chunk>,
     stop: CancellationToken,
 ) {
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
+    let broker = route.broker;
     while !stop.is_cancelled() {
         let connection = tokio::select! {
             () = stop.cancelled() => return,
-            connection = mirror.target.borrow_connection(To::Broker(broker)) => connection,
+            connection = Appends::open(&mirror, &route) => connection,
         };
         let result = match connection {
             Ok(connection) => {
@@ -54,8 +58,8 @@ pub async fn run(
                     () = stop.cancelled() => return,
                     result = writer.run(&mut chunks) => result,
                 };
-                if result.is_ok() {
-                    mirror.target.return_connection(writer.connection);
+                if let (Ok(()), Appends::InService(connection)) = (&result, writer.connection) {
+                    mirror.target.return_connection(connection);
                 }
                 result
             }
@@ -81,9 +85,24 @@ pub async fn run(
     }
 }
 
+/// The connection to the broker.
+enum Appends {
+    InService(Arc<Connection>),
+    InWorker(RemoteAppends),
+}
+
+impl Appends {
+    async fn open(mirror: &Mirror, route: &BrokerRoute) -> Result<Appends, ClientError> {
+        match &route.worker {
+            Some(member) => Ok(Appends::InWorker(RemoteAppends::new(member.clone(), route.broker))),
+            None => mirror.target.borrow_connection(To::Broker(route.broker)).await.map(Appends::InService),
+        }
+    }
+}
+
 struct Writer<'a> {
     mirror: &'a Arc<Mirror>,
-    connection: Arc<Connection>,
+    connection: Appends,
     waiting: FuturesOrdered<futures::future::BoxFuture<'a, Completed>>,
     /// The target throttles requests until then, on the environment's clock.
     not_before: Duration,
@@ -128,11 +147,11 @@ impl Writer<'_> {
     /// times: with one chunk per request, the small fetches of a live partition would queue up behind the
     /// batching delay of an object WAL.
     async fn append(&mut self, first: Chunk, queued: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
-        let mut bytes = first.records.len();
+        let mut bytes = first.batches.size_bytes();
         let mut chunks = vec![first];
         while bytes < REQUEST_BYTES_MAX {
             let Ok(chunk) = queued.try_recv() else { break };
-            bytes += chunk.records.len();
+            bytes += chunk.batches.size_bytes();
             chunks.push(chunk);
         }
         chunks.retain(|chunk| chunk.replicator.is_current(chunk.range.generation));
@@ -142,14 +161,24 @@ impl Writer<'_> {
         for chunk in &chunks {
             chunk.replicator.sending(chunk.range.to);
         }
-        let body = request(self.mirror, &chunks).encode();
-        match self.connection.begin_raw("MirrorAppend", MIRROR_APPEND, 0, body).await {
+        // The sort is stable, so the chunks of a partition keep their order.
+        chunks.sort_by(|one, other| one.replicator.id.topic.cmp(&other.replicator.id.topic));
+        let request = request(self.mirror, &chunks);
+        let connection = match &self.connection {
+            Appends::InService(connection) => connection,
+            Appends::InWorker(appends) => {
+                let retained = chunks.iter().map(|chunk| match &chunk.batches {
+                    Batches::InService(..) => None,
+                    Batches::InWorker(records, _) => Some(records.id()),
+                });
+                let response = appends.begin(self.mirror, &request, retained.collect());
+                self.waiting.push_back(Box::pin(async move { Completed { result: response.await, chunks } }));
+                return Ok(());
+            }
+        };
+        match connection.begin_raw("MirrorAppend", MIRROR_APPEND, 0, request.encode()).await {
             Ok(pending) => {
-                self.waiting.push_back(Box::pin(answer(
-                    self.connection.address().to_owned(),
-                    chunks,
-                    pending,
-                )));
+                self.waiting.push_back(Box::pin(answer(connection.address().to_owned(), chunks, pending)));
                 Ok(())
             }
             Err(error) => {
@@ -213,6 +242,7 @@ fn rewind_all(chunks: &[Chunk]) {
     }
 }
 
+/// The request lists the partitions in the order of `chunks`, which must be sorted by topic.
 fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
     let mut topics: Vec<MirrorAppendTopic> = Vec::new();
     for chunk in chunks {
@@ -224,9 +254,12 @@ fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
             source_log_start: chunk.log_start.min(chunk.replicator.deletable_to()),
             source_high_watermark: chunk.high_watermark,
             log_end: chunk.range.to,
-            records: chunk.records.clone(),
+            records: match &chunk.batches {
+                Batches::InService(records, _) => records.clone(),
+                Batches::InWorker(..) => Bytes::new(),
+            },
         };
-        match topics.iter_mut().find(|topic| topic.name == id.topic) {
+        match topics.last_mut().filter(|topic| topic.name == id.topic) {
             Some(topic) => topic.partitions.push(partition),
             None => topics.push(MirrorAppendTopic {
                 name: id.topic.clone(),
@@ -246,7 +279,7 @@ fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
 fn settle_one(mirror: &Mirror, chunk: &Chunk, answer: MirrorAppendPartitionResponse) {
     let replicator = &chunk.replicator;
     if answer.error_code == 0 {
-        let bytes = chunk.records.len() as u64;
+        let bytes = chunk.batches.size_bytes() as u64;
         mirror.metrics.mirrored_bytes.inc_by(bytes);
         let timestamp_ms = chunk.timestamp_ms;
         let last_epoch = chunk.range.last_epoch;

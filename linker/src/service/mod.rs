@@ -34,6 +34,7 @@ use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
+use towpath_linker_mirror::workers::Workers;
 use towpath_plans::alarms::StartTimes;
 use towpath_plans::evidence::{Line, PublicKey};
 use towpath_plans::readiness::history::EXPORT_LAG_MS;
@@ -200,6 +201,10 @@ impl Service {
 
     pub fn tables(&self) -> &Tables {
         &self.tables
+    }
+
+    pub fn workers(&self) -> &Workers {
+        &self.supervisor.workers
     }
 
     pub fn journal(&self) -> &Journal {

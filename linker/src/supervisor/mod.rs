@@ -34,6 +34,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::diff::Readers;
 use towpath_linker_mirror::idle::SharedClusters;
+use towpath_linker_mirror::workers::Workers;
 use towpath_wire::client::ClusterObserver;
 
 use self::overload::Overload;
@@ -74,6 +75,7 @@ pub(crate) struct Supervisor {
     readers: Readers,
     budgets: Arc<Budgets>,
     shared_clusters: SharedClusters,
+    pub(crate) workers: Workers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
 }
 
@@ -110,6 +112,7 @@ impl Supervisor {
             overload: Overload::default(),
             budgets,
             shared_clusters: SharedClusters::default(),
+            workers: Workers::default(),
             metrics: Mutex::default(),
         })
     }

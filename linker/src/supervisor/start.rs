@@ -301,6 +301,7 @@ impl Supervisor {
             source: source.client.clone(),
             source_cluster_id: source.id.clone(),
             target: target.client.clone(),
+            workers: self.workers.for_family(Both { source: (&source).into(), target: (&target).into() }),
             shared: Both {
                 source: self.shared_clusters.of(&source.name),
                 target: self.shared_clusters.of(&target.name),

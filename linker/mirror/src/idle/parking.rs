@@ -10,6 +10,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Wake, Watched};
 use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition};
+use crate::route::RouteKey;
 use crate::session::Terms;
 use crate::{Mirror, Placed};
 
@@ -113,25 +114,24 @@ impl Parking {
         if !membership.is_confirmed() {
             return None;
         }
-        Some(Parked { broker: key.broker, partitions: quiet, membership: self.membership.take()? })
+        Some(Parked { partitions: quiet, membership: self.membership.take()? })
     }
 }
 
 /// The partitions of a fetcher that the shared session watches.
 pub(crate) struct Parked {
-    broker: i32,
     pub partitions: Vec<QuietPartition>,
     membership: Membership,
 }
 
 impl Parked {
     /// Resolves when the fetcher must poll again. A move does not depend on the shared session.
-    pub async fn wait(self, mirror: &Arc<Mirror>) -> Wake {
-        let Parked { broker, partitions, membership } = self;
+    pub async fn wait(self, mirror: &Arc<Mirror>, route: RouteKey) -> Wake {
+        let Parked { partitions, membership } = self;
         let observed = mirror.clone();
         membership.observe(move |latency| {
             observed.metrics.fetch_seconds.observe(latency.as_secs_f64());
-            record_unchanged(&observed, broker, &partitions)
+            record_unchanged(&observed, route, &partitions)
         });
         let _counted = ParkedFetcher::count(mirror);
         let wake = tokio::select! {
@@ -146,10 +146,10 @@ impl Parked {
 
 /// Records the response as the fetcher would. Returns false if the fetcher would send another request by now,
 /// for example after a rewind, a halt, or a change of a leader.
-fn record_unchanged(mirror: &Mirror, broker: i32, partitions: &[QuietPartition]) -> bool {
+fn record_unchanged(mirror: &Mirror, route: RouteKey, partitions: &[QuietPartition]) -> bool {
     let (now, now_ms) = (mirror.env.elapsed(), mirror.env.now_ms());
     let mut parked = partitions.iter();
-    for placed in mirror.placed_on(broker) {
+    for placed in mirror.placed_on(route) {
         let Some(at) = placed.replicator.fetch_at(now) else { continue };
         let Some(quiet) = parked.next().filter(|quiet| quiet.is_fetched_as(&placed, at)) else {
             return false;

@@ -97,7 +97,7 @@ impl Mirror {
         let mut parked_fetchers = self.idleness.parked_fetchers.subscribe();
         let mut grown = self.grown.subscribe();
         let are_all_parked = self.are_all_parked(&self.running.lock());
-        let has_chunks = self.in_flight.available_permits() < self.limits.mirror_in_flight_bytes_max;
+        let has_chunks = self.in_flight_bytes() > 0;
         let may_rest = are_all_parked && !has_chunks && self.env.elapsed() >= *not_before;
         let watches = if may_rest { self.watch_written_ends() } else { None };
         let Some(watches) = watches else { return self.env.sleep(interval).await };

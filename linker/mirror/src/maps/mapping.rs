@@ -387,6 +387,16 @@ impl OffsetMapping {
             || self.skipped_from(side, offsets.start).is_some_and(|next| next.start < offsets.end)
     }
 
+    /// The first range within `offsets` that is neither skipped nor mirrored.
+    pub fn first_unmirrored(&self, side: Side, offsets: Range<i64>) -> Option<Range<i64>> {
+        let mut start = offsets.start.max(self.end()[side]);
+        if let Some(skipped) = self.skipped_from(side, start).filter(|skipped| skipped.start <= start) {
+            start = skipped.end;
+        }
+        let end = self.skipped_from(side, start).map_or(offsets.end, |next| next.start.min(offsets.end));
+        (start < end).then_some(start..end)
+    }
+
     fn skipped_from(&self, side: Side, offset: i64) -> Option<&Range<i64>> {
         let skipped = &self.notes.sides[side].skipped;
         skipped.get(skipped.partition_point(|known| known.end <= offset))
@@ -431,7 +441,11 @@ impl OffsetMapping {
 
     /// Whether the link writes to `side` under this producer id: the other side has those records.
     pub fn is_own(&self, side: Side, producer_id: i64) -> bool {
-        [self.author(side), self.copier(side)].iter().flatten().any(|own| own.id == producer_id)
+        self.own_producers(side).any(|own| own == producer_id)
+    }
+
+    pub fn own_producers(&self, side: Side) -> impl Iterator<Item = i64> + use<> {
+        [self.author(side), self.copier(side)].into_iter().flatten().map(|own| own.id)
     }
 
     /// Whether another service has mirrored this batch to `origin`. This service changes its direction only

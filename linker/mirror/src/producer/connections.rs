@@ -17,6 +17,7 @@ use towpath_wire::client::{Client, ClientError, Connection, DISTANT_ROUND_TRIP, 
 
 use super::{Response, Sent, SentPadding};
 use crate::Mirror;
+use crate::workers::call::Channel;
 
 const CONNECTIONS_MAX: usize = 4;
 /// Each request costs both sides CPU time, and a connection for each partition would send one for each batch.
@@ -26,7 +27,9 @@ const ATTEMPTS_APART: Duration = Duration::from_secs(10);
 
 /// One connection with its requests in flight, oldest first.
 pub(super) struct Pipeline {
+    /// If a worker sends the records, this connection carries only padding.
     pub(super) connection: Arc<Connection>,
+    pub(super) channel: Option<Channel>,
     pub(super) sent: VecDeque<Vec<Sent>>,
     pub(super) padding: VecDeque<Vec<SentPadding>>,
     pub(super) responses: FuturesOrdered<BoxFuture<'static, Result<Response, ClientError>>>,
@@ -36,6 +39,7 @@ impl Pipeline {
     fn new(connection: Arc<Connection>) -> Pipeline {
         Pipeline {
             connection,
+            channel: None,
             sent: VecDeque::new(),
             padding: VecDeque::new(),
             responses: FuturesOrdered::new(),

@@ -65,12 +65,12 @@ impl Lane {
         busy_partitions: usize,
         merges: &mut Merges,
     ) {
-        let Some(first) = self.waiting.front() else { return };
-        if self.waiting.len() < 2 || !merging.applies_to(&first.piece) {
+        let Some(first) = self.waiting.front().and_then(|first| first.records.piece()) else { return };
+        if self.waiting.len() < 2 || !merging.applies_to(first) {
             return;
         }
         let requests =
-            if first.piece.is_compressed() { 1 + cores::available().div_ceil(busy_partitions) } else { 1 };
+            if first.is_compressed() { 1 + cores::available().div_ceil(busy_partitions) } else { 1 };
         let mut from = 0;
         for _ in 0..requests {
             let Some(first) = self.waiting.get(from) else { return };
@@ -82,7 +82,7 @@ impl Lane {
                 let mapping = self.mapping.lock();
                 let unmerged =
                     self.ready(from, mirror, side, &mapping).take_while(|next| next.merge.is_none());
-                Piece::group(unmerged.map(|next| &next.piece), self.size_limit, merging)
+                Piece::group(unmerged.map_while(|next| next.records.piece()), self.size_limit, merging)
             };
             let count = group.len();
             // A group at the end of the queue may grow before it is due.

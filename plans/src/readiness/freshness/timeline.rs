@@ -15,7 +15,7 @@ const SLICE_MS_MIN: u64 = 20;
 const SLICES_PER_AGE: u64 = 32;
 
 /// Consecutive offsets whose records are spread evenly over a time. Times are milliseconds since the epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Span {
     pub from: i64,
     /// The offset after the last one.

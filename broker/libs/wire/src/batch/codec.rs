@@ -130,7 +130,7 @@ fn snappy_block(block: &[u8], out: &mut BytesMut, bytes_max: usize) -> Result<()
 }
 
 /// Compresses as the Java client would by default: gzip 6, xerial snappy, independent lz4 blocks, zstd 3.
-pub(crate) fn compress(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
+pub fn compress(codec: Codec, data: &[u8]) -> io::Result<Vec<u8>> {
     match codec {
         Codec::None => Ok(data.to_vec()),
         Codec::Gzip => gzip(data, 6),

@@ -24,9 +24,7 @@ mod rewrite;
 mod split;
 
 pub use build::{BatchBuilder, Headers, merge};
-pub use codec::Codec;
-pub(crate) use codec::compress;
-pub use codec::decompress;
+pub use codec::{Codec, compress, decompress};
 pub use error::BatchError;
 pub use header::{Batch, BatchView, CRC_COVERS_FROM, ControlKind, HEADER_BYTES, TimestampType};
 pub(crate) use patch::zstd_as_gzip;

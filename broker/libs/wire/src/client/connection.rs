@@ -150,6 +150,12 @@ impl Connection {
         self.versions().offers(super::Capability::Zstd) && !self.pipe.rejects_zstd.load(Ordering::Relaxed)
     }
 
+    /// Ends the connection instead of writing to its socket once `condition` is false. This also stops a request
+    /// that was queued or partly written when the process was suspended. Only the first call has an effect.
+    pub fn send_only_while(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
+        let _ = self.pipe.may_send.set(Box::new(condition));
+    }
+
     /// Whether new requests may be sent.
     pub fn is_usable(&self) -> bool {
         !self.queue.is_closed() && self.pipe.closed_reason().is_none()

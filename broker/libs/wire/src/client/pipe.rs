@@ -1,8 +1,10 @@
 //! The two tasks of a [`super::Connection`]: one writes queued requests, one reads responses.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::future::poll_fn;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -21,6 +23,7 @@ use crate::frame::{FrameError, read_frame_into, write_frame};
 const READ_BUFFER_BYTES: usize = 16 * 1024;
 /// Time limit for closing the connection cleanly, if the peer does not read.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
+const FORBIDDEN: &str = "this client may no longer send";
 
 /// A request on its way to the writer.
 pub(super) struct Outgoing {
@@ -44,6 +47,8 @@ pub(super) struct Pipe {
     pub(super) throttles: ThrottleReporter,
     /// The broker advertises Zstandard, but its `inter.broker.protocol.version` is below 2.1.
     pub(super) rejects_zstd: AtomicBool,
+    /// See `Connection::send_only_while`.
+    pub(super) may_send: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     inner: Mutex<Inner>,
     /// The reason, once the connection has ended.
     closed: watch::Sender<Option<Arc<str>>>,
@@ -71,6 +76,7 @@ impl Pipe {
             address,
             throttles,
             rejects_zstd: AtomicBool::new(false),
+            may_send: OnceLock::new(),
             inner: Mutex::default(),
             closed: watch::Sender::new(None),
         })
@@ -149,13 +155,28 @@ impl Pipe {
         tokio::select! {
             biased;
             _ = self.closed() => {}
+            () = self.forbidden() => self.fail(FORBIDDEN),
             () = self.write_queued(&mut io, &mut queued) => {}
         }
         queued.close();
         while let Ok(late) = queued.try_recv() {
             let _ = late.answer.send(Err(Lost::NotWritten));
         }
-        let _ = timeout(SHUTDOWN_MAX, io.shutdown()).await;
+        // A shutdown also sends what is buffered.
+        tokio::select! {
+            biased;
+            () = self.forbidden() => {}
+            _ = timeout(SHUTDOWN_MAX, io.shutdown()) => {}
+        }
+    }
+
+    /// Checks the condition each time the writer wakes, but never wakes it.
+    async fn forbidden(&self) {
+        poll_fn(|_| if self.is_forbidden() { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    fn is_forbidden(&self) -> bool {
+        self.may_send.get().is_some_and(|may_send| !may_send())
     }
 
     async fn write_queued(
@@ -164,6 +185,9 @@ impl Pipe {
         queued: &mut mpsc::UnboundedReceiver<Outgoing>,
     ) {
         while let Some(outgoing) = queued.recv().await {
+            if self.is_forbidden() {
+                self.fail(FORBIDDEN);
+            }
             let Some(parts) = self.admit(outgoing) else { continue };
             let more_to_come = !queued.is_empty();
             let written = async {

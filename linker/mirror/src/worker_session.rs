@@ -1,0 +1,19 @@
+//! The entry point of a worker, with every kind of job that it runs.
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::workers::job::Handler;
+use crate::workers::{SessionEnd, WorkerSpec, append, assignment, fetch, produce, runner};
+
+/// Works for the service at the other end of `stream`, which that service has passed to
+/// [`crate::workers::Workers::serve`].
+pub async fn run(spec: &WorkerSpec, stream: impl AsyncRead + AsyncWrite) -> SessionEnd {
+    let mirror = vec![
+        Handler::of::<assignment::ProbeJob>(),
+        Handler::of::<fetch::FetchJob>(),
+        Handler::of::<append::AppendJob>(),
+        Handler::of::<produce::ProduceJob>(),
+    ];
+    let handlers = [mirror].concat();
+    runner::run(spec, &handlers, stream).await
+}

@@ -1,0 +1,204 @@
+//! The workers of a service. A worker is a member for as long as its connection is open and not silent.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use towpath_env::Env;
+use towpath_linker_base::safeguard::Safeguard;
+
+use super::call::Calls;
+use super::job::{ClusterRef, Failure};
+use super::lease::LEASE;
+use super::protocol::{self, Outbox, ToService, ToWorker, VERSION};
+
+/// The lease, and time for the worker's last writes to reach the brokers.
+const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
+const RATE_WINDOW: Duration = Duration::from_secs(5);
+const NAME_CHARS_MAX: usize = 100;
+
+/// Counts the sessions of one service. A worker that connects again has a new ID.
+pub type WorkerId = u64;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Workers {
+    pub(super) members: watch::Sender<Vec<Arc<Worker>>>,
+    next_id: Arc<AtomicU64>,
+    /// Has one more reference for each running family.
+    pub(super) families: Arc<Mutex<Arc<()>>>,
+}
+
+/// One session of a worker.
+pub struct Worker {
+    pub id: WorkerId,
+    /// The name that the worker has reported.
+    pub name: String,
+    /// The owner of the token with which the worker has authenticated.
+    pub principal: String,
+    pub joined_ms: i64,
+    pub(super) env: Env,
+    pub(super) outbox: Outbox,
+    pub(super) calls: Mutex<Calls>,
+    pub(super) removed: CancellationToken,
+    reports: Mutex<Reports>,
+}
+
+#[derive(Default)]
+struct Reports {
+    heard_at: Duration,
+    load: WorkerLoad,
+    /// The times of recent heartbeats, with the bytes that were read and written until then.
+    totals: VecDeque<(Duration, u64)>,
+}
+
+/// What a worker has done in its session.
+#[derive(Clone, Debug, Default)]
+pub struct WorkerLoad {
+    /// By name: the cluster's ID, or why the worker cannot connect to it.
+    pub clusters: BTreeMap<String, Result<String, Failure>>,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    /// Read and written, in the last five seconds.
+    pub bytes_per_s: u64,
+    pub finished_jobs: u64,
+    pub failed_jobs: u64,
+}
+
+impl Workers {
+    /// In the order in which they joined.
+    pub fn members(&self) -> Vec<Arc<Worker>> {
+        self.members.borrow().clone()
+    }
+
+    /// Uses the authenticated worker at the other end of `stream`, until it leaves or the future is dropped.
+    pub async fn serve(&self, stream: impl AsyncRead + AsyncWrite, principal: &str, env: &Env) {
+        let (reader, writer) = tokio::io::split(stream);
+        let mut reader = BufReader::new(reader);
+        let (outbox, writing) = Outbox::open(writer);
+        let hello = timeout(SILENCE_MAX, protocol::read(&mut reader)).await;
+        let Ok(Ok((ToService::Hello { name, version }, _))) = hello else { return };
+        let name: String = name.chars().filter(|letter| !letter.is_control()).take(NAME_CHARS_MAX).collect();
+        if version != VERSION {
+            let message = format!("the worker has version {version}, but the service has version {VERSION}");
+            let fix = format!("run towpath {VERSION} on the worker");
+            tracing::warn!(worker = name, error = message, fix, "rejected a worker");
+            outbox.send(&ToWorker::Rejected(Failure { message, fix }));
+            drop(outbox);
+            // Closing a socket with unread bytes could discard the rejection.
+            let closed = async { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await };
+            let _ = timeout(SILENCE_MAX, async { tokio::join!(writing, closed) }).await;
+            return;
+        }
+        let worker = Arc::new(Worker {
+            id: self.next_id.fetch_add(1, Ordering::Relaxed),
+            name,
+            principal: principal.to_owned(),
+            joined_ms: env.now_ms(),
+            env: env.clone(),
+            outbox,
+            calls: Mutex::default(),
+            removed: CancellationToken::new(),
+            reports: Mutex::new(Reports { heard_at: env.elapsed(), ..Reports::default() }),
+        });
+        tracing::info!(worker = worker.name, principal, "a worker has joined");
+        self.members.send_modify(|members| members.push(worker.clone()));
+        let _member = Member { pool: self, worker: &worker };
+        let reason = tokio::select! {
+            biased;
+            () = worker.removed.cancelled() => "it was silent during a move".to_owned(),
+            Err(error) = self.receive(&worker, reader) => error.to_string(),
+            Err(error) = writing => error.to_string(),
+            () = worker.silent_for(SILENCE_MAX), if Safeguard::SilentWorkerRemoved.is_on() => {
+                format!("it was silent for {} s", SILENCE_MAX.as_secs())
+            }
+        };
+        tracing::info!(worker = worker.name, reason, "a worker has left");
+    }
+
+    async fn receive(&self, worker: &Worker, mut stream: impl AsyncRead + Unpin) -> io::Result<()> {
+        loop {
+            let (message, body) = protocol::read(&mut stream).await?;
+            let now = worker.env.elapsed();
+            worker.reports.lock().heard_at = now;
+            match message {
+                ToService::Hello { .. } => return Err(io::Error::other("it sent a second Hello")),
+                ToService::Cluster { name, id } => {
+                    worker.reports.lock().load.clusters.insert(name, id);
+                    self.members.send_modify(|_| {});
+                }
+                ToService::Heartbeat { sent, read_bytes, written_bytes } => {
+                    worker.outbox.send(&ToWorker::Lease { from: sent });
+                    worker.reports.lock().count_bytes(read_bytes, written_bytes, now);
+                }
+                ToService::Progress { job } => worker.calls.lock().progressed(job, now),
+                ToService::Finished { job } => {
+                    worker.reports.lock().load.finished_jobs += 1;
+                    worker.calls.lock().end(job, Ok(body), now);
+                }
+                ToService::Failed { job, failure } => {
+                    worker.reports.lock().load.failed_jobs += 1;
+                    worker.calls.lock().end(job, Err(failure), now);
+                }
+            }
+        }
+    }
+}
+
+/// Removes the worker when it is dropped.
+struct Member<'a> {
+    pool: &'a Workers,
+    worker: &'a Worker,
+}
+
+impl Drop for Member<'_> {
+    fn drop(&mut self) {
+        self.worker.removed.cancel();
+        self.pool.members.send_modify(|members| members.retain(|member| member.id != self.worker.id));
+    }
+}
+
+impl Worker {
+    pub fn load(&self) -> WorkerLoad {
+        self.reports.lock().load.clone()
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.removed.is_cancelled()
+    }
+
+    pub fn reaches(&self, cluster: &ClusterRef) -> bool {
+        matches!(self.reports.lock().load.clusters.get(&cluster.name), Some(Ok(id)) if *id == cluster.id)
+    }
+
+    pub(super) async fn silent_for(&self, limit: Duration) {
+        loop {
+            let deadline = self.reports.lock().heard_at + limit;
+            let remaining = deadline.saturating_sub(self.env.elapsed());
+            if remaining.is_zero() {
+                return;
+            }
+            self.env.sleep(remaining).await;
+        }
+    }
+}
+
+impl Reports {
+    fn count_bytes(&mut self, read_bytes: u64, written_bytes: u64, now: Duration) {
+        let total = read_bytes.saturating_add(written_bytes);
+        self.totals.push_back((now, total));
+        while self.totals.pop_front_if(|(at, _)| *at + RATE_WINDOW < now).is_some() {}
+        let (since, earlier) = self.totals.front().copied().unwrap_or_default();
+        let seconds = (now - since).as_secs_f64().max(1.0);
+        self.load.bytes_per_s = (total.saturating_sub(earlier) as f64 / seconds) as u64;
+        self.load.read_bytes = read_bytes;
+        self.load.written_bytes = written_bytes;
+    }
+}
