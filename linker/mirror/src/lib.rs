@@ -54,7 +54,7 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::AtomicI64;
 
 use kafka_protocol::ResponseError;
 use parking_lot::{Mutex, RwLock};
@@ -178,7 +178,7 @@ pub struct Mirror {
     /// The producer IDs for partitions that are written for the first time.
     authors: Both<OnceCell<ProducerIdentity>>,
     /// Whether the writers must send nothing new: see [`Mirror::flush`].
-    is_flushing: AtomicBool,
+    is_flushing: watch::Sender<bool>,
     /// Notified when the outcome of a batch becomes unknown.
     outcome_unknown: Notify,
     tails_checked_ms: AtomicI64,
@@ -245,7 +245,7 @@ impl Mirror {
             direction: RwLock::new(spec.direction),
             streams_applications: spec.streams_applications,
             authors: Both::default(),
-            is_flushing: AtomicBool::new(false),
+            is_flushing: watch::Sender::new(false),
             outcome_unknown: Notify::new(),
             tails_checked_ms: AtomicI64::new(0),
             padding_denied: Mutex::default(),
@@ -326,7 +326,7 @@ impl Mirror {
     /// Stops sending until [`Mirror::resume`], and waits until the offset maps include every batch that was
     /// sent.
     pub async fn flush(&self) {
-        self.is_flushing.store(true, Ordering::SeqCst);
+        self.is_flushing.send_replace(true);
         let has_landed = |Placed { replicator, .. }: &Placed| {
             let is_known = replicator.mapping().is_some_and(|mapping| {
                 let mapping = mapping.lock();
@@ -345,7 +345,17 @@ impl Mirror {
     }
 
     fn is_flushing(&self) -> bool {
-        self.is_flushing.load(Ordering::SeqCst)
+        *self.is_flushing.borrow()
+    }
+
+    /// Resolves as soon as a move waits in [`Mirror::reached`] or [`Mirror::flush`].
+    pub(crate) async fn move_waits(&self) {
+        let mut is_flushing = self.is_flushing.subscribe();
+        tokio::select! {
+            biased;
+            () = self.awaited.any() => {}
+            _ = is_flushing.wait_for(|is_flushing| *is_flushing) => {}
+        }
     }
 
     /// Makes the mirror fetch from `origin`, starting at the ends of the offset maps. The mirror must be
@@ -447,7 +457,7 @@ impl Mirror {
     /// Starts again after [`Mirror::pause`].
     pub fn resume(self: &Arc<Self>) {
         *self.running.lock() = Running::default();
-        self.is_flushing.store(false, Ordering::SeqCst);
+        self.is_flushing.send_replace(false);
         let all: Vec<Placed> = self.partitions.read().values().cloned().collect();
         for placed in all {
             self.place(placed);

@@ -109,7 +109,7 @@ impl Writer<'_> {
         let call = pipeline.channel.get_or_insert_with(|| member.worker.channel()).begin(&job);
         let sent_at = mirror.env.elapsed();
         pipeline.responses.push_back(Box::pin(async move {
-            match call.wait(mirror.awaited.any()).await {
+            match call.wait(mirror.move_waits()).await {
                 Ok((output, _)) => Ok(Response::Grants { output, sent_at }),
                 Err(failure) => Err(mirror.job_failed(&member, side, broker, failure)),
             }

@@ -53,7 +53,7 @@ impl RemoteAppends {
         let request = Encoded(request.encode().concat().into());
         let call = self.channel.begin(&AppendJob { cluster, broker, request, records });
         async move {
-            let output = call.wait(mirror.awaited.any()).await;
+            let output = call.wait(mirror.move_waits()).await;
             let response = output.and_then(|(output, _)| decode(output, &mirror.workers.clusters.target));
             response.map_err(|failure| mirror.job_failed(&member, Side::Target, broker, failure))
         }

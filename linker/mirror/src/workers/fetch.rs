@@ -133,7 +133,7 @@ impl RemoteFetches {
             now_ms: mirror.env.now_ms(),
         };
         let call = self.channel.begin(&job).with_long_poll(long_poll(&request));
-        let (output, handle) = call.wait(mirror.awaited.any()).await?;
+        let (output, handle) = call.wait(mirror.move_waits()).await?;
         let fetch = Arc::new(RetainedFetch { handle, link_producers: job.options.link_producers });
         self.path = output.path;
         self.by_id = version >= FETCH_BY_TOPIC_ID;
