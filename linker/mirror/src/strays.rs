@@ -8,9 +8,13 @@
 mod connections;
 mod continuous;
 mod count;
+pub(crate) mod jobs;
 mod key_history;
+mod key_scan;
 mod order;
+mod selection;
 mod topic_check;
+mod transfer;
 mod watch;
 
 use std::collections::HashMap;
@@ -24,22 +28,26 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use towpath_api::Strays;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::batch::{BatchError, views};
-use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer, read_batches};
+use towpath_wire::batch::BatchError;
+use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer};
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
 
+use self::selection::{BatchOutline, Part, Purpose};
+use self::transfer::{Copies, Produced};
 use crate::Mirror;
+use crate::awaited::Awaited;
 use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
-use crate::pieces::{Gaps, Merging, Piece, SizeLimit, committed};
+use crate::pieces::SizeLimit;
 use crate::replicator::Replicator;
-use crate::tail::read_tail;
+use crate::workers::assignment::FamilyWorker;
+use crate::workers::job::Handler;
 
 /// The bundled broker forwards with producer IDs from this value on. If such a request timed out, its
 /// producer has retried it.
 pub(crate) const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
 /// The maximum number of ranges that are listed for one partition.
 const RANGES_MAX: usize = 100;
-/// Partitions that are copied at the same time.
+/// Partitions that one process copies at the same time.
 const COPIED_AT_ONCE: usize = 16;
 
 /// What the copies of all partitions share.
@@ -53,6 +61,8 @@ pub(crate) struct DirectWrites {
     policies: Mutex<HashMap<String, order::Policy>>,
     confirmed_topics: topic_check::ConfirmedTopics,
     copied_records: AtomicU64,
+    /// See [`Mirror::shorten_job_timeouts`].
+    commands: Awaited,
 }
 
 /// The last known direct write of a partition.
@@ -78,7 +88,24 @@ struct DirectWriteLog<'a> {
 struct Read {
     /// The requested offsets before the log start offset.
     deleted: Range<i64>,
-    pieces: Vec<Piece>,
+    batches: Vec<BatchOutline>,
+    copies: Copies,
+}
+
+impl Read {
+    fn into_parts(self) -> impl Iterator<Item = Part> {
+        self.batches.into_iter().flat_map(|batch| batch.parts)
+    }
+}
+
+pub(crate) fn handlers() -> Vec<Handler> {
+    vec![
+        Handler::of::<watch::WatchJob>(),
+        Handler::of::<crate::tail::TailJob>(),
+        Handler::of::<transfer::ReadJob>(),
+        Handler::of::<transfer::WriteJob>(),
+        Handler::of::<key_scan::OrderJob>(),
+    ]
 }
 
 impl Mirror {
@@ -137,6 +164,7 @@ impl Mirror {
     /// # Errors
     /// A cluster does not respond.
     pub async fn strays(&self) -> Result<Vec<Strays>, LinkerError> {
+        let _waiting = self.shorten_job_timeouts();
         self.check_tails().await?;
         let mut all = Vec::new();
         for one in self.strayed() {
@@ -156,8 +184,10 @@ impl Mirror {
         if logs.is_empty() {
             return Ok(0);
         }
+        let _waiting = self.shorten_job_timeouts();
         let copies: Vec<_> = logs.iter().map(DirectWriteLog::copy).collect();
-        let copied: Vec<_> = stream::iter(copies).buffer_unordered(COPIED_AT_ONCE).collect().await;
+        let copied: Vec<_> =
+            stream::iter(copies).buffer_unordered(self.concurrency(COPIED_AT_ONCE)).collect().await;
         self.maps.save().await?;
         copied.into_iter().sum()
     }
@@ -202,11 +232,11 @@ impl<'a> DirectWriteLog<'a> {
         let (mut records, mut offsets, mut left) = (copied, Vec::<Range<i64>>::new(), self.decided().await?);
         let undecided_from = Some(left.end).filter(|end| *end < known_to);
         while !left.is_empty() {
-            for piece in self.read(&mut left, SizeLimit::default()).await?.pieces {
-                records += piece.records() as u64;
-                match offsets.last_mut().filter(|last| last.end == piece.offsets.start) {
-                    Some(last) => last.end = piece.offsets.end,
-                    None => offsets.push(piece.offsets),
+            for part in self.read(&mut left, Purpose::Count, self.replicator.worker()).await?.into_parts() {
+                records += part.records as u64;
+                match offsets.last_mut().filter(|last| last.end == part.offsets.start) {
+                    Some(last) => last.end = part.offsets.end,
+                    None => offsets.push(part.offsets),
                 }
             }
             offsets.truncate(RANGES_MAX);
@@ -223,14 +253,19 @@ impl<'a> DirectWriteLog<'a> {
     }
 
     /// Reads the first direct writes in `left`, and advances `left` past them.
-    async fn read(&self, left: &mut Range<i64>, limit: SizeLimit) -> Result<Read, LinkerError> {
+    async fn read(
+        &self,
+        left: &mut Range<i64>,
+        purpose: Purpose,
+        worker: Option<Arc<FamilyWorker>>,
+    ) -> Result<Read, LinkerError> {
         let requested = self.mapping.lock().next_unmapped(self.side, left.start)..left.end;
-        let reading = read_batches(self.mirror.client(self.side), &self.id, requested.clone(), true);
+        let reading = Box::pin(self.fetch(requested.clone(), purpose, worker));
         let (read, checked) = tokio::join!(reading, Box::pin(self.check_topic_id()));
         checked?;
-        left.start = left.end;
-        let read = read.map_err(self.failed(self.side))?;
-        let first = read.as_ref().map_or(requested.end, |read| read.from);
+        let (selected, copies) = read?;
+        left.start = selected.offsets.end;
+        let first = selected.offsets.start;
         if first > requested.start {
             match self.mirror.partition(&self.id).filter(|_| self.mirror.is_repartition_topic(&self.id.topic))
             {
@@ -243,27 +278,7 @@ impl<'a> DirectWriteLog<'a> {
                 }
             }
         }
-        let deleted = requested.start..first;
-        let Some(read) = read else { return Ok(Read { deleted, pieces: Vec::new() }) };
-        left.start = views(&read.records)
-            .map_while(Result::ok)
-            .last()
-            .map_or(left.end, |last| last.next_offset().min(left.end));
-        let mapping = self.mapping.lock();
-        let is_forwarded =
-            |producer_id| self.mirror.features.forwards_producers && producer_id >= FORWARDED_PRODUCER_IDS;
-        let of_others = committed(read.records, read.aborted).filter(|batch| {
-            !mapping.is_own(self.side, batch.producer_id()) && !is_forwarded(batch.producer_id())
-        });
-        let is_stray = |records: Range<i64>| {
-            read.from <= records.start
-                && records.end <= requested.end
-                && mapping.record(self.side, records.start).is_none()
-        };
-        let pieces: Result<Vec<Vec<Piece>>, _> =
-            of_others.map(|batch| Piece::of(&batch, limit, Gaps::of(&mapping), is_stray)).collect();
-        let pieces = pieces.map_err(|error| self.corrupt(self.side, requested.start, &error))?;
-        Ok(Read { deleted, pieces: pieces.concat() })
+        Ok(Read { deleted: requested.start..first, batches: selected.batches, copies })
     }
 
     async fn copy(&self) -> Result<u64, LinkerError> {
@@ -274,36 +289,42 @@ impl<'a> DirectWriteLog<'a> {
         }
         let Some(mut records) = self.settle().await? else { return Ok(0) };
         let mut has_retried = false;
+        let mut has_worker_failed = false;
         let (mut left, mut limit) = (self.decided().await?, SizeLimit::default());
         'reading: while !left.is_empty() {
             // A batch with an unknown outcome may still be appended, so its sequence number is reused only
             // for the same records.
             let again_to = self.mapping.lock().copying(self.side).map(|copying| copying.to);
             let mut next = left.start..again_to.filter(|to| left.contains(&(to - 1))).unwrap_or(left.end);
-            let pieces = self.read(&mut next, limit).await?.pieces;
+            let worker = if has_worker_failed { None } else { self.replicator.worker() };
+            has_worker_failed = false;
+            let read = self.read(&mut next, Purpose::Copy(limit), worker).await?;
             left.start = next.start;
-            let mut pieces = &pieces[..];
-            while let Some((piece, count)) = Piece::together(self.mergeable(pieces), limit, Merging::NEAR) {
-                self.pad_before(&piece).await;
-                match self.write(&piece, &pieces[..count]).await {
-                    Err(error) if error.code().is_some_and(|code| limit.lower(code, &piece)) => {
-                        left.start = piece.offsets.start;
+            for (index, batch) in read.batches.iter().enumerate() {
+                self.pad_before(batch.offsets().start).await;
+                match self.write(&read, index, limit).await {
+                    Ok(Some(Produced::At(_))) => {
+                        records += batch.records() as u64;
+                        continue;
+                    }
+                    Ok(Some(Produced::TooLarge(lower))) => {
+                        limit = lower;
+                        left.start = batch.offsets().start;
                         continue 'reading;
                     }
+                    Ok(None) => has_worker_failed = true,
                     // The cached leader was outdated.
                     Err(error)
                         if !has_retried && error.code() == Some(ResponseError::NotLeaderOrFollower) =>
                     {
                         has_retried = true;
-                        let Some(arrived) = self.settle().await? else { return Ok(records) };
-                        records += arrived;
-                        left = self.decided().await?;
-                        continue 'reading;
                     }
-                    written => written?,
+                    Err(error) => return Err(error),
                 }
-                records += piece.records() as u64;
-                pieces = &pieces[count..];
+                let Some(arrived) = self.settle().await? else { return Ok(records) };
+                records += arrived;
+                left = self.decided().await?;
+                continue 'reading;
             }
             if self.waiting().is_some_and(|waiting| waiting.start < left.start) {
                 self.mapping.lock().end_copy(self.side, left.start, 0..0);
@@ -312,17 +333,9 @@ impl<'a> DirectWriteLog<'a> {
         Ok(records)
     }
 
-    /// The first of `pieces` that one batch may contain.
-    fn mergeable<'p>(&self, pieces: &'p [Piece]) -> std::slice::Iter<'p, Piece> {
-        if !self.mapping.lock().keeps_offsets() {
-            return pieces.iter();
-        }
-        pieces.chunk_by(|one, next| one.offsets.end == next.offsets.start).next().unwrap_or_default().iter()
-    }
-
     /// Lets the copy keep its offset, if the other side has not used that offset yet.
-    async fn pad_before(&self, piece: &Piece) {
-        let (to, offset) = (self.side.other(), piece.offsets.start);
+    async fn pad_before(&self, offset: i64) {
+        let to = self.side.other();
         let may_be_short = {
             let mapping = self.mapping.lock();
             mapping.keeps_offsets()
@@ -357,7 +370,7 @@ impl<'a> DirectWriteLog<'a> {
         let to = self.side.other();
         let client = self.mirror.client(to);
         let end = list_offset(client, &self.id, OffsetSpec::LogEnd).await.map_err(self.failed(to))?.offset;
-        read_tail(client, &self.id, offset..end, copier).await.map_err(self.failed(to))
+        self.mirror.read_tail(&self.replicator, to, offset..end, copier).await.map_err(self.failed(to))
     }
 
     /// The direct writes before offset `to` are at `copies`. See [`crate::maps::OffsetMapping::note_copies`]
@@ -373,9 +386,15 @@ impl<'a> DirectWriteLog<'a> {
         self.mirror.direct_writes.checks.request(&self.id, self.side);
     }
 
-    /// Copies `piece`, which was merged from `parts`.
-    async fn write(&self, piece: &Piece, parts: &[Piece]) -> Result<(), LinkerError> {
-        let (to, id) = (self.side.other(), &self.id);
+    /// Copies one batch of `read`. `None` if its worker has failed, so that the outcome is unknown.
+    async fn write(
+        &self,
+        read: &Read,
+        index: usize,
+        limit: SizeLimit,
+    ) -> Result<Option<Produced>, LinkerError> {
+        let batch = &read.batches[index];
+        let to = self.side.other();
         let client = self.mirror.client(to);
         let known = self.mapping.lock().copier(to);
         let is_repeated = self.mapping.lock().copying(self.side).is_some();
@@ -386,9 +405,9 @@ impl<'a> DirectWriteLog<'a> {
         };
         let (copying, needs_save) = {
             let mut mapping = self.mapping.lock();
-            let end = mapping.end()[to].max(mapping.earliest_copy(self.side, piece.offsets.start));
+            let end = mapping.end()[to].max(mapping.earliest_copy(self.side, batch.offsets().start));
             let lands_from = mapping.copying(self.side).map_or(end, |earlier| earlier.lands_from);
-            let copying = Copying { to: piece.offsets.end, lands_from };
+            let copying = Copying { to: batch.offsets().end, lands_from };
             mapping.begin_copy(self.side, copying, copier);
             // After a change of direction, a restart would mirror the direct writes that the saved map lacks.
             let is_turning = self.mirror.is_flushing() || self.mirror.origin() == self.side;
@@ -397,8 +416,7 @@ impl<'a> DirectWriteLog<'a> {
         if needs_save {
             self.mirror.maps.save().await?;
         }
-        let written =
-            self.mirror.direct_writes.connections[to].produce(client, id, piece.written_by(copier)).await;
+        let written = Box::pin(self.produce(&read.copies, index, copier, limit)).await;
         let is_forgotten = match written.as_ref().err().and_then(ClientError::code) {
             // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch
             // did not arrive. A broker also remembers the sequence numbers of copies that expired before they
@@ -412,23 +430,29 @@ impl<'a> DirectWriteLog<'a> {
         if is_forgotten {
             self.mapping.lock().begin_copy(self.side, copying, copier.renewed());
         }
-        let at = written.map_err(self.failed(to))?;
-        towpath_linker_base::failpoint::reach(|| "strays:written".into());
-        self.mirror.metrics.mirrored_bytes.inc_by(piece.batch.size_bytes() as u64);
-        let parts: Vec<_> = parts.iter().map(|part| (part.offsets.start, part.records())).collect();
-        self.record_copies(&parts, copying.to, at..at + piece.records());
-        Ok(())
-    }
-
-    fn corrupt(&self, side: Side, offset: i64, error: &BatchError) -> LinkerError {
-        LinkerError::Answer {
-            side,
-            problem: format!("{} has a corrupt batch after offset {offset}: {error}", self.id),
-            fix: "check that partition's log (kafka-dump-log)".into(),
+        let produced = written.map_err(self.failed(to))?;
+        if let Some(Produced::At(at)) = produced {
+            towpath_linker_base::failpoint::reach(|| "strays:written".into());
+            self.mirror.metrics.mirrored_bytes.inc_by(batch.bytes as u64);
+            let parts: Vec<_> = batch.parts.iter().map(|part| (part.offsets.start, part.records)).collect();
+            self.record_copies(&parts, copying.to, at..at + batch.records());
         }
+        Ok(produced)
     }
 
     fn failed(&self, side: Side) -> impl FnOnce(ClientError) -> LinkerError {
-        LinkerError::cluster(side, format!("copy the direct writes of {}", self.id))
+        failed(&self.id, side)
+    }
+}
+
+fn failed(id: &TopicPartition, side: Side) -> impl FnOnce(ClientError) -> LinkerError {
+    LinkerError::cluster(side, format!("copy the direct writes of {id}"))
+}
+
+fn corrupt(id: &TopicPartition, side: Side, offset: i64, error: &BatchError) -> LinkerError {
+    LinkerError::Answer {
+        side,
+        problem: format!("{id} has a corrupt batch after offset {offset}: {error}"),
+        fix: "check that partition's log (kafka-dump-log)".into(),
     }
 }

@@ -3,27 +3,31 @@
 //! records ([`crate::loss`]).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_wire::batch::split;
-use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer, read_batches};
+use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::Mirror;
 use crate::maps::{Author, Flight, OffsetMapping, TailBatch};
 use crate::replicator::Replicator;
+use crate::strays::jobs::{LogReader, PartitionError};
+use crate::workers::job::{ClusterRef, Context, Failure, Job};
 
 /// The interval between checks while every outcome is known.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval, because many partitions request a check at once when a broker fails.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Partitions whose tails are read at the same time.
+/// Partitions whose tails one process reads at the same time.
 const READ_AT_ONCE: usize = 16;
 
 /// The state of a partition without batches in flight, from before its end offset was requested.
@@ -61,7 +65,7 @@ impl Mirror {
         let tails = async {
             let mut rests_from = Duration::ZERO;
             loop {
-                if let Err(error) = self.check_tails().await {
+                if let Err(error) = self.take_tails().await {
                     tracing::info!(
                         link = self.link,
                         error = error.one_line(),
@@ -128,6 +132,11 @@ impl Mirror {
     /// # Errors
     /// That side does not respond for every partition.
     pub async fn check_tails(&self) -> Result<(), LinkerError> {
+        let _waiting = self.shorten_job_timeouts();
+        self.take_tails().await
+    }
+
+    async fn take_tails(&self) -> Result<(), LinkerError> {
         let side = self.origin().other();
         let failed = || LinkerError::cluster(side, "read the end of the family's topics");
         let (client, mut resting) = (self.client(side), self.resting(side));
@@ -152,7 +161,8 @@ impl Mirror {
             };
             checks.extend(end.map(|end| self.take_tail(one, side, *end)));
         }
-        let polled: Vec<_> = stream::iter(checks).buffer_unordered(READ_AT_ONCE).collect().await;
+        let polled: Vec<_> =
+            stream::iter(checks).buffer_unordered(self.concurrency(READ_AT_ONCE)).collect().await;
         let is_short = |one: &&IdlePartition| {
             !one.flight.is_unknown && readable.get(&one.replicator.id).is_some_and(|end| *end < one.from)
         };
@@ -181,7 +191,7 @@ impl Mirror {
         let (client, id) = (self.client(side), &replicator.id);
         let (batches, new_author) = match author {
             Some(author) => {
-                let mut tail = read_tail(client, id, *from..end, *author).await?;
+                let mut tail = self.read_tail(replicator, side, *from..end, *author).await?;
                 let is_padded = self.features.keeps_offsets
                     || replicator.mapping().is_some_and(|mapping| mapping.lock().alignment().is_some());
                 tail.iter_mut().for_each(|batch| batch.is_padding &= is_padded);
@@ -192,7 +202,7 @@ impl Mirror {
                 let author = Author::new(*given);
                 // Padding needs no producer ID, so a previous service may have written some.
                 let tail = if self.features.keeps_offsets && *from < end {
-                    read_tail(client, id, *from..end, author).await?
+                    self.read_tail(replicator, side, *from..end, author).await?
                 } else {
                     vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }]
                 };
@@ -233,20 +243,60 @@ impl Mirror {
         self.progressed();
         Ok(())
     }
+
+    /// The batches within `offsets`, and which of them `author` wrote.
+    ///
+    /// # Errors
+    /// The cluster does not respond, or has not replicated some of the batches yet.
+    pub(crate) async fn read_tail(
+        &self,
+        replicator: &Replicator,
+        side: Side,
+        offsets: Range<i64>,
+        author: Author,
+    ) -> Result<Vec<TailBatch>, ClientError> {
+        let id = &replicator.id;
+        if !offsets.is_empty()
+            && let Some(member) = replicator.worker()
+        {
+            let cluster = self.workers.clusters[side].clone();
+            let job = TailJob { cluster, id: id.clone(), offsets: offsets.clone(), author };
+            if let Some((output, _)) = Box::pin(self.run_job(&member, side, id, job)).await {
+                return output.map_err(|error| error.into_client_error("Fetch", id));
+            }
+        }
+        tail_batches(&LogReader::in_service(self, side, id), offsets, author).await
+    }
 }
 
-/// The batches within `offsets`, and which of them `author` wrote.
-///
-/// # Errors
-/// The cluster does not respond, or has not replicated some of the batches yet.
-pub(crate) async fn read_tail(
-    client: &Client,
-    id: &TopicPartition,
-    offsets: std::ops::Range<i64>,
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TailJob {
+    cluster: ClusterRef,
+    id: TopicPartition,
+    offsets: Range<i64>,
+    author: Author,
+}
+
+impl Job for TailJob {
+    const KIND: &'static str = "tail";
+    type Output = Result<Vec<TailBatch>, PartitionError>;
+
+    async fn run(self, context: Context) -> Result<Self::Output, Failure> {
+        let reader = LogReader::in_worker(&context, &self.cluster, &self.id)?;
+        match tail_batches(&reader, self.offsets, self.author).await {
+            Ok(tail) => Ok(Ok(tail)),
+            Err(error) => PartitionError::of(error, &self.cluster, "read").map(Err),
+        }
+    }
+}
+
+async fn tail_batches(
+    reader: &LogReader<'_>,
+    offsets: Range<i64>,
     author: Author,
 ) -> Result<Vec<TailBatch>, ClientError> {
     let (mut tail, mut next): (Vec<TailBatch>, i64) = (Vec::new(), offsets.start);
-    while let Some(read) = read_batches(client, id, next..offsets.end, false).await? {
+    while let Some(read) = reader.read(next..offsets.end, false).await? {
         for batch in split(read.records).map_while(Result::ok) {
             next = batch.next_offset();
             let is_ours = (batch.producer_id(), batch.producer_epoch()) == (author.id, author.epoch)

@@ -14,6 +14,6 @@ pub async fn run(spec: &WorkerSpec, stream: impl AsyncRead + AsyncWrite) -> Sess
         Handler::of::<append::AppendJob>(),
         Handler::of::<produce::ProduceJob>(),
     ];
-    let handlers = [mirror].concat();
+    let handlers = [mirror, crate::strays::handlers()].concat();
     runner::run(spec, &handlers, stream).await
 }

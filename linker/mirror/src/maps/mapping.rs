@@ -150,7 +150,7 @@ impl Crossing {
 }
 
 /// A batch after the map's end, on the side that is written.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TailBatch {
     /// Its offsets.
     pub offsets: Range<i64>,

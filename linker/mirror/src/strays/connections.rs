@@ -36,8 +36,20 @@ impl Connections {
         id: &TopicPartition,
         batch: Bytes,
     ) -> Result<i64, ClientError> {
-        let records = Records { topic: id.topic.clone(), partition: id.partition, batches: batch };
         let (leader, connection) = self.take(client, id).await?;
+        self.produce_on(leader, connection, client, id, batch).await
+    }
+
+    /// As [`Connections::produce`], on a connection that is idle afterwards.
+    pub(super) async fn produce_on(
+        &self,
+        leader: Option<i32>,
+        connection: Arc<Connection>,
+        client: &Client,
+        id: &TopicPartition,
+        batch: Bytes,
+    ) -> Result<i64, ClientError> {
+        let records = Records { topic: id.topic.clone(), partition: id.partition, batches: batch };
         let produced = async {
             let pending = connection.begin_produce(ACKS, RESPONSE_TIMEOUT, [&records]).await?;
             let response = pending.wait_within(RESPONSE_TIMEOUT).await?;
@@ -57,17 +69,27 @@ impl Connections {
         produced
     }
 
-    async fn take(
+    /// The partition's leader, and an idle connection to that broker.
+    pub(super) async fn take_idle(
         &self,
         client: &Client,
         id: &TopicPartition,
-    ) -> Result<(Option<i32>, Arc<Connection>), ClientError> {
+    ) -> Result<(Option<i32>, Option<Arc<Connection>>), ClientError> {
         let topic = client.topic(&id.topic).await?;
         let leader = topic.partitions.iter().find(|one| one.index == id.partition).and_then(|one| one.leader);
         let idle = self.0.lock().get_mut(&leader).and_then(|idle| {
             idle.retain(|connection| connection.is_usable());
             idle.pop()
         });
+        Ok((leader, idle))
+    }
+
+    async fn take(
+        &self,
+        client: &Client,
+        id: &TopicPartition,
+    ) -> Result<(Option<i32>, Arc<Connection>), ClientError> {
+        let (leader, idle) = self.take_idle(client, id).await?;
         let connection = match idle {
             Some(connection) => connection,
             None => client.borrow_connection(To::Leader(id.topic.clone(), id.partition)).await?,

@@ -2,6 +2,7 @@
 //! own rounds, so that one partition with a backlog delays no other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use super::{COPIED_AT_ONCE, DirectWriteLog};
 use crate::Mirror;
 use crate::maps::{Author, OffsetMapping};
 use crate::replicator::HaltKind;
+use crate::workers::WorkerId;
 
 /// The interval at which failed and postponed rounds are repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -189,10 +191,12 @@ impl Mirror {
 
     async fn run_rounds(&self, job: Job, is_enabled: IsEnabled<'_>) {
         let rounds = self.rounds(job);
-        let permits = Semaphore::new(match job {
+        let per_process = match job {
             Job::Copy => COPIED_AT_ONCE,
             Job::CheckOrder => CHECKED_AT_ONCE,
-        });
+        };
+        // Each worker has its own permits, so that a slow worker does not stop the others.
+        let mut permits: BTreeMap<Option<WorkerId>, Arc<Semaphore>> = BTreeMap::new();
         let mut running = FuturesUnordered::new();
         let mut retry = Box::pin(self.next_retry(Duration::ZERO, true));
         loop {
@@ -200,6 +204,7 @@ impl Mirror {
                 Some(()) = running.next() => {}
                 () = rounds.requested.notified() => {}
                 () = &mut retry => {
+                    permits.retain(|_, permits| Arc::strong_count(permits) > 1);
                     let needed = self.logs_with(|mapping, side| job.is_needed(mapping, side));
                     retry = Box::pin(self.next_retry(RETRY_INTERVAL, !needed.is_empty()));
                     if is_enabled() {
@@ -219,7 +224,10 @@ impl Mirror {
                     rounds.due.lock().insert(id);
                 } else if let Some(log) = self.direct_write_log(&id.0, id.1).filter(|log| log.needs(job)) {
                     rounds.running.lock().insert(id, self.env.elapsed());
-                    running.push(DirectWriteLog { is_continuous: true, ..log }.round(job, &permits));
+                    let permits = permits
+                        .entry(log.replicator.worker_id())
+                        .or_insert_with(|| Arc::new(Semaphore::new(per_process)));
+                    running.push(DirectWriteLog { is_continuous: true, ..log }.round(job, permits.clone()));
                 }
             }
         }
@@ -242,7 +250,7 @@ impl DirectWriteLog<'_> {
         !is_halted && job.is_needed(&self.mapping.lock(), self.side)
     }
 
-    async fn round(self, job: Job, permits: &Semaphore) {
+    async fn round(self, job: Job, permits: Arc<Semaphore>) {
         let (mirror, id) = (self.mirror, (self.id.clone(), self.side));
         let permit = permits.acquire().await;
         let began = mirror.env.elapsed();

@@ -7,7 +7,7 @@ use std::ops::Range;
 use towpath_linker_base::error::LinkerError;
 
 use super::DirectWriteLog;
-use crate::pieces::SizeLimit;
+use super::selection::Purpose;
 
 /// The offsets of the waiting direct writes, which are read as they are needed.
 struct WaitingOffsets<'a> {
@@ -31,11 +31,12 @@ impl WaitingOffsets<'_> {
             } else if self.unread.is_empty() {
                 return Ok(None);
             } else {
-                let read = self.log.read(&mut self.unread, SizeLimit::default()).await?;
+                let read =
+                    self.log.read(&mut self.unread, Purpose::Count, self.log.replicator.worker()).await?;
                 // Every deleted offset counts as a record. If it was a marker, a record is copied twice, but
                 // none is skipped.
-                self.read.extend(self.log.mapping.lock().unmapped(self.log.side, read.deleted));
-                self.read.extend(read.pieces.into_iter().map(|piece| piece.offsets));
+                self.read.extend(self.log.mapping.lock().unmapped(self.log.side, read.deleted.clone()));
+                self.read.extend(read.into_parts().map(|part| part.offsets));
             }
         }
         Ok(Some(taken))

@@ -6,27 +6,24 @@
 //! the unchecked copies, and a check decides from the log alone, so an interrupted check is simply repeated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::batch::{BatchBuilder, BatchError, Codec, RecordView, views};
+use towpath_wire::batch::{BatchBuilder, Codec, RecordView};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{
-    OffsetSpec, describe_topic_configs, list_offset, new_producer, read_batches,
-};
+use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offset, new_producer};
 
 use super::DirectWriteLog;
-use super::key_history::{KeyHistory, Writer};
+use super::jobs::LogReader;
+use super::key_history::Writer;
+use super::key_scan::{Checked, Key, KeyScan, OrderJob, Scope};
 use crate::Mirror;
 use crate::maps::{Author, KeyOrder, UncheckedCopies};
-use crate::pieces::{OPENED_BYTES_MAX, append, record_bytes};
+use crate::pieces::append;
 
-/// The memory for the keys of one pass, and on a compacted topic for a record of each. Further copies need
-/// another pass.
-const PASS_BYTES_MAX: usize = 64 << 20;
 /// A batch of repairs ends with the record that reaches this size.
 const REPAIR_BYTES_MAX: usize = 256 << 10;
 const POLICY_AGE_MAX: Duration = Duration::from_secs(30);
@@ -35,13 +32,6 @@ const POLICY_AGE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Policy {
     is_compacted: bool,
     described_at: Duration,
-}
-
-#[derive(Default)]
-struct Key {
-    history: KeyHistory,
-    /// Only on a compacted topic. Without its codec, the record might exceed `max.message.bytes`.
-    newest: Option<Box<(RecordView, Codec)>>,
 }
 
 /// One pass over the side that has the copies.
@@ -58,6 +48,7 @@ impl Mirror {
     /// # Errors
     /// A cluster or the store fails.
     pub async fn check_order(&self) -> Result<(), LinkerError> {
+        let _waiting = self.shorten_job_timeouts();
         for log in self.strayed() {
             Box::pin(log.check_order()).await?;
         }
@@ -124,20 +115,8 @@ impl DirectWriteLog<'_> {
         let end = pass.copies.offsets.end.min(pass.end(OffsetSpec::ReadCommittedLatest).await?);
         while pass.copies.offsets.start < end {
             let from = pass.copies.offsets.start;
-            let (mut keys, to) = pass.copied_keys(from..end).await?;
-            let crossed = pass.copies.overtaken_from(from)..to;
-            let mut found = KeyOrder::default();
-            if !keys.is_empty() {
-                pass.follow(&mut keys, crossed.clone()).await?;
-                // While no service ran, compaction may have removed a newer record in favor of a copy.
-                if is_compacted && !pass.has_every_record(crossed).await? {
-                    found.uncertain = keys.len() as u64;
-                }
-            }
-            keys.retain(|_, key| key.history.is_reordered);
-            if !is_compacted {
-                found.reordered = keys.len() as u64;
-            } else if !keys.is_empty() {
+            let (Checked { to, mut found, needs_repair }, mut keys) = Box::pin(pass.check(end)).await?;
+            if needs_repair {
                 if !pass.repair(&mut keys, to).await? {
                     return Ok(());
                 }
@@ -159,56 +138,43 @@ impl DirectWriteLog<'_> {
 }
 
 impl Pass<'_> {
-    /// The keys of the first copies in `offsets`, and the offset after those copies.
-    async fn copied_keys(&self, offsets: Range<i64>) -> Result<(HashMap<Bytes, Key>, i64), LinkerError> {
-        let (mut keys, mut bytes, mut to) = (HashMap::new(), 0, offsets.end);
-        self.scan(offsets, true, |writer, key, record, _| {
-            if matches!(writer, Writer::Copier { .. }) && !keys.contains_key(key) {
-                keys.insert(Bytes::copy_from_slice(key), Key::default());
-                bytes += size_of::<(Bytes, Key)>() + key.len();
-                bytes += if self.is_compacted { record_bytes(record) } else { 0 };
-            }
-            if bytes < PASS_BYTES_MAX {
-                return ControlFlow::Continue(());
-            }
-            to = record.offset + 1;
-            ControlFlow::Break(())
-        })
-        .await?;
-        Ok((keys, to))
+    /// Has the link's current producer IDs, which a repair can change.
+    fn scope(&self) -> Scope {
+        let mapping = self.log.mapping.lock();
+        Scope {
+            side: self.side,
+            copies: self.copies.clone(),
+            is_compacted: self.is_compacted,
+            copier: mapping.copier(self.side).map(|author| author.id),
+            mirror: mapping.author(self.side).map(|author| author.id),
+            repairer: mapping.repairer(self.log.side).map(|author| author.id),
+        }
     }
 
-    async fn has_every_record(&self, mut offsets: Range<i64>) -> Result<bool, LinkerError> {
-        let (log, client) = (self.log, self.log.mirror.client(self.side));
-        while let Some(read) =
-            read_batches(client, &log.id, offsets.clone(), false).await.map_err(log.failed(self.side))?
-        {
-            for batch in views(&read.records).map_while(Result::ok) {
-                let is_whole = batch.base_offset() + i64::from(batch.record_count()) == batch.next_offset();
-                if !is_whole || batch.base_offset() > offsets.start {
-                    return Ok(false);
-                }
-                offsets.start = batch.next_offset();
-                if offsets.is_empty() {
-                    return Ok(true);
+    fn in_service(&self) -> KeyScan<'_> {
+        KeyScan {
+            reader: LogReader::in_service(self.log.mirror, self.side, &self.log.id),
+            scope: self.scope(),
+        }
+    }
+
+    /// As [`KeyScan::check`]. The service repeats a worker's check that has found keys to repair, because it
+    /// needs their records.
+    async fn check(&self, end: i64) -> Result<(Checked, HashMap<Bytes, Key>), LinkerError> {
+        let log = self.log;
+        if let Some(member) = log.replicator.worker() {
+            let cluster = log.mirror.workers.clusters[self.side].clone();
+            let job = OrderJob { cluster, id: log.id.clone(), scope: self.scope(), end };
+            if let Some((output, _)) = log.mirror.run_job(&member, self.side, &log.id, job).await {
+                let checked = output
+                    .map_err(|error| error.into_client_error("Fetch", &log.id))
+                    .map_err(log.failed(self.side))?;
+                if !checked.needs_repair {
+                    return Ok((checked, HashMap::new()));
                 }
             }
         }
-        Ok(offsets.is_empty())
-    }
-
-    /// Adds the committed records in `offsets` to the histories of `keys`.
-    async fn follow(&self, keys: &mut HashMap<Bytes, Key>, offsets: Range<i64>) -> Result<(), LinkerError> {
-        self.scan(offsets, true, |writer, key, record, codec| {
-            if let Some(key) = keys.get_mut(key)
-                && key.history.push(writer, record)
-                && self.is_compacted
-            {
-                key.newest = Some(Box::new((detached(record), codec)));
-            }
-            ControlFlow::Continue(())
-        })
-        .await
+        self.in_service().check(end).await
     }
 
     /// Repairs `keys`, whose histories reach offset `next`. Returns false if a transaction must end first.
@@ -225,17 +191,21 @@ impl Pass<'_> {
         let (mut repairer, mut bytes_max) = (None::<Author>, REPAIR_BYTES_MAX);
         loop {
             let stable = self.end(OffsetSpec::ReadCommittedLatest).await?.max(next);
-            self.follow(keys, next..stable).await?;
+            self.in_service().follow(keys, next..stable).await?;
             next = stable;
             let mut undecided = HashSet::new();
             let end = self.end(OffsetSpec::LogEnd).await?;
-            self.scan(stable..end, false, |writer, key, _, _| {
-                if keys.get(key).is_some_and(|key| key.history.needs_repair() || writer == Writer::Repairer) {
-                    undecided.insert(Bytes::copy_from_slice(key));
-                }
-                ControlFlow::Continue(())
-            })
-            .await?;
+            self.in_service()
+                .scan(stable..end, false, |writer, key, _, _| {
+                    if keys
+                        .get(key)
+                        .is_some_and(|key| key.history.needs_repair() || writer == Writer::Repairer)
+                    {
+                        undecided.insert(Bytes::copy_from_slice(key));
+                    }
+                    ControlFlow::Continue(())
+                })
+                .await?;
             let due: Vec<&(RecordView, Codec)> = keys
                 .iter()
                 .filter(|(name, key)| key.history.needs_repair() && !undecided.contains(*name))
@@ -297,57 +267,4 @@ impl Pass<'_> {
         let listed = list_offset(self.log.mirror.client(self.side), &self.log.id, spec).await;
         Ok(listed.map_err(self.log.failed(self.side))?.offset)
     }
-
-    /// Visits each record in `offsets` that has a key, except the copies of earlier passes.
-    async fn scan(
-        &self,
-        mut offsets: Range<i64>,
-        read_committed: bool,
-        mut visit: impl FnMut(Writer, &[u8], &RecordView, Codec) -> ControlFlow<()>,
-    ) -> Result<(), LinkerError> {
-        let (log, side) = (self.log, self.side);
-        let [copier, mirror, repairer] = {
-            let mapping = log.mapping.lock();
-            [mapping.copier(side), mapping.author(side), mapping.repairer(log.side)]
-                .map(|author| author.map(|author| author.id))
-        };
-        let client = log.mirror.client(side);
-        while let Some(read) =
-            read_batches(client, &log.id, offsets.clone(), read_committed).await.map_err(log.failed(side))?
-        {
-            let next = read.next_offset();
-            for batch in read.into_committed().take_while(|batch| batch.base_offset() < offsets.end) {
-                let corrupt = |error: BatchError| log.corrupt(side, batch.base_offset(), &error);
-                let codec = batch.codec().map_err(corrupt)?;
-                batch.check_crc().map_err(corrupt)?;
-                for record in batch.records(OPENED_BYTES_MAX).map_err(corrupt)? {
-                    let record = record.map_err(corrupt)?;
-                    let writer = match Some(batch.producer_id()) {
-                        id if id == copier && record.offset < self.copies.offsets.start => continue,
-                        id if id == copier => {
-                            Writer::Copier { overtaken_from: self.copies.overtaken_from(record.offset) }
-                        }
-                        id if id == mirror => Writer::Mirror,
-                        id if id == repairer => Writer::Repairer,
-                        _ => Writer::Application,
-                    };
-                    if let Some(key) = &record.key
-                        && offsets.contains(&record.offset)
-                        && visit(writer, key, &record, codec).is_break()
-                    {
-                        return Ok(());
-                    }
-                }
-            }
-            offsets.start = next;
-        }
-        Ok(())
-    }
-}
-
-/// The same record, without keeping its whole fetch response in memory.
-fn detached(record: &RecordView) -> RecordView {
-    let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
-    let headers = record.headers.iter().map(|(name, value)| (Bytes::copy_from_slice(name), copy(value)));
-    RecordView { key: copy(&record.key), value: copy(&record.value), headers: headers.collect(), ..*record }
 }

@@ -1,16 +1,18 @@
-//! Detects direct writes as they are appended, with one long poll for each broker of the written side.
+//! Detects direct writes as they are appended, with one long poll for each worker and broker of the written side.
 //!
 //! Only the high watermarks of a response are used. The periodic check of the tails covers whatever fails
 //! here, and a shared session replaces both while the family rests.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
 use kafka_protocol::messages::FetchRequest;
+use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
-use towpath_wire::client::{ClientError, To, TopicPartition};
+use towpath_wire::client::{ClientError, Connection, To, TopicPartition};
 use uuid::Uuid;
 
 use super::continuous::IsEnabled;
@@ -18,7 +20,13 @@ use crate::Mirror;
 use crate::idle::shared_session::ONE_BATCH_BYTES;
 use crate::pace::rest;
 use crate::producer::RESPONSE_TIMEOUT;
+use crate::route::{BrokerRoute, RouteKey};
 use crate::session::{Session, Terms, Wanted};
+use crate::workers::append::{channel_connection, is_denial};
+use crate::workers::assignment::FamilyWorker;
+use crate::workers::call::Channel;
+use crate::workers::fetch::denied;
+use crate::workers::job::{ClusterRef, Context, Failure, Job};
 
 /// The last version that names topics.
 const FETCH_VERSION_MAX: i16 = 12;
@@ -28,6 +36,8 @@ const SHORT_POLL: Duration = Duration::from_millis(20);
 /// A fetch returns at once while the link waits for the acknowledgement of a batch that precedes a direct
 /// write.
 const FETCHES_APART_MIN: Duration = Duration::from_millis(2);
+/// Each poll that finds direct writes causes several jobs, whose messages must stay small beside the records.
+const JOBS_APART_MIN: Duration = Duration::from_millis(50);
 const BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -37,33 +47,55 @@ struct Watched {
     not_before: Duration,
 }
 
+enum Poller {
+    InService(Arc<Connection>),
+    InWorker(Arc<FamilyWorker>, Channel),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Poll {
+    offsets: Vec<(TopicPartition, i64)>,
+    wait: Duration,
+}
+
+/// Identifies partitions by their indexes in the [`Poll`].
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Polled {
+    /// Only those after the requested offsets.
+    high_watermarks: Vec<(usize, i64)>,
+    error_codes: Vec<(usize, i16)>,
+    throttle: Duration,
+    bytes: usize,
+}
+
 impl Mirror {
     pub(super) async fn watch_written_side(&self, is_enabled: IsEnabled<'_>) {
         let leaders = || {
             let side = self.origin().other();
             let partitions = if !self.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
-            partitions.iter().map(|placed| (side, placed.broker(side))).collect::<BTreeSet<_>>()
+            let routes = partitions.iter().map(|placed| placed.route(side));
+            routes.map(|route| ((side, route.key()), route)).collect::<BTreeMap<_, _>>()
         };
-        let mut sessions: BTreeMap<(Side, i32), Session> = BTreeMap::new();
+        let mut sessions: BTreeMap<(Side, RouteKey), Session> = BTreeMap::new();
         loop {
             let watched = leaders();
             let mut closings = Vec::new();
-            for ((side, broker), session) in std::mem::take(&mut sessions) {
+            for ((side, key), session) in std::mem::take(&mut sessions) {
                 if session.is_open() {
-                    closings.push(self.close_session(side, broker, session));
+                    closings.push(self.close_session(side, key.broker, session));
                 }
             }
-            sessions.extend(watched.iter().map(|leader| (*leader, Session::default())));
+            sessions.extend(watched.keys().map(|leader| (*leader, Session::default())));
             let mut watches = Vec::new();
-            for (&(side, broker), session) in &mut sessions {
-                watches.push(self.watch_broker(side, broker, session));
+            for ((&(side, _), route), session) in watched.iter().zip(sessions.values_mut()) {
+                watches.push(self.watch_broker(side, route, session));
             }
             let watching = async {
                 join(join_all(watches), join_all(closings)).await;
                 std::future::pending::<()>().await;
             };
             let changed = async {
-                while leaders() == watched {
+                while leaders().keys().eq(watched.keys()) {
                     tokio::select! {
                         () = self.direct_writes.turned.notified() => {}
                         () = self.next_poll(POLL) => {}
@@ -92,10 +124,10 @@ impl Mirror {
         }
     }
 
-    async fn watch_broker(&self, side: Side, broker: i32, session: &mut Session) {
+    async fn watch_broker(&self, side: Side, route: &BrokerRoute, session: &mut Session) {
         loop {
-            let Err(error) = self.watch_until_error(side, broker, session).await;
-            tracing::debug!(%side, broker, %error, "cannot watch for direct writes; retrying");
+            let Err(error) = self.watch_until_error(side, route, session).await;
+            tracing::debug!(%side, broker = route.broker, %error, "cannot watch for direct writes; retrying");
             session.restart();
             self.env.sleep(BACKOFF).await;
         }
@@ -104,16 +136,22 @@ impl Mirror {
     async fn watch_until_error(
         &self,
         side: Side,
-        broker: i32,
+        route: &BrokerRoute,
         session: &mut Session,
     ) -> Result<Infallible, ClientError> {
-        let connection = self.client(side).connection(To::Broker(broker)).await?;
-        let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let broker = route.broker;
+        let poller = match &route.worker {
+            Some(member) => Poller::InWorker(member.clone(), member.worker.channel()),
+            None => Poller::InService(self.client(side).connection(To::Broker(broker)).await?),
+        };
+        let apart_min = if route.worker.is_some() { JOBS_APART_MIN } else { FETCHES_APART_MIN };
         let mut watched: HashMap<TopicPartition, Watched> = HashMap::new();
         loop {
             let began = self.env.elapsed();
             let (mut requested, mut poll) = (Vec::new(), POLL);
-            for placed in self.partitions().into_iter().filter(|placed| placed.broker(side) == broker) {
+            for placed in
+                self.partitions().into_iter().filter(|placed| placed.route(side).key() == route.key())
+            {
                 let replicator = placed.replicator;
                 let known = watched.entry(replicator.id.clone()).or_default();
                 if began < known.not_before || replicator.halted().is_some() {
@@ -133,45 +171,96 @@ impl Mirror {
                 self.env.sleep(poll).await;
                 continue;
             }
-            let wanted = requested.iter().map(|(replicator, offset)| Wanted {
-                id: &replicator.id,
-                topic_id: Uuid::nil(),
-                terms: Terms {
-                    offset: *offset,
-                    last_epoch: -1,
-                    leader_epoch: -1,
-                    bytes_max: ONE_BATCH_BYTES,
-                },
-            });
-            let request = session
-                .request(wanted, false)
-                .with_max_wait_ms(poll.as_millis() as i32)
-                .with_min_bytes(1)
-                .with_max_bytes(ONE_BATCH_BYTES);
-            let response = connection.begin(&request, version).await?.wait_within(RESPONSE_TIMEOUT).await?;
-            if session.is_lost(response.error_code) {
-                continue;
-            }
-            ClientError::check("Fetch", || format!("{side} broker {broker}"), response.error_code, None)?;
-            let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-            let mut grown = Vec::new();
-            for (index, data) in session.answered(response) {
-                let (replicator, offset) = &requested[index];
-                let known = watched.entry(replicator.id.clone()).or_default();
-                if data.error_code != 0 {
-                    *known = Watched { high_watermark: 0, not_before: self.env.elapsed() + BACKOFF };
-                } else if data.high_watermark > *offset {
-                    known.high_watermark = data.high_watermark;
-                    grown.push((replicator.clone(), data.high_watermark));
+            let offsets =
+                requested.iter().map(|(replicator, offset)| (replicator.id.clone(), *offset)).collect();
+            let request = Poll { offsets, wait: poll };
+            let polled = match &poller {
+                Poller::InService(connection) => request.send(connection, session).await?,
+                Poller::InWorker(member, channel) => {
+                    let job =
+                        WatchJob { cluster: self.workers.clusters[side].clone(), broker, poll: request };
+                    let finished = channel.begin(&job).with_long_poll(poll).wait(self.move_waits()).await;
+                    finished.map_err(|failure| self.job_failed(member, side, broker, failure))?.0
                 }
+            };
+            for (index, _) in polled.error_codes {
+                let Some((replicator, _)) = requested.get(index) else { continue };
+                let not_before = self.env.elapsed() + BACKOFF;
+                watched.insert(replicator.id.clone(), Watched { high_watermark: 0, not_before });
+            }
+            let mut grown = Vec::new();
+            for (index, high_watermark) in polled.high_watermarks {
+                let Some((replicator, _)) = requested.get(index) else { continue };
+                watched.entry(replicator.id.clone()).or_default().high_watermark = high_watermark;
+                grown.push((replicator.clone(), high_watermark));
             }
             self.take_grown_tails(side, grown).await?;
             let latency = self.env.elapsed() - began;
             let wait =
-                throttle.max(rest(requested.len(), latency)).max(FETCHES_APART_MIN.saturating_sub(latency));
+                polled.throttle.max(rest(requested.len(), latency)).max(apart_min.saturating_sub(latency));
             if !wait.is_zero() {
                 self.env.sleep(wait).await;
             }
         }
+    }
+}
+
+impl Poll {
+    async fn send(&self, connection: &Connection, session: &mut Session) -> Result<Polled, ClientError> {
+        let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        let request = self.request(session);
+        let response = connection.begin(&request, version).await?.wait_within(RESPONSE_TIMEOUT).await?;
+        if session.is_lost(response.error_code) {
+            return Ok(Polled::default());
+        }
+        ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
+        let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
+        let mut polled = Polled { throttle, ..Polled::default() };
+        for (index, data) in session.answered(response) {
+            polled.bytes += data.records.as_ref().map_or(0, |records| records.len());
+            if data.error_code != 0 {
+                polled.error_codes.push((index, data.error_code));
+            } else if data.high_watermark > self.offsets[index].1 {
+                polled.high_watermarks.push((index, data.high_watermark));
+            }
+        }
+        Ok(polled)
+    }
+
+    fn request(&self, session: &mut Session) -> FetchRequest {
+        let wanted = self.offsets.iter().map(|(id, offset)| Wanted {
+            id,
+            topic_id: Uuid::nil(),
+            terms: Terms { offset: *offset, last_epoch: -1, leader_epoch: -1, bytes_max: ONE_BATCH_BYTES },
+        });
+        session
+            .request(wanted, false)
+            .with_max_wait_ms(self.wait.as_millis() as i32)
+            .with_min_bytes(1)
+            .with_max_bytes(ONE_BATCH_BYTES)
+    }
+}
+
+/// Uses no fetch session, because a cancelled job could not close it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct WatchJob {
+    cluster: ClusterRef,
+    broker: i32,
+    poll: Poll,
+}
+
+impl Job for WatchJob {
+    const KIND: &'static str = "watch";
+    type Output = Polled;
+
+    async fn run(self, mut context: Context) -> Result<Polled, Failure> {
+        let connection = channel_connection(&mut context, &self.cluster, self.broker).await?;
+        let polled = self.poll.send(&connection, &mut Session::single()).await?;
+        if polled.error_codes.iter().any(|(_, code)| is_denial(*code)) {
+            return Err(denied(&self.cluster, "read"));
+        }
+        context.count_read(polled.bytes as u64);
+        context.pass_channel(connection);
+        Ok(polled)
     }
 }

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 use towpath_linker_base::error::Side;
 
@@ -90,6 +91,14 @@ impl UncheckedCopies {
     /// write on its side.
     pub fn overtaken_from(&self, copy: i64) -> i64 {
         self.steps.get(self.step_of(copy)).map_or(copy, |step| step.overtaken_from.min(copy))
+    }
+
+    /// Includes the steps that a save omits.
+    pub(crate) fn serialize_whole<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_struct("UncheckedCopies", 2)?;
+        fields.serialize_field("offsets", &self.offsets)?;
+        fields.serialize_field("steps", &self.steps)?;
+        fields.end()
     }
 
     fn step_of(&self, copy: i64) -> usize {

@@ -1,0 +1,182 @@
+//! Selects the direct writes among fetched batches, and forms the batches of their copies. Pure.
+//!
+//! A selection stays valid while a worker fetches. Its offsets precede the end of the offset map, which only
+//! grows at that end, and the map has each of the link's producer IDs before a batch with that ID is sent.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use towpath_wire::batch::BatchError;
+use towpath_wire::client::admin::ReadBatches;
+
+use super::FORWARDED_PRODUCER_IDS;
+use crate::pieces::{Gaps, Merging, Piece, SizeLimit};
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Purpose {
+    /// Only the offsets are needed, so no batches are merged.
+    Count,
+    Copy(SizeLimit),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Selection {
+    pub offsets: Range<i64>,
+    /// The parts of `offsets` without a counterpart, in order.
+    pub unmapped: Vec<Range<i64>>,
+    pub own_producers: Vec<i64>,
+    pub skips_forwarded: bool,
+    pub keeps_offsets: bool,
+    pub purpose: Purpose,
+}
+
+/// The direct writes of one fetch, without their bytes.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Selected {
+    /// The offsets that the fetch has covered. Earlier offsets of the selection were deleted.
+    pub(super) offsets: Range<i64>,
+    pub(super) batches: Vec<BatchOutline>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct BatchOutline {
+    pub bytes: usize,
+    pub parts: Vec<Part>,
+}
+
+/// Direct writes with no other record between them.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Part {
+    pub offsets: Range<i64>,
+    pub records: i64,
+}
+
+impl BatchOutline {
+    fn of(pieces: &[Piece], bytes: usize) -> BatchOutline {
+        let mut parts: Vec<Part> = Vec::new();
+        for piece in pieces {
+            match parts.last_mut() {
+                Some(last) if last.offsets.end == piece.offsets.start => {
+                    last.offsets.end = piece.offsets.end;
+                    last.records += piece.records();
+                }
+                Some(_) | None => {
+                    parts.push(Part { offsets: piece.offsets.clone(), records: piece.records() })
+                }
+            }
+        }
+        BatchOutline { bytes, parts }
+    }
+
+    pub fn offsets(&self) -> Range<i64> {
+        let ends = self.parts.first().zip(self.parts.last());
+        ends.map_or(0..0, |(first, last)| first.offsets.start..last.offsets.end)
+    }
+
+    pub fn records(&self) -> i64 {
+        self.parts.iter().map(|part| part.records).sum()
+    }
+}
+
+impl Selection {
+    /// For a copy, also returns the batch of each outline. `read` is `None` if all offsets were deleted.
+    pub fn apply(&self, read: Option<ReadBatches>) -> Result<(Selected, Vec<Piece>), BatchError> {
+        let end = self.offsets.end;
+        let Some(read) = read else {
+            return Ok((Selected { offsets: end..end, batches: Vec::new() }, Vec::new()));
+        };
+        let offsets = read.from..read.next_offset().min(end);
+        let Purpose::Copy(limit) = self.purpose else {
+            let all = BatchOutline::of(&self.pieces(read, SizeLimit::default())?, 0);
+            return Ok((Selected { offsets, batches: vec![all] }, Vec::new()));
+        };
+        let pieces = self.pieces(read, limit)?;
+        let mut batches = Vec::new();
+        let mut copies = Vec::new();
+        for mut mergeable in
+            pieces.chunk_by(|one, next| !self.keeps_offsets || one.offsets.end == next.offsets.start)
+        {
+            while let Some((copy, count)) = Piece::together(mergeable.iter(), limit, Merging::NEAR) {
+                batches.push(BatchOutline::of(&mergeable[..count], copy.batch.size_bytes()));
+                copies.push(copy);
+                mergeable = &mergeable[count..];
+            }
+        }
+        Ok((Selected { offsets, batches }, copies))
+    }
+
+    fn pieces(&self, read: ReadBatches, limit: SizeLimit) -> Result<Vec<Piece>, BatchError> {
+        let from = read.from;
+        let gaps = if self.keeps_offsets { Gaps::Kept } else { Gaps::Closed };
+        let is_direct_write = |records: Range<i64>| {
+            let next = self.unmapped.partition_point(|range| range.end <= records.start);
+            from <= records.start
+                && records.end <= self.offsets.end
+                && self.unmapped.get(next).is_some_and(|range| range.contains(&records.start))
+        };
+        let mut pieces = Vec::new();
+        for batch in read.into_committed().take_while(|batch| batch.base_offset() < self.offsets.end) {
+            let is_forwarded = self.skips_forwarded && batch.producer_id() >= FORWARDED_PRODUCER_IDS;
+            if !is_forwarded && !self.own_producers.contains(&batch.producer_id()) {
+                pieces.extend(Piece::of(&batch, limit, gaps, is_direct_write)?);
+            }
+        }
+        Ok(pieces)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::batch::BatchBuilder;
+
+    use super::*;
+
+    const OWN: i64 = 7;
+
+    /// Each batch has two records.
+    fn fetched(from: i64) -> Option<ReadBatches> {
+        let mut records = Vec::new();
+        for (index, producer_id) in [1, 2, OWN, 1, FORWARDED_PRODUCER_IDS, 1, 1].into_iter().enumerate() {
+            let mut batch = BatchBuilder::new(2 * index as i64).producer(producer_id, 0, 0);
+            batch.append(1, None, Some(b"a"), &[]);
+            batch.append(1, None, Some(b"b"), &[]);
+            records.extend_from_slice(&batch.build().unwrap());
+        }
+        Some(ReadBatches { from, records: records.into(), aborted: Vec::new() })
+    }
+
+    fn selection() -> Selection {
+        Selection {
+            offsets: 0..11,
+            unmapped: vec![0..6, 8..11],
+            own_producers: vec![OWN],
+            skips_forwarded: true,
+            keeps_offsets: false,
+            purpose: Purpose::Copy(SizeLimit::default()),
+        }
+    }
+
+    #[test]
+    fn deleted_mapped_forwarded_later_and_own_records_are_not_selected() {
+        for purpose in [Purpose::Count, Purpose::Copy(SizeLimit::default())] {
+            let (selected, _) = Selection { purpose, ..selection() }.apply(fetched(1)).unwrap();
+            assert_eq!((selected.offsets, selected.batches.len()), (1..11, 1));
+            let parts = selected.batches[0].parts.iter().map(|part| (part.offsets.clone(), part.records));
+            assert_eq!(Vec::from_iter(parts), [(1..4, 3), (10..11, 1)]);
+        }
+    }
+
+    #[test]
+    fn a_copy_that_keeps_its_offsets_ends_at_each_gap() {
+        let (selected, copies) = Selection { keeps_offsets: true, ..selection() }.apply(fetched(0)).unwrap();
+        let expected = [(0..4, 4), (10..11, 1)];
+        assert_eq!(Vec::from_iter(selected.batches.iter().map(|it| (it.offsets(), it.records()))), expected);
+        assert_eq!(Vec::from_iter(copies.iter().map(|it| (it.offsets.clone(), it.records()))), expected);
+    }
+
+    #[test]
+    fn a_fetch_covers_no_offsets_after_its_last_batch() {
+        let (selected, _) = Selection { offsets: 0..100, ..selection() }.apply(fetched(0)).unwrap();
+        assert_eq!(selected.offsets, 0..14);
+    }
+}
