@@ -17,7 +17,7 @@ use crate::producer::produce_for;
 use crate::world::{self, Host, NEVER, sleep};
 use crate::{checker, expired_holds, faults, growth, seed, storage};
 
-const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
+pub const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Case {
@@ -184,7 +184,7 @@ async fn outage_before_evidence(operator: &mut Operator) {
     assert_eq!(cutovers.count(), 1, "the evidence does not have the producer cutover once");
 }
 
-fn group_cutover() -> Command {
+pub fn group_cutover() -> Command {
     Command::Move { verb: MoveKind::Cutover, group: ESTATE.groups[0].name, partitions: None }
 }
 

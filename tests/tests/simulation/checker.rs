@@ -19,6 +19,7 @@ use crate::history::cover;
 use crate::ledger::{Fate, LEDGER, RecordId};
 use crate::operator::until_in;
 use crate::topics::{self, Admin};
+use crate::worker_cases::WorkerCase;
 use crate::world::{now, sleep};
 
 /// The offset of each committed record of one topic on one side.
@@ -98,7 +99,9 @@ pub async fn await_deliveries() {
 /// Waits until the side has every acknowledged record that it must keep, and returns only such records.
 pub async fn complete_log(side: Side, topic: &str) -> Log {
     let mut client = Client::new(side, "checker");
-    let mut next: Offsets = if agenda::is_active() {
+    let may_start_late =
+        agenda::is_active() || WorkerCase::named().is_some_and(WorkerCase::has_late_log_start);
+    let mut next: Offsets = if may_start_late {
         Admin::connect(side).await.offsets(topic, OffsetSpec::Earliest).await
     } else {
         (0..ESTATE.partitions).map(|partition| (partition, 0)).collect()

@@ -17,8 +17,9 @@ use towpath_plans::Side;
 use crate::estate::{ESTATE, INPUT, SHORT_HOLD_MS, Services, Target};
 use crate::history::note;
 use crate::network::address;
+use crate::worker_cases::WorkerCase;
 use crate::world::{self, Host, sleep};
-use crate::{alarm_watch, topics};
+use crate::{alarm_watch, topics, worker_faults, workers};
 
 /// The service that has opened the journal last.
 static ACTIVE: Mutex<Option<(Host, Handle, Weak<Service>)>> = Mutex::new(None);
@@ -32,6 +33,9 @@ pub async fn start() {
     if ESTATE.services == Services::Standby {
         world::restart(Host::ServiceB, 1_000);
     }
+    if workers::are_selected() {
+        workers::start();
+    }
     sleep(300).await;
 }
 
@@ -39,6 +43,7 @@ pub fn main(host: Host) -> BoxFuture<'static, ()> {
     match host {
         Host::Source => broker(Side::Source).boxed(),
         Host::Target => broker(Side::Target).boxed(),
+        Host::WorkerA | Host::WorkerB | Host::WorkerC => workers::main(host).boxed(),
         _ => {
             service(host).map(|ended| note(format_args!("exits: {}", ended.unwrap_err().one_line()))).boxed()
         }
@@ -73,6 +78,11 @@ async fn broker(side: Side) {
     } else {
         config.producer_ids_from_zero = true;
     }
+    if side == Side::Target
+        && let Some(case) = WorkerCase::named()
+    {
+        case.configure_target(&mut config);
+    }
     let broker = Broker::start(config, world::env()).await.unwrap();
     let failed = broker.failed().await;
     panic!("the {side} failed: {failed}");
@@ -94,6 +104,12 @@ async fn service(host: Host) -> Result<(), LinkerError> {
         Service::open(config, world::env(), Registry::new()).await?
     };
     note("is active");
+    if workers::are_selected() {
+        tokio::spawn(workers::accept(service.workers().clone()));
+        if ACTIVE.lock().as_ref().is_some_and(|(previous, ..)| *previous != host) {
+            tokio::spawn(worker_faults::strike_during_takeover());
+        }
+    }
     *ACTIVE.lock() = Some((host, Handle::current(), Arc::downgrade(&service)));
     tokio::spawn(alarm_watch::run(Arc::downgrade(&service)));
     tokio::select! {

@@ -11,7 +11,7 @@ use crate::estate::{ESTATE, SHORT_HOLD_MS, Services};
 use crate::network::{self, Disturbance};
 use crate::seed::{ONLY, below, choose, noise, one_in};
 use crate::world::{self, Host, NEVER, now};
-use crate::{daemons, history, storage};
+use crate::{daemons, history, storage, worker_faults};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -101,6 +101,7 @@ pub fn arm_any(subject: &str, failpoints: u64) {
         arm(any(), subject, failpoints.min(8));
     }
     arm(any(), subject, failpoints);
+    worker_faults::arm(failpoints);
 }
 
 pub fn arm(fault: Fault, subject: &str, failpoints: u64) {
@@ -131,6 +132,10 @@ pub fn mark_struck() {
     LAST_END.fetch_max(now(), Relaxed);
 }
 
+pub fn mark_lasting(for_ms: u64) {
+    LAST_END.fetch_max(now() + for_ms, Relaxed);
+}
+
 /// Blocks both directions between the active service and a cluster.
 pub fn cut_off(cluster: Host, for_ms: u64) {
     let service = daemons::active_host();
@@ -146,6 +151,7 @@ pub fn restart_broker(cluster: Host, after_ms: u64) {
 
 pub fn disarm() {
     TRAPS.lock().clear();
+    worker_faults::disarm();
 }
 
 pub fn have_struck() -> bool {

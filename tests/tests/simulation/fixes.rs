@@ -17,7 +17,7 @@ use crate::ledger::{LEDGER, RecordId};
 use crate::operator::{RECOVERY_MS, has_finished, has_moved, record_of, until_in};
 use crate::producer::produce_for;
 use crate::world::{now, sleep};
-use crate::{faults, topics};
+use crate::{faults, topics, workers};
 
 /// The coverage of an applied fix. The kind of its alarm follows.
 pub const FIX_OF: &str = "fix of ";
@@ -94,6 +94,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         | TopicSync
         | KeyOrderUnchecked
         | EvidenceUnwritten => Some(Model::Nothing),
+        WorkerFailing => workers::are_selected().then_some(Model::Nothing),
         // No record is lost or changed, and no record has a key.
         MirrorHalted | TopicRecreated | Differences | DirectWritesLost | MovesHalted | KeysUncertain
         | KeysReordered => None,

@@ -37,6 +37,9 @@ mod storage;
 mod threads;
 mod topics;
 mod weeks;
+mod worker_cases;
+mod worker_faults;
+mod workers;
 mod world;
 
 use cases::Case;

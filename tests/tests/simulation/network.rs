@@ -21,7 +21,8 @@ use crate::faults;
 use crate::history;
 use crate::idle;
 use crate::seed::noise;
-use crate::world::{self, Host, NEVER, now};
+use crate::workers;
+use crate::world::{self, HOSTS, Host, NEVER, now};
 
 static NETWORK: LazyLock<Mutex<Network>> = LazyLock::new(Mutex::default);
 
@@ -32,12 +33,12 @@ pub fn address(side: Side) -> &'static str {
 
 #[derive(Default)]
 struct Network {
-    /// A client's end has an even index, and the broker's end follows it.
+    /// A client's end has an even index, and the server's end follows it.
     ends: Vec<End>,
     /// For each receiving host, in the order of arrival.
-    in_flight: [VecDeque<Packet>; 5],
-    backlogs: [VecDeque<usize>; 2],
-    listeners: [Option<Waker>; 2],
+    in_flight: [VecDeque<Packet>; HOSTS.len()],
+    backlogs: [VecDeque<usize>; HOSTS.len()],
+    listeners: [Option<Waker>; HOSTS.len()],
     /// By sender and receiver, with the time at which the disturbance ends.
     disturbances: BTreeMap<(Host, Host), (Disturbance, u64)>,
 }
@@ -52,6 +53,16 @@ pub enum Disturbance {
     Slow,
     /// Only Fetch responses are blocked.
     LateFetches,
+    /// Every frame is lost with its connection.
+    Reset,
+}
+
+/// The path of one frame.
+#[derive(Clone, Copy, Debug)]
+pub struct Hop {
+    pub sender: Host,
+    pub receiver: Host,
+    pub connection: usize,
 }
 
 struct End {
@@ -82,6 +93,7 @@ impl Network {
             Some((Disturbance::Blocked, until)) => arrival = arrival.max(until + noise(1_000)),
             Some((Disturbance::Lossy, _)) if frame.is_some() && noise(10) == 0 => return self.close(from),
             Some((Disturbance::Lossy, until)) if noise(10) == 0 => arrival += noise(until - now()),
+            Some((Disturbance::Reset, _)) if frame.is_some() => return self.close(from),
             Some((Disturbance::Slow, _)) => arrival += noise(400),
             Some((Disturbance::LateFetches, until)) if self.ends[from ^ 1].is_fetching => {
                 arrival = arrival.max(until)
@@ -105,6 +117,11 @@ impl Network {
 
 pub fn disturb(sender: Host, receiver: Host, disturbance: Disturbance, for_ms: u64) {
     NETWORK.lock().disturbances.insert((sender, receiver), (disturbance, now() + for_ms));
+}
+
+pub fn delay_responses(connection: usize, for_ms: u64) {
+    let client = &mut NETWORK.lock().ends[2 * connection];
+    client.last_arrival = client.last_arrival.max(now() + for_ms);
 }
 
 /// Whether a disturbance lasts in either direction.
@@ -137,8 +154,8 @@ pub fn open_connections(host: Host) -> usize {
     NETWORK.lock().ends.iter().filter(|end| end.host == host && !end.is_closed).count()
 }
 
-pub fn next_arrivals() -> [u64; 5] {
-    let mut arrivals = [NEVER; 5];
+pub fn next_arrivals() -> [u64; HOSTS.len()] {
+    let mut arrivals = [NEVER; HOSTS.len()];
     for (host, queue) in NETWORK.lock().in_flight.iter().enumerate() {
         if let Some(packet) = queue.front() {
             arrivals[host] = packet.arrival;
@@ -168,12 +185,16 @@ pub fn deliver(host: Host) {
 
 pub fn connect(to: &str) -> io::Result<Box<dyn Stream>> {
     let side = [Side::Source, Side::Target].into_iter().find(|side| address(*side) == to);
-    let (client, broker) = (world::current(), Host::of(side.expect("a simulated address")));
-    if !world::is_up(client) || !world::is_up(broker) {
+    connect_to(Host::of(side.expect("a simulated address")))
+}
+
+pub fn connect_to(server: Host) -> io::Result<Box<dyn Stream>> {
+    let client = world::current();
+    if !world::is_up(client) || !world::is_up(server) {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     let ends = &mut NETWORK.lock().ends;
-    ends.extend([client, broker].map(|host| End {
+    ends.extend([client, server].map(|host| End {
         host,
         received: BytesMut::new(),
         reader: None,
@@ -190,7 +211,7 @@ pub fn poll_accept(context: &mut Context<'_>) -> Poll<Box<dyn Stream>> {
     let mut network = NETWORK.lock();
     network.listeners[host as usize] = Some(context.waker().clone());
     let Some(end) = network.backlogs[host as usize].pop_front() else { return Poll::Pending };
-    let hides_private_apis = host == Host::Source || ESTATE.target == Target::Kafka;
+    let hides_private_apis = host == Host::Source || (host == Host::Target && ESTATE.target == Target::Kafka);
     Poll::Ready(Box::new(Socket { end, written: BytesMut::new(), hides_private_apis }))
 }
 
@@ -205,6 +226,11 @@ struct Socket {
 impl Stream for Socket {}
 
 impl Socket {
+    fn hop(&self) -> Hop {
+        let ends = &NETWORK.lock().ends;
+        Hop { sender: ends[self.end].host, receiver: ends[self.end ^ 1].host, connection: self.end / 2 }
+    }
+
     fn next_frame(&mut self) -> Option<Bytes> {
         let size = 4 + u32::from_be_bytes(*self.written.first_chunk()?) as usize;
         let frame = (self.written.len() >= size).then(|| self.written.split_to(size).freeze())?;
@@ -227,16 +253,22 @@ impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.written.extend_from_slice(bytes);
         while let Some(frame) = self.next_frame() {
+            let hop = self.hop();
+            if workers::are_selected() {
+                workers::before_frame(hop, &frame);
+            }
             if NETWORK.lock().ends[self.end].is_closed {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
             history::add_to_checksum(&frame);
             NETWORK.lock().send(self.end, Some(frame.clone()));
-            if self.end.is_multiple_of(2) {
+            if workers::are_selected() {
+                workers::after_frame(hop, &frame);
+            }
+            if self.end.is_multiple_of(2) && hop.receiver.is_broker() {
                 let api = ApiKey::try_from((&frame[4..]).get_i16());
                 NETWORK.lock().ends[self.end].is_fetching = api == Ok(ApiKey::Fetch);
-                let to = NETWORK.lock().ends[self.end ^ 1].host;
-                tracing::debug!(connection = self.end / 2, ?to, ?api, ?frame);
+                tracing::debug!(connection = self.end / 2, to = ?hop.receiver, ?api, ?frame);
                 idle::count_request(self.end / 2, api.ok());
                 faults::reach_request(api.ok());
             } else {

@@ -16,9 +16,10 @@ use crate::fixes::{self, Goal};
 use crate::history::{cover, note};
 use crate::ledger::LEDGER;
 use crate::mishaps::Mishap;
-use crate::seed::{below, choose, one_in};
+use crate::seed::{below, choose, is_named, one_in};
+use crate::worker_cases::WorkerCase;
 use crate::world::{self, Host, NEVER, now, sleep, within};
-use crate::{checker, daemons, network, producer, topics};
+use crate::{checker, daemons, network, producer, topics, worker_faults};
 
 /// About how many failpoints each kind of move passes.
 pub const GROUP_FAILPOINTS: u64 = 34;
@@ -49,6 +50,10 @@ pub enum Ending {
     Fixes,
 }
 
+/// The name under which [`crate::seed::ONLY`] shortens a run to one random step.
+#[derive(Debug)]
+struct OneStep;
+
 #[derive(Default)]
 pub struct Operator {
     pub deployments: Deployments,
@@ -63,10 +68,17 @@ pub async fn run() {
     if let Some(situation) = crate::freshness::Situation::named() {
         return Box::pin(crate::freshness::run(situation, &mut operator)).await;
     }
+    if let Some(case) = WorkerCase::named() {
+        Box::pin(case.run(&mut operator)).await;
+        if case.ends_the_run() {
+            return;
+        }
+    }
     let ending = choose(&[Ending::Commands, Ending::Commands, Ending::Commands, Ending::Migrate]);
     match Case::named() {
         Some(case) => Box::pin(case.run(&mut operator)).await,
-        None if Mishap::named().is_some() => {}
+        None if Mishap::named().is_some() || WorkerCase::named().is_some() => {}
+        None if is_named(&OneStep) => operator.take_any(1).await,
         None => operator.take_any(if ending == Ending::Migrate { below(2) } else { 2 + below(3) }).await,
     }
     operator.await_recovery().await;
@@ -84,6 +96,7 @@ pub async fn run() {
     } else if ending == Ending::Migrate && !operator.has_rolled_back {
         Box::pin(migrate(&mut operator.deployments)).await;
     } else {
+        worker_faults::arm(GROUP_FAILPOINTS + PRODUCER_FAILPOINTS);
         cut_over_the_rest().await;
     }
     operator.await_recovery().await;
@@ -108,6 +121,9 @@ impl Operator {
         let source = Client::connect(config, world::env()).await.unwrap();
         for topic in ESTATE.topics() {
             create_topic(&source, NewTopic::new(topic, ESTATE.partitions)).await.unwrap();
+        }
+        if let Some(case) = WorkerCase::named() {
+            Box::pin(case.prepare(&source)).await;
         }
         self.deployments.deploy_producer(Side::Source).await;
         self.deployments.start_groups(Side::Source).await;

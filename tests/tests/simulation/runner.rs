@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::history::{self, COVERED, PASSED, VIOLATION};
 use crate::seed::{ONLY_VARIABLE, SEED_VARIABLE, WITHOUT_VARIABLE};
-use crate::{agenda, idle, operator, weeks, world};
+use crate::{agenda, idle, operator, weeks, workers, world};
 
 const ENTRY_POINT: &str = "a_seed_replays_every_packet_and_object";
 const GETRANDOM: &str = include_str!("../../../broker/src/broker/tests/cluster/getrandom.c");
@@ -120,6 +120,9 @@ pub fn run_in_this_process() -> ! {
             operator::run().boxed()
         };
         world::run(course);
+        if workers::are_selected() {
+            workers::check_copied();
+        }
         history::end();
     });
     thread.unwrap().join().unwrap();

@@ -7,6 +7,7 @@ use crate::cases::Case::{self, *};
 use crate::estate::Target;
 use crate::mishaps::Mishap;
 use crate::runner::Runner;
+use crate::worker_cases::WorkerCase::{self, *};
 
 const SEEDS_MAX: u64 = 40;
 const CASE_SEEDS_MAX: u64 = 3;
@@ -22,6 +23,15 @@ const CAUGHT_BY_CASE: &[(Safeguard, Case, &str, &str)] = &[
     (FenceConfirmed, FenceExpiresBeforeSwitch, "Bundled,ShortHolds,Idempotent", "committed twice"),
     (MapSavedFirst, CrashWithUnsavedMap, "Kafka,Single,Transactional", "of events"),
     (SourceOpened, RestartWithoutTarget, "Bundled,Single,Idempotent", "stays held"),
+];
+
+/// The same for the safeguards of workers, with the target.
+const CAUGHT_BY_WORKER_CASE: &[(Safeguard, WorkerCase, &str, &str)] = &[
+    (WorkerLease, SuspendedWithGrant, "Kafka", "written twice"),
+    (SilentWorkerRemoved, SilentWorker, "Bundled", "mirror lag exceeds"),
+    (MoveBypassesWorker, SilentDuringDrain, "Kafka", "pause exceeds"),
+    (FailingWorkerSuspended, FailingWorker, "Bundled", "mirror lag exceeds"),
+    (LinkProducersRechecked, CopyDuringFetch, "Kafka", "written twice"),
 ];
 
 /// Each other safeguard with the choices that make it necessary; see [`crate::seed::ONLY`].
@@ -55,14 +65,25 @@ const CAUGHT_BY: &[(Safeguard, &str)] = &[
 #[test]
 fn each_case_passes_only_with_its_safeguard() {
     for (safeguard, case, estate, expected) in CAUGHT_BY_CASE {
-        let mut runner = Runner::new(&case.choices(estate), &format!("{safeguard:?}"));
-        // With some seeds, the fault ends before a consumer's next heartbeat.
-        let caught = (0..CASE_SEEDS_MAX).find_map(|seed| Some((seed, runner.run(seed).violation?)));
-        let (seed, violation) = caught.unwrap_or_else(|| panic!("no seed of {case:?} needs {safeguard:?}"));
-        assert!(violation.contains(expected), "without {safeguard:?}, the violation is {violation:?}");
-        runner.without.clear();
-        runner.assert_pass(seed..seed + 1);
+        assert_needed(*safeguard, &case.choices(estate), expected);
     }
+}
+
+#[test]
+fn with_workers_each_case_passes_only_with_its_safeguard() {
+    for (safeguard, case, target, expected) in CAUGHT_BY_WORKER_CASE {
+        assert_needed(*safeguard, &case.choices(target), expected);
+    }
+}
+
+fn assert_needed(safeguard: Safeguard, choices: &str, expected: &str) {
+    let mut runner = Runner::new(choices, &format!("{safeguard:?}"));
+    // With some seeds, the fault ends before a consumer's next heartbeat.
+    let caught = (0..CASE_SEEDS_MAX).find_map(|seed| Some((seed, runner.run(seed).violation?)));
+    let (seed, violation) = caught.unwrap_or_else(|| panic!("no seed of {choices} needs {safeguard:?}"));
+    assert!(violation.contains(expected), "without {safeguard:?}, the violation is {violation:?}");
+    runner.without.clear();
+    runner.assert_pass(seed..seed + 1);
 }
 
 /// `mishaps.rs` has the same run with the safeguard.

@@ -21,6 +21,7 @@ static CHOICES: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap(), 0));
 static NOISE: LazyLock<Env> = LazyLock::new(|| Env::seeded(!SEED.unwrap(), 0));
 static ENDINGS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 63), 0));
 static AGENDAS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 62), 0));
+static WORKER_FAULTS: LazyLock<Env> = LazyLock::new(|| Env::seeded(SEED.unwrap() ^ (1 << 61), 0));
 
 pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
@@ -60,6 +61,11 @@ pub fn choose_for_agenda<T: Copy + Debug>(options: &[T]) -> T {
     allowed.retain(|option| !ONLY.split(',').any(|name| name == format!("-{option:?}")));
     assert!(!allowed.is_empty(), "{ONLY_VARIABLE} excludes all of {options:?}");
     choose_with(&AGENDAS, &allowed)
+}
+
+/// As [`choose`], with a sequence of its own, because the faults of workers are chosen when they strike.
+pub fn choose_for_workers<T: Copy + Debug>(options: &[T]) -> T {
+    choose_with(&WORKER_FAULTS, options)
 }
 
 fn choose_with<T: Copy + Debug>(sequence: &Env, options: &[T]) -> T {

@@ -21,6 +21,7 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::Side;
 
 use crate::faults::{self, Point};
+use crate::worker_faults::{self, Moment};
 use crate::{daemons, history, network, producer, seed, storage, threads};
 
 /// The time until the next turn doubles from the first to the second value while no packet arrives.
@@ -37,13 +38,34 @@ pub enum Host {
     ServiceA,
     ServiceB,
     Clients,
+    WorkerA,
+    WorkerB,
+    WorkerC,
 }
 
-pub const HOSTS: [Host; 5] = [Host::Source, Host::Target, Host::ServiceA, Host::ServiceB, Host::Clients];
+pub const HOSTS: [Host; 8] = [
+    Host::Source,
+    Host::Target,
+    Host::ServiceA,
+    Host::ServiceB,
+    Host::Clients,
+    Host::WorkerA,
+    Host::WorkerB,
+    Host::WorkerC,
+];
+pub const WORKERS: [Host; 3] = [Host::WorkerA, Host::WorkerB, Host::WorkerC];
 
 impl Host {
     pub fn of(side: Side) -> Host {
         if side == Side::Source { Host::Source } else { Host::Target }
+    }
+
+    pub fn is_broker(self) -> bool {
+        matches!(self, Host::Source | Host::Target)
+    }
+
+    pub fn is_worker(self) -> bool {
+        WORKERS.contains(&self)
     }
 
     pub fn is_service(self) -> bool {
@@ -58,7 +80,8 @@ struct Status {
     runs_from: u64,
 }
 
-static STATUS: Mutex<[Status; 5]> = Mutex::new([Status { is_up: false, runs_from: NEVER }; 5]);
+static STATUS: Mutex<[Status; HOSTS.len()]> =
+    Mutex::new([Status { is_up: false, runs_from: NEVER }; HOSTS.len()]);
 static NOW: AtomicU64 = AtomicU64::new(0);
 static CURRENT: AtomicUsize = AtomicUsize::new(0);
 
@@ -145,7 +168,8 @@ impl Process {
 pub fn run(clients: BoxFuture<'static, ()>) {
     #[allow(clippy::disallowed_methods)]
     towpath_env::simulation::install(&World);
-    let mut processes = [None, None, None, None, Some(Process::start(clients))];
+    let mut processes: [Option<Process>; HOSTS.len()] = Default::default();
+    processes[Host::Clients as usize] = Some(Process::start(clients));
     STATUS.lock()[Host::Clients as usize] = Status { is_up: true, runs_from: 0 };
     loop {
         let status = *STATUS.lock();
@@ -206,6 +230,7 @@ impl Simulator for World {
 
     fn reach(&self, failpoint: &str) {
         producer::keep_busy();
+        worker_faults::reach(Moment::MoveFailpoint, None);
         faults::reach(Point::Failpoint, failpoint);
     }
 
