@@ -210,6 +210,9 @@ pub struct Compared {
     /// Each side of each partition.
     #[serde(default)]
     pub accounts: Vec<Account>,
+    /// The workers that have compared records, each with its principal. Sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<String>,
     /// The ranges that the last comparison left out.
     pub uncompared: Vec<Uncompared>,
     /// Differences by kind; kinds without any are left out.

@@ -140,6 +140,14 @@ impl PartitionMap {
         PartitionMap { runs: self.runs[first..].to_vec(), ..*self }
     }
 
+    /// The same with only the runs that translate the offsets from `from` up to and including `to`. An offset in a
+    /// gap needs the runs on both sides of the gap.
+    pub fn with_runs_around(&self, from: SourceOffset, to: SourceOffset) -> PartitionMap {
+        let first = self.runs.partition_point(|run| run.source_end() <= from).saturating_sub(1);
+        let last = self.runs.partition_point(|run| run.source_end() <= to);
+        PartitionMap { runs: self.runs.iter().take(last + 1).skip(first).copied().collect(), ..*self }
+    }
+
     /// The inverse of [`Self::with_runs_after`]: takes the runs that it left out from an earlier state of the
     /// same map.
     pub fn take_earlier_runs(&mut self, earlier: &mut PartitionMap) {

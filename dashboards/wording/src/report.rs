@@ -13,7 +13,7 @@ use towpath_plans::Side;
 use towpath_plans::diff::{DifferenceCounts, OffsetClasses};
 use towpath_plans::evidence::{
     Accounts, Body, ClusterIdentity, DifferenceSample, Entry, Line, PartitionCompared, RangeCompared,
-    Signatures, UncomparedRange, Verified,
+    Signatures, UncomparedRange, Verified, WorkerIdentity,
 };
 use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::Measurements;
@@ -120,8 +120,12 @@ impl ReportBuilder {
             Body::HistoryOmitted(omitted) => {
                 self.omitted.insert(omitted.topic.clone(), omitted.offsets());
             }
-            Body::RangesCompared { ranges } => self.ranges(ranges),
-            Body::DiffVerdict { verdict, partitions, counts, samples } => {
+            Body::RangesCompared { ranges, workers } => {
+                self.ranges(ranges);
+                self.workers(workers);
+            }
+            Body::DiffVerdict { verdict, partitions, counts, samples, workers } => {
+                self.workers(workers);
                 self.partitions(partitions);
                 let partitions: BTreeSet<_> =
                     partitions.iter().map(|at| (at.topic.clone(), at.partition)).collect();
@@ -209,6 +213,16 @@ impl ReportBuilder {
         let compared = &mut self.model.compared;
         compared.ranges.0 += ranges.len() as i64;
         compared.ranges_equal.0 += ranges.iter().filter(|range| sentence::is_equal(range)).count() as i64;
+    }
+
+    fn workers(&mut self, workers: &[WorkerIdentity]) {
+        let known = &mut self.model.compared.workers;
+        for WorkerIdentity { name, principal } in workers {
+            let worker = format!("{name} (principal {principal})");
+            if let Err(index) = known.binary_search(&worker) {
+                known.insert(index, worker);
+            }
+        }
     }
 
     /// The latest result of a partition counts.

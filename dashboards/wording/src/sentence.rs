@@ -134,7 +134,7 @@ fn access(acls: &[String], users: &[String], without_password: &[String], extra:
 /// Entries about the diff.
 fn comparison(body: &Body) -> Option<String> {
     Some(match body {
-        Body::RangesCompared { ranges } => {
+        Body::RangesCompared { ranges, .. } => {
             let equal = ranges.iter().filter(|range| is_equal(range)).count();
             let records: u64 = ranges.iter().map(|range| range.source_records).sum();
             let all = plural(ranges.len() as i64, "range");

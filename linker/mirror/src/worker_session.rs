@@ -2,6 +2,7 @@
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::diff::{CompareJob, PairJob};
 use crate::workers::job::Handler;
 use crate::workers::{SessionEnd, WorkerSpec, append, assignment, fetch, produce, runner};
 
@@ -14,6 +15,7 @@ pub async fn run(spec: &WorkerSpec, stream: impl AsyncRead + AsyncWrite) -> Sess
         Handler::of::<append::AppendJob>(),
         Handler::of::<produce::ProduceJob>(),
     ];
-    let handlers = [mirror, crate::strays::handlers()].concat();
+    let diff = vec![Handler::of::<CompareJob>(), Handler::of::<PairJob>()];
+    let handlers = [mirror, diff, crate::strays::handlers()].concat();
     runner::run(spec, &handlers, stream).await
 }

@@ -159,6 +159,7 @@ mod tests {
             offsets: Some(OffsetAccount { source: side, target: side }),
         };
         Body::DiffVerdict {
+            workers: Vec::new(),
             verdict,
             partitions: vec![partition],
             counts: Default::default(),

@@ -53,6 +53,15 @@ impl From<&FinalPosition> for Translation {
     }
 }
 
+/// A worker that has compared records for the service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WorkerIdentity {
+    /// The name that the worker has reported.
+    pub name: String,
+    /// The owner of the token with which the worker has authenticated.
+    pub principal: String,
+}
+
 /// How far a partition has been compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionCompared {
@@ -284,6 +293,9 @@ pub enum Body {
     RangesCompared {
         /// The ranges.
         ranges: Vec<RangeCompared>,
+        /// The workers that have computed digests of these ranges.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        workers: Vec<WorkerIdentity>,
     },
     /// The result of the diff.
     DiffVerdict {
@@ -295,6 +307,9 @@ pub enum Body {
         counts: DifferenceCounts,
         /// Some of them.
         samples: Vec<DifferenceSample>,
+        /// The workers on whose comparisons the verdict is based.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        workers: Vec<WorkerIdentity>,
     },
     /// The last comparison, by `complete`.
     ComparisonEnded {

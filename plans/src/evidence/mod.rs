@@ -25,7 +25,7 @@ mod verify;
 pub use accounts::{Accounts, OffsetSums};
 pub use body::{
     Body, ClusterIdentity, DifferenceSample, FilledRange, GateRecord, MemberTrace, PartitionCompared,
-    PauseKind, RangeCompared, Translation, UncomparedRange,
+    PauseKind, RangeCompared, Translation, UncomparedRange, WorkerIdentity,
 };
 pub use bundle::{BundleHeader, export, header_line};
 pub use chain::{Chain, ChainError, ChainHead, Line};

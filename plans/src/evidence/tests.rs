@@ -37,6 +37,7 @@ fn lines() -> Vec<Line> {
         1_700_000_002_000,
         None,
         Body::DiffVerdict {
+            workers: Vec::new(),
             verdict: Verdict::Pass,
             partitions: vec![PartitionCompared {
                 topic: "product-views".into(),

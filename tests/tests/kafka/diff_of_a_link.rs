@@ -226,7 +226,7 @@ fn a_mirror_that_differs_fails_and_evidence_names_the_record_without_showing_it(
         assert!(samples[0].key.as_deref().is_some_and(|key| key.starts_with("key:")), "{samples:?}");
         assert_eq!(samples[0].contents, None);
         let ranges = bodies.iter().filter_map(|body| match body {
-            Body::RangesCompared { ranges } => Some(ranges.iter().map(|range| (range.from, range.to))),
+            Body::RangesCompared { ranges, .. } => Some(ranges.iter().map(|range| (range.from, range.to))),
             _ => None,
         });
         assert_eq!(ranges.flatten().collect::<Vec<_>>(), [(0, 3_000)]);

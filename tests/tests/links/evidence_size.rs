@@ -44,7 +44,7 @@ impl DualRun {
             let is_stopping = minute + 1 == hours * 60;
             if is_stopping || highest.unwrap_or(Urgency::Later).needs_entry(ENTRIES_APART_MS) {
                 let ranges = take_ranges(&mut partitions, now_ms);
-                ledger.record(None, Body::RangesCompared { ranges }).await.unwrap();
+                ledger.record(None, Body::RangesCompared { ranges, workers: Vec::new() }).await.unwrap();
             }
         }
         run
@@ -100,7 +100,7 @@ async fn hours_of_traffic_take_few_entries_that_count_each_record_once() {
     assert!(objects <= 24 && bytes <= 200_000, "{objects} objects, {bytes} bytes");
     let mut records = 0;
     for line in run.open().await.lines().await.unwrap() {
-        if let Body::RangesCompared { ranges } = line.entry().unwrap().body {
+        if let Body::RangesCompared { ranges, .. } = line.entry().unwrap().body {
             records += ranges.iter().map(|range| range.source_records).sum::<u64>();
         }
     }

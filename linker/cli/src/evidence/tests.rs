@@ -119,8 +119,8 @@ impl Pen {
                 digest_kind: None,
             })
             .collect();
-        self.after(0, Body::RangesCompared { ranges });
-        self.after(5, Body::DiffVerdict { verdict, partitions, counts, samples })
+        self.after(0, Body::RangesCompared { ranges, workers: Vec::new() });
+        self.after(5, Body::DiffVerdict { verdict, partitions, counts, samples, workers: Vec::new() })
     }
 
     fn requested(&mut self, ms: i64, verb: &str, reason: &str, dry_run: bool) -> &mut Pen {
@@ -554,6 +554,7 @@ fn a_later_verdict_on_one_topic_does_not_hide_what_another_differs_in() {
         offsets: None,
     };
     let word = |topics: &[&str], verdict, counts| Body::DiffVerdict {
+        workers: Vec::new(),
         verdict,
         partitions: topics.iter().map(|topic| partition(topic)).collect(),
         counts,

@@ -6,16 +6,18 @@
 //! ([`super::inspector`]). Decoded records do not show their transactions, which [`super::transactions`]
 //! compares last.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{Difference, OffsetRange, RangeDigest};
+use towpath_wire::client::TopicPartition;
 
 use super::bounds;
 use super::inspector::Inspector;
@@ -67,7 +69,7 @@ pub struct Contents {
 }
 
 /// One outcome about a range. Outcomes of one range come in the order of its offsets, without holes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compared {
     /// A range was compared.
     Range {
@@ -75,6 +77,8 @@ pub enum Compared {
         source: RangeDigest,
         /// The target's records. After compaction, the digests can differ although `found` is empty.
         target: RangeDigest,
+        /// A worker sends no outcome that has differences.
+        #[serde(skip)]
         found: Vec<Found>,
         /// The stored bytes of the side that has more.
         bytes: u64,
@@ -85,6 +89,15 @@ pub enum Compared {
     },
     /// A range that one side no longer holds.
     Expired(OffsetRange),
+}
+
+impl Compared {
+    pub(super) fn offsets(&self) -> OffsetRange {
+        match self {
+            Compared::Range { source, .. } => OffsetRange { from: source.from, to: source.to },
+            Compared::Expired(range) => *range,
+        }
+    }
 }
 
 /// The bandwidth limit and the cancellation of a comparison.
@@ -105,7 +118,10 @@ pub struct Comparison {
     pub(super) source: Reader,
     pub(super) target: Reader,
     pub(super) exceptions: Arc<Mutex<Exceptions>>,
-    pub(super) distance: Mutex<Distance>,
+    pub(super) distance: Arc<Mutex<Distance>>,
+    /// The partitions with unequal ranges and a partial offset map. An inspection may read the whole log, so it
+    /// needs the whole map.
+    pub(super) uninspected: Arc<Mutex<BTreeSet<TopicPartition>>>,
 }
 
 impl Comparison {
@@ -136,7 +152,8 @@ impl Comparison {
             source,
             target,
             exceptions: Arc::default(),
-            distance: Mutex::default(),
+            distance: Arc::default(),
+            uninspected: Arc::default(),
         })
     }
 
@@ -164,6 +181,10 @@ impl Comparison {
         }
         let mut committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
         committed.exceptions = self.exceptions.clone();
+        committed.uninspected = self.uninspected.clone();
+        if self.distance.lock().is_worker {
+            committed.distance = self.distance.clone();
+        }
         let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
         Box::pin(committed.compare_ranges(&written_back, terms, &mut report)).await
     }
@@ -221,6 +242,7 @@ impl Comparison {
         let options = ReadOptions {
             numbering: self.numbering.clone(),
             bytes_per_s: terms.bytes_per_s,
+            fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
             stop: terms.stop.clone(),
             // Only librdkafka's reading can confirm a difference.
             batch_reader_records: None,
@@ -228,6 +250,11 @@ impl Comparison {
         let inspector = Inspector { comparison: self, options };
         for (index, lane) in pairing.lanes.into_iter().enumerate() {
             if lane.held.is_empty() {
+                continue;
+            }
+            let id = &partition_ranges[index].id;
+            if self.numbering.is_partial(id) {
+                self.uninspected.lock().insert(id.clone());
                 continue;
             }
             match inspector.inspect(&partition_ranges[index], &joined(lane.held)).await {
@@ -251,6 +278,7 @@ impl Comparison {
         let options = ReadOptions {
             numbering: self.numbering.clone(),
             bytes_per_s: terms.bytes_per_s,
+            fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
             stop: enough.clone(),
             batch_reader_records: Some(self.spec.metrics.batch_reader_records.clone()),
         };

@@ -1,12 +1,13 @@
 //! Writes the compared ranges to the evidence: on request, and when [`Urgency`] requires it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::diff::{ENTRIES_APART_MS, Retention, Urgency};
-use towpath_plans::evidence::{Body, RangeCompared};
+use towpath_plans::evidence::{Body, RangeCompared, WorkerIdentity};
 use towpath_wire::client::TopicPartition;
 
 use super::run::Diff;
@@ -72,7 +73,8 @@ impl Diff {
     async fn write_from(&self, least: Urgency, _writing: &mut ()) -> Result<(), LinkerError> {
         let began_ms = self.link.env.now_ms();
         for ranges in self.begin_write(least, began_ms).chunks(RANGES_PER_ENTRY_MAX) {
-            self.link.ledger.record(None, Body::RangesCompared { ranges: ranges.to_vec() }).await?;
+            let body = Body::RangesCompared { ranges: ranges.to_vec(), workers: self.workers_of(ranges) };
+            self.link.ledger.record(None, body).await?;
             for range in ranges {
                 let id = TopicPartition::new(range.topic.as_str(), range.partition);
                 if let Some(partition) = self.partitions.lock().get_mut(&id) {
@@ -93,6 +95,22 @@ impl Diff {
             }
         }
         ranges
+    }
+
+    /// The workers that have compared these partitions from the starts of the ranges on.
+    fn workers_of(&self, ranges: &[RangeCompared]) -> Vec<WorkerIdentity> {
+        let partitions = self.partitions.lock();
+        let mut workers = BTreeSet::new();
+        for range in ranges {
+            let id = TopicPartition::new(range.topic.as_str(), range.partition);
+            let Some(partition) = partitions.get(&id) else { continue };
+            for contribution in &partition.note.workers {
+                if contribution.ranges_to.is_some_and(|to| to > range.from) {
+                    workers.insert(contribution.worker.clone());
+                }
+            }
+        }
+        workers.into_iter().collect()
     }
 
     fn highest_urgency(&self) -> Urgency {

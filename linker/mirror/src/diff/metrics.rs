@@ -1,8 +1,14 @@
 //! Counters of the diff.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use prometheus::core::Collector;
 use prometheus::{IntCounter, IntGauge, Opts, Registry};
 use towpath_linker_base::error::Side;
+
+/// The values of the counters that a comparison increases.
+pub(super) type ReadCounts = [u64; 6];
 
 /// Counters of the diff of one family.
 #[derive(Clone, Debug)]
@@ -23,6 +29,8 @@ pub struct DiffMetrics {
     pub uncompared_ms: IntGauge,
     /// Comparisons that failed and are repeated.
     pub errors: IntCounter,
+    /// The bytes of all reads, including repeated ones. It is not exported: a worker derives its progress from it.
+    pub(super) fetched_bytes: Arc<AtomicU64>,
 }
 
 impl DiffMetrics {
@@ -38,6 +46,7 @@ impl DiffMetrics {
         let bytes = "Bytes that the diff read, as the cluster stores them";
         let records = "Number of records that the diff read";
         let metrics = DiffMetrics {
+            fetched_bytes: Arc::default(),
             source_bytes: counter("bytes_total", Side::Source, bytes)?,
             target_bytes: counter("bytes_total", Side::Target, bytes)?,
             source_records: counter("records_total", Side::Source, records)?,
@@ -67,19 +76,35 @@ impl DiffMetrics {
                 "Number of comparisons that failed and were retried",
             ))?,
         };
-        let counters =
-            [&metrics.source_bytes, &metrics.target_bytes, &metrics.source_records, &metrics.target_records];
-        for counter in counters.into_iter().chain([
-            &metrics.batch_reader_records,
-            &metrics.undecoded_records,
-            &metrics.errors,
-        ]) {
+        for counter in metrics.read_counters().into_iter().chain([&metrics.errors]) {
             reregister(registry, counter)?;
         }
         for gauge in [&metrics.differences, &metrics.uncompared_records, &metrics.uncompared_ms] {
             reregister(registry, gauge)?;
         }
         Ok(metrics)
+    }
+
+    fn read_counters(&self) -> [&IntCounter; 6] {
+        [
+            &self.source_bytes,
+            &self.target_bytes,
+            &self.source_records,
+            &self.target_records,
+            &self.batch_reader_records,
+            &self.undecoded_records,
+        ]
+    }
+
+    pub(super) fn read_counts(&self) -> ReadCounts {
+        self.read_counters().map(IntCounter::get)
+    }
+
+    /// Adds what a worker has read between two of its reports.
+    pub(super) fn add_reads(&self, earlier: ReadCounts, later: ReadCounts) {
+        for (index, counter) in self.read_counters().into_iter().enumerate() {
+            counter.inc_by(later[index].saturating_sub(earlier[index]));
+        }
     }
 
     pub(super) fn read(&self, side: Side, records: u64, bytes: u64) {

@@ -23,6 +23,7 @@ mod numbering;
 mod range_index;
 mod reader;
 mod record;
+mod remote;
 mod round;
 mod run;
 mod session;
@@ -40,4 +41,6 @@ pub use comparison::{Compared, Comparison, ComparisonSpec, Contents, Found, Term
 pub use login::{HAS_KERBEROS, HAS_OAUTH_EXTENSIONS};
 pub use metrics::DiffMetrics;
 pub use reader::{PartitionRange, Readers};
+pub(crate) use remote::job::CompareJob;
 pub use run::{ComparedLink, Diff, TailReport};
+pub(crate) use unmapped::PairJob;

@@ -14,6 +14,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, simulation};
@@ -39,7 +40,7 @@ const SPARE_FILES: u64 = 64;
 const READERS_MAX: usize = 64;
 
 /// Offsets `[from, to)` of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRange {
     pub id: TopicPartition,
     /// First offset.

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::Bottleneck;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::OffsetRange;
-use towpath_plans::evidence::PseudonymKind;
+use towpath_plans::evidence::{PseudonymKind, WorkerIdentity};
 use towpath_plans::model::RecordContents;
 use towpath_wire::client::{DISTANT_ROUND_TRIP, TopicPartition};
 use uuid::Uuid;
@@ -85,7 +85,7 @@ impl Diff {
         let held = self.held(only);
         let cancel_round = stop.child_token();
         *self.current_round.lock() = cancel_round.clone();
-        if self.urgent.load(Ordering::SeqCst) > 0 {
+        if self.is_urgent() {
             return Ok(true);
         }
         self.load_partitions(&held).await?;
@@ -367,32 +367,47 @@ impl Diff {
         (partition_ranges, whole)
     }
 
-    async fn compare(&self, partition_ranges: &[PartitionRange], terms: &Terms) -> Result<(), LinkerError> {
-        // Translated before the read, because the map can only extend what the target's reader covers.
-        let target_end = |range: &PartitionRange| self.comparison.numbering.of(&range.id).on_target(range.to);
-        let target_ends: Vec<i64> = partition_ranges.iter().map(target_end).collect();
+    pub(super) async fn compare_locally(
+        &self,
+        ranges: &[PartitionRange],
+        terms: &Terms,
+    ) -> Result<(), LinkerError> {
+        let target_ends = self.target_ends(ranges);
         let mut report = |index: usize, compared: Compared| {
-            let range = &partition_ranges[index];
-            if let Compared::Range { found, .. } = &compared {
-                self.log_differences(&range.id, found);
-            }
-            let mapping = self.mapping(&range.id);
-            let mut partitions = self.partitions.lock();
-            let Some(partition) = partitions.get_mut(&range.id) else { return };
-            let mapping = mapping.as_ref().map(|mapping| mapping.lock());
-            if let (Some(mapping), Compared::Range { source, has_unmapped: false, .. }) =
-                (&mapping, &compared)
-            {
-                let [from, to] = [source.from, source.to]
-                    .map(|offset| mapping.next_counterpart(Side::Source, offset).min(target_ends[index]));
-                partition.unmapped.note_vacant(Side::Source, source.from..source.to);
-                partition.unmapped.note_vacant(Side::Target, from..to);
-            }
-            self.showing(|showing| {
-                partition.take(compared, mapping.as_deref(), showing, self.link.env.now_ms())
-            });
+            self.record_outcome(&ranges[index].id, target_ends[index], compared, None);
         };
-        self.comparison.compare(partition_ranges, terms, &mut report).await
+        self.comparison.compare(ranges, terms, &mut report).await
+    }
+
+    /// Call this before the read, because the map can only extend what the target's reader covers.
+    pub(super) fn target_ends(&self, ranges: &[PartitionRange]) -> Vec<i64> {
+        ranges.iter().map(|range| self.comparison.numbering.of(&range.id).on_target(range.to)).collect()
+    }
+
+    pub(super) fn record_outcome(
+        &self,
+        id: &TopicPartition,
+        target_end: i64,
+        compared: Compared,
+        worker: Option<&WorkerIdentity>,
+    ) {
+        if let Compared::Range { found, .. } = &compared {
+            self.log_differences(id, found);
+        }
+        let mapping = self.mapping(id);
+        let mut partitions = self.partitions.lock();
+        let Some(partition) = partitions.get_mut(id) else { return };
+        let mapping = mapping.as_ref().map(|mapping| mapping.lock());
+        if let (Some(mapping), Compared::Range { source, has_unmapped: false, .. }) = (&mapping, &compared) {
+            let [from, to] = [source.from, source.to]
+                .map(|offset| mapping.next_counterpart(Side::Source, offset).min(target_end));
+            partition.unmapped.note_vacant(Side::Source, source.from..source.to);
+            partition.unmapped.note_vacant(Side::Target, from..to);
+        }
+        if let Some(worker) = worker {
+            partition.note_worker(worker, Some(compared.offsets().to));
+        }
+        self.showing(|showing| partition.take(compared, mapping.as_deref(), showing, self.link.env.now_ms()));
     }
 
     pub(super) fn showing(&self, with: impl FnOnce(&Showing<'_>)) {

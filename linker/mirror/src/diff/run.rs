@@ -96,7 +96,7 @@ pub struct Diff {
     /// Where the rounds have spent their time since the backlog was last measured.
     pub(super) delays: Mutex<Delays>,
     pub(super) catch_up: Mutex<Option<CatchUp>>,
-    opened_ms: i64,
+    pub(super) opened_ms: i64,
 }
 
 impl Diff {
@@ -116,7 +116,7 @@ impl Diff {
             samples_max: link.plan.diff.samples_max,
             metrics: metrics.clone(),
         };
-        let comparison = Comparison::numbered(spec, Numbering(Some(link.mirror.clone())))?;
+        let comparison = Comparison::numbered(spec, Numbering::Live(link.mirror.clone()))?;
         let opened_ms = link.env.now_ms();
         Ok(Arc::new(Diff {
             link,

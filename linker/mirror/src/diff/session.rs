@@ -9,6 +9,8 @@ mod simulated;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use prometheus::IntCounter;
@@ -76,6 +78,7 @@ pub(super) enum Seen<'a> {
 pub(super) struct ReadOptions {
     /// Bytes per second; 0: no bound.
     pub(super) bytes_per_s: u64,
+    pub(super) fetched_bytes: Arc<AtomicU64>,
     /// Cancels the job.
     pub(super) stop: CancellationToken,
     /// Ranges and records are in the source's offsets.
@@ -633,6 +636,7 @@ impl Reading<'_> {
         stored_bytes: u64,
         visit: &mut dyn FnMut(Seen<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
+        self.options.fetched_bytes.fetch_add(stored_bytes, Ordering::Relaxed);
         visit(Seen::Stored(index, stored_bytes))?;
         let (env, stop) = (&self.session.env, &self.options.stop);
         let wait = self.throttle.after(stored_bytes, env);

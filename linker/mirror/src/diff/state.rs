@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
 use towpath_plans::diff::{OffsetClasses, OffsetRange, PartitionProgress, RangeDigest, UnwrittenRanges};
-use towpath_plans::evidence::{DifferenceSample, PartitionCompared, RangeCompared};
+use towpath_plans::evidence::{DifferenceSample, PartitionCompared, RangeCompared, WorkerIdentity};
 use towpath_plans::gates::{DiffObserved, Verdict};
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
@@ -35,20 +35,30 @@ pub(super) struct Note<T = Tally> {
     /// They are saved with the progress, which a restart would otherwise continue without them.
     #[serde(default)]
     pub(super) unwritten: UnwrittenRanges,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) workers: Vec<Contribution>,
+}
+
+/// A worker whose comparisons are part of a partition's progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Contribution {
+    pub(super) worker: WorkerIdentity,
+    /// The end of the worker's last range; `None` if it has only compared unmapped offsets.
+    pub(super) ranges_to: Option<i64>,
 }
 
 impl Note<Option<Tally>> {
     /// `None`: the partition must be compared from scratch, because the note does not show the classes of its
     /// offsets.
     pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Note> {
-        let Note { topic_ids, progress, samples, reached_ms, tally, unwritten } = self;
+        let Note { topic_ids, progress, samples, reached_ms, tally, unwritten, workers } = self;
         let is_equal = progress.counts.total() == 0 && mapping.is_none_or(OffsetMapping::is_identity);
         let tally = match tally {
             Some(tally) => tally,
             None if is_equal => Tally::of_equal(&progress),
             None => return None,
         };
-        Some(Note { topic_ids, progress, samples, reached_ms, tally, unwritten })
+        Some(Note { topic_ids, progress, samples, reached_ms, tally, unwritten, workers })
     }
 }
 
@@ -57,7 +67,15 @@ impl Note {
     pub(super) fn new(id: &TopicPartition, topic_ids: (Uuid, Uuid), tally: Tally, samples_max: u64) -> Note {
         let progress = PartitionProgress::new(&id.topic, id.partition, tally.frontier.source, samples_max);
         let unwritten = UnwrittenRanges::default();
-        Note { topic_ids, progress, samples: Vec::new(), reached_ms: None, tally, unwritten }
+        Note {
+            topic_ids,
+            progress,
+            samples: Vec::new(),
+            reached_ms: None,
+            tally,
+            unwritten,
+            workers: Vec::new(),
+        }
     }
 
     /// Its key in the cache.
@@ -117,6 +135,14 @@ impl Partition {
             self.note.reached_ms = Some(seen_ms);
         }
         reached
+    }
+
+    pub(super) fn note_worker(&mut self, worker: &WorkerIdentity, ranges_to: Option<i64>) {
+        match self.note.workers.iter_mut().find(|known| known.worker == *worker) {
+            Some(known) => known.ranges_to = known.ranges_to.max(ranges_to),
+            None => self.note.workers.push(Contribution { worker: worker.clone(), ranges_to }),
+        }
+        self.changed = true;
     }
 
     /// Adds the outcome of the next comparison.
@@ -345,6 +371,17 @@ mod tests {
         take(&mut partition, range(20, 30, 3), range(20, 30, 7), vec![]);
         let left: Vec<_> = partition.begin_write().into_iter().map(|range| range.from).collect();
         assert_eq!(left, [10, 20]);
+    }
+
+    #[test]
+    fn the_workers_of_a_partition_are_known_after_a_restart() {
+        let mut before = partition();
+        let worker = WorkerIdentity { name: "worker-1".into(), principal: "workers".into() };
+        before.note_worker(&worker, Some(10));
+        before.note_worker(&worker, None);
+        let saved = serde_json::to_vec(&before.note).unwrap();
+        let loaded: Note<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
+        assert_eq!(loaded.upgraded(None).unwrap().workers, [Contribution { worker, ranges_to: Some(10) }]);
     }
 
     #[test]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::admin::describe_topic_configs;
 
 use super::comparison::ComparisonSpec;
 
 /// A flag is true if it applies to either side.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct TopicSettings {
     pub(super) is_compacted: bool,
     pub(super) has_log_append_time: bool,

@@ -5,6 +5,7 @@
 //! [`super::stored`] checks the same fields in the ranges that it reads to their end.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
@@ -158,6 +159,7 @@ impl Reading<'_> {
                     fix: "check that partition's log on the broker (kafka-dump-log)".into(),
                 }
             })?;
+            spec.metrics.fetched_bytes.fetch_add(read.records.len() as u64, Ordering::Relaxed);
             let wait = self.throttles[side].lock().after(read.records.len() as u64, &spec.env);
             if !wait.is_zero() {
                 spec.env.sleep(wait).await;

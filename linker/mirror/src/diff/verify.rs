@@ -235,8 +235,10 @@ pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends
     let partitions = diff.partitions.lock();
     let ours: Vec<&Partition> = ends.keys().filter_map(|id| partitions.get(id)).collect();
     let mut counts = DifferenceCounts::default();
+    let mut workers = BTreeSet::new();
     for partition in &ours {
         counts.merge(&partition.note.progress.counts);
+        workers.extend(partition.note.workers.iter().map(|contribution| contribution.worker.clone()));
     }
     Body::DiffVerdict {
         verdict: report_of(&diff.link.plan, &partitions, ends, both_ends).verdict,
@@ -246,6 +248,7 @@ pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends
             .collect(),
         counts,
         samples: ours.iter().flat_map(|partition| partition.note.samples.clone()).collect(),
+        workers: workers.into_iter().collect(),
     }
 }
 

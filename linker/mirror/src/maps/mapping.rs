@@ -715,6 +715,16 @@ impl OffsetMapping {
             || self.crossings().iter().any(|crossing| crossing.offsets[side].contains(&offset))
     }
 
+    /// Only the notes that [`OffsetMapping::is_stray`] depends on. Their size is bounded.
+    pub(super) fn direct_write_notes(&self) -> Notes {
+        let mut notes = Notes { crossings: self.notes.crossings.clone(), ..Notes::default() };
+        for side in [Side::Source, Side::Target] {
+            notes.sides[side].strays = self.strays(side);
+            notes.sides[side].copying = self.copying(side);
+        }
+        notes
+    }
+
     /// Who writes the other side's strays to `side`.
     pub fn copier(&self, side: Side) -> Option<Author> {
         self.notes.sides[side].copier

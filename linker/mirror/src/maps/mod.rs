@@ -4,6 +4,7 @@
 //! back to the source. [`OffsetMapping`] is the map of one partition; the mirror extends it, translation and
 //! diff read it. An entry of the log contains the changes since the previous entry, a few bytes per run.
 
+mod excerpt;
 mod mapping;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use towpath_shared_log::{Appended, SharedLog};
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
+pub(crate) use self::excerpt::Excerpt;
 use self::mapping::Notes;
 pub use self::mapping::{
     Alignment, Author, Both, Copying, Crossing, Flight, KeyOrder, OffsetMapping, TailBatch, UncheckedCopies,

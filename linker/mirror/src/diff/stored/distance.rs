@@ -16,12 +16,20 @@ pub(in super::super) struct Distance {
     /// of both. `None` before the first comparison.
     pub(super) fetch_size: Option<FetchSize>,
     next_sample_at: Duration,
+    /// A worker samples as rarely as a distant reader. librdkafka prefetches far more than the sample, and that
+    /// cost would recur for every worker in every round.
+    pub(in super::super) is_worker: bool,
 }
 
 impl Distance {
+    pub(in super::super) fn of_worker() -> Distance {
+        Distance { is_worker: true, ..Distance::default() }
+    }
+
     /// Returns whether the comparison that begins now leaves a sample to librdkafka.
     pub(super) fn take_sample(&mut self, now: Duration) -> bool {
-        let is_due = self.source_round_trip < DISTANT_ROUND_TRIP || now >= self.next_sample_at;
+        let is_cheap = !self.is_worker && self.source_round_trip < DISTANT_ROUND_TRIP;
+        let is_due = is_cheap || now >= self.next_sample_at;
         if is_due {
             self.next_sample_at = now + DISTANT_SAMPLE_INTERVAL;
         }

@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -176,6 +177,7 @@ impl Comparison {
                 source: deliver(&mut open, Side::Source, source.ranges),
                 target: deliver(&mut open, Side::Target, target.ranges),
             };
+            self.spec.metrics.fetched_bytes.fetch_add(bytes.source + bytes.target, Ordering::Relaxed);
             // A side that is throttled decides, although the other one has returned batches.
             let accepted_bytes = match (source.is_throttled, target.is_throttled) {
                 (true, true) => bytes.source.min(bytes.target),

@@ -50,6 +50,7 @@ impl Logs<'_> {
         let options = ReadOptions {
             numbering: Numbering::default(),
             bytes_per_s: self.terms.bytes_per_s,
+            fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
             stop: self.terms.stop.clone(),
             // Only librdkafka's reading can confirm a difference.
             batch_reader_records: None,

@@ -5,6 +5,7 @@
 //! restart repeats the span.
 
 mod logs;
+mod remote;
 mod span;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
 
 use self::logs::{Logs, Window};
+pub(crate) use self::remote::PairJob;
 use self::span::Span;
 use self::unpaired::{Mismatch, Unpaired};
 use super::comparison::{Found, Terms};
@@ -25,7 +27,7 @@ use super::inspector::Failed;
 use super::reader::{PartitionRange, ReadError};
 use super::run::Diff;
 use super::tally::SIDES;
-use super::topics;
+use super::topics::{self, TopicSettings};
 use crate::maps::Both;
 
 /// One step reads a window of this many partitions.
@@ -63,6 +65,22 @@ impl Unmapped {
     }
 }
 
+/// The open spans of the service, or their copies in a worker.
+trait Spans: Sync {
+    fn with_span<T>(&self, id: &TopicPartition, with: impl FnOnce(&mut Span) -> T) -> Option<T>;
+    fn settings(&self, id: &TopicPartition) -> TopicSettings;
+}
+
+impl Spans for Diff {
+    fn with_span<T>(&self, id: &TopicPartition, with: impl FnOnce(&mut Span) -> T) -> Option<T> {
+        self.partitions.lock().get_mut(id)?.unmapped.span.as_mut().map(with)
+    }
+
+    fn settings(&self, id: &TopicPartition) -> TopicSettings {
+        self.partitions.lock().get(id).map(|partition| partition.settings).unwrap_or_default()
+    }
+}
+
 impl Diff {
     /// Classifies the unmapped offsets before the frontiers of these partitions, and returns whether more
     /// work is waiting. The caller holds `comparing`.
@@ -71,9 +89,18 @@ impl Diff {
         mut ids: Vec<TopicPartition>,
         terms: &Terms,
     ) -> Result<bool, LinkerError> {
+        ids.retain(|id| self.open_span(id));
+        let turn = self.read_spans_on_workers(&ids, terms).await;
+        ids.retain(|id| !turn.unfinished.contains(id));
+        let has_more = self.finish_spans(ids, terms).await?;
+        self.suspend_workers(turn.failed, terms);
+        Ok(has_more || turn.has_more)
+    }
+
+    /// Reads the rest of the spans in the service, and classifies them. Returns whether more work is waiting.
+    async fn finish_spans(&self, mut ids: Vec<TopicPartition>, terms: &Terms) -> Result<bool, LinkerError> {
         let logs = Logs { spec: &self.comparison.spec, terms };
         let until = self.link.env.elapsed() + TURN;
-        ids.retain(|id| self.open_span(id));
         while !ids.is_empty() {
             if self.link.env.elapsed() >= until || terms.stop.is_cancelled() {
                 return Ok(true);
@@ -113,10 +140,6 @@ impl Diff {
         unmapped.span.is_some()
     }
 
-    fn with_span<T>(&self, id: &TopicPartition, with: impl FnOnce(&mut Span) -> T) -> Option<T> {
-        self.partitions.lock().get_mut(id)?.unmapped.span.as_mut().map(with)
-    }
-
     /// Reads the next windows, and finishes the spans that are read. Returns the partitions that can
     /// continue.
     async fn step(&self, logs: &Logs<'_>, ids: Vec<TopicPartition>) -> Result<Vec<TopicPartition>, Failed> {
@@ -124,19 +147,7 @@ impl Diff {
         let mut reading = ids.clone();
         reading.retain(is_unread);
         if !reading.is_empty() {
-            let windows = self.windows(logs, &reading).await?;
-            let (source, target) = tokio::try_join!(
-                logs.fingerprints(Side::Source, &windows.source),
-                logs.fingerprints(Side::Target, &windows.target),
-            )?;
-            for (side, records) in [(Side::Source, source), (Side::Target, target)] {
-                for (Window { range, .. }, records) in windows[side].iter().zip(records) {
-                    self.with_span(&range.id, |span| span.take(side, range.to, &records));
-                }
-            }
-            reading.retain(|id| {
-                windows.source.iter().chain(&windows.target).any(|window| window.range.id == *id)
-            });
+            reading = read_windows(self, logs, reading).await?;
             reading.retain(is_unread);
         }
         for id in &ids {
@@ -152,33 +163,6 @@ impl Diff {
             self.classify_unpaired(logs, largest).await?;
         }
         Ok(reading)
-    }
-
-    async fn windows(&self, logs: &Logs<'_>, ids: &[TopicPartition]) -> Result<Both<Vec<Window>>, Failed> {
-        let (source, target) =
-            tokio::try_join!(logs.readable(Side::Source, ids), logs.readable(Side::Target, ids))?;
-        let mut windows = Both::<Vec<Window>>::default();
-        let mut partitions = self.partitions.lock();
-        for id in ids {
-            let (Some(partition), Some(source), Some(target)) =
-                (partitions.get_mut(id), source.get(id), target.get(id))
-            else {
-                continue;
-            };
-            let Some(span) = &mut partition.unmapped.span else { continue };
-            span.expire(Side::Source, source.start);
-            span.expire(Side::Target, target.start);
-            for (side, stable) in [(Side::Source, source.end), (Side::Target, target.end)] {
-                // A reader stops at the last stable offset, so later records would look like gaps.
-                if let Some(window) =
-                    span.window(side, WINDOW_OFFSETS_MAX).filter(|window| window.end <= stable)
-                {
-                    let range = PartitionRange { id: id.clone(), from: window.start, to: window.end };
-                    windows[side].push(Window { range, settings: partition.settings });
-                }
-            }
-        }
-        Ok(windows)
     }
 
     /// Gives a class to the records of [`Span::unpaired`], and returns the differences among them.
@@ -221,6 +205,54 @@ impl Diff {
         self.log_differences(id, &found);
         self.showing(|showing| partition.settle(span.bounds.to, &span.classes, found, showing));
     }
+}
+
+/// Reads the next windows of these spans, and returns the partitions that had one.
+async fn read_windows(
+    spans: &impl Spans,
+    logs: &Logs<'_>,
+    mut ids: Vec<TopicPartition>,
+) -> Result<Vec<TopicPartition>, Failed> {
+    let windows = next_windows(spans, logs, &ids).await?;
+    let (source, target) = tokio::try_join!(
+        logs.fingerprints(Side::Source, &windows.source),
+        logs.fingerprints(Side::Target, &windows.target),
+    )?;
+    for (side, records) in [(Side::Source, source), (Side::Target, target)] {
+        for (Window { range, .. }, records) in windows[side].iter().zip(records) {
+            spans.with_span(&range.id, |span| span.take(side, range.to, &records));
+        }
+    }
+    ids.retain(|id| windows.source.iter().chain(&windows.target).any(|window| window.range.id == *id));
+    Ok(ids)
+}
+
+async fn next_windows(
+    spans: &impl Spans,
+    logs: &Logs<'_>,
+    ids: &[TopicPartition],
+) -> Result<Both<Vec<Window>>, Failed> {
+    let (source, target) =
+        tokio::try_join!(logs.readable(Side::Source, ids), logs.readable(Side::Target, ids))?;
+    let mut windows = Both::<Vec<Window>>::default();
+    for id in ids {
+        let (Some(source), Some(target)) = (source.get(id), target.get(id)) else { continue };
+        let settings = spans.settings(id);
+        spans.with_span(id, |span| {
+            span.expire(Side::Source, source.start);
+            span.expire(Side::Target, target.start);
+            for (side, stable) in [(Side::Source, source.end), (Side::Target, target.end)] {
+                // A reader stops at the last stable offset, so later records would look like gaps.
+                if let Some(window) =
+                    span.window(side, WINDOW_OFFSETS_MAX).filter(|window| window.end <= stable)
+                {
+                    let range = PartitionRange { id: id.clone(), from: window.start, to: window.end };
+                    windows[side].push(Window { range, settings });
+                }
+            }
+        });
+    }
+    Ok(windows)
 }
 
 async fn explain_compacted(

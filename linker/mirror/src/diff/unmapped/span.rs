@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use towpath_linker_base::error::Side;
 use towpath_plans::diff::{CompactedDiff, ContentDigest, Difference, DifferenceKind, OffsetClasses, Record};
 
@@ -17,7 +18,7 @@ use crate::maps::{Both, Crossing, OffsetMapping};
 const REORDERED_MAX: usize = 1 << 16;
 
 /// What is kept of a record until its counterpart has been read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     pub(super) offset: i64,
     pub(super) content: ContentDigest,
@@ -40,7 +41,7 @@ impl Fingerprint {
 
 /// The unmapped offsets from the settled offsets of a [`Tally`] up to `to`. The span contains the copy of
 /// each of its direct writes, and the original of each of its copies.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Span {
     pub(super) bounds: Bounds,
     sides: Both<SpanSide>,
@@ -52,7 +53,7 @@ pub(super) struct Span {
     has_unpaired: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Bounds {
     pub(super) from: Both<i64>,
     pub(super) to: Both<i64>,
@@ -63,14 +64,27 @@ pub(super) struct Bounds {
     pub(super) has_overflowed: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct SpanSide {
     unread: VecDeque<Range<i64>>,
     /// The number of unmapped offsets that were read. A record's *rank* is this number at its offset.
     read: u64,
     paired_rank: u64,
     /// Records without a counterpart so far, with their ranks.
-    unpaired: BTreeMap<(ContentDigest, i64), (Fingerprint, u64)>,
+    #[serde(serialize_with = "to_list", deserialize_with = "from_list")]
+    unpaired: ByContent,
+}
+
+type ByContent = BTreeMap<(ContentDigest, i64), (Fingerprint, u64)>;
+
+/// The keys of a JSON object must be strings.
+fn to_list<S: Serializer>(records: &ByContent, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(records.values())
+}
+
+fn from_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ByContent, D::Error> {
+    let records = Vec::<(Fingerprint, u64)>::deserialize(deserializer)?;
+    Ok(records.into_iter().map(|(record, rank)| ((record.content, record.offset), (record, rank))).collect())
 }
 
 impl Span {
@@ -132,6 +146,11 @@ impl Span {
 
     pub(super) fn offsets_read(&self) -> u64 {
         self.sides.source.read + self.sides.target.read
+    }
+
+    pub(super) fn offsets_unread(&self) -> u64 {
+        let gaps = self.sides.source.unread.iter().chain(&self.sides.target.unread);
+        gaps.map(|gap| gap.end.abs_diff(gap.start)).sum()
     }
 
     pub(super) fn expire(&mut self, side: Side, log_start: i64) {
