@@ -365,6 +365,11 @@ impl<'a> DirectWriteLog<'a> {
         Ok(Some(records.unsigned_abs()))
     }
 
+    async fn has_arrived(&self, copying: Copying, copier: Author) -> Result<bool, LinkerError> {
+        let tail = self.copies_from(copying.lands_from, copier).await?;
+        Ok(tail.iter().any(|batch| batch.sequence == Some(copier.sequence)))
+    }
+
     /// The other side's batches from `offset` on, with the sequence numbers of those that `copier` wrote.
     async fn copies_from(&self, offset: i64, copier: Author) -> Result<Vec<TailBatch>, LinkerError> {
         let to = self.side.other();
@@ -427,7 +432,9 @@ impl<'a> DirectWriteLog<'a> {
             }
             code => code == Some(ResponseError::UnknownProducerId),
         };
-        if is_forgotten {
+        // The earlier attempt may have arrived since `settle`, with more records than this batch. A new epoch
+        // would hide that attempt from the next `settle`.
+        if is_forgotten && !(is_repeated && Box::pin(self.has_arrived(copying, copier)).await?) {
             self.mapping.lock().begin_copy(self.side, copying, copier.renewed());
         }
         let produced = written.map_err(self.failed(to))?;
