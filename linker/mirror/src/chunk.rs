@@ -28,6 +28,7 @@ pub(crate) struct Chunk {
     pub high_watermark: i64,
     /// The chunk's share of the in-flight bytes, which is released when the chunk is dropped.
     pub permit: OwnedSemaphorePermit,
+    pub _counted: Arc<()>,
 }
 
 /// Complete record batches as they were read.

@@ -674,6 +674,9 @@ impl Mirror {
         } else if at.offset < first && self.is_repartition_topic(&id.topic) {
             self.skip_purged(replicator, first);
         } else if at.offset < first {
+            if first <= replicator.sent_to() && self.may_have_appended(replicator, at, first).await {
+                return;
+            }
             let fix = self.fix_of_expiry(std::slice::from_ref(id));
             self.halt(replicator, HaltKind::Expired, lost(id, origin, at.offset, first), fix);
         } else if at.offset > end {
@@ -686,6 +689,21 @@ impl Mirror {
             replicator.forget_epoch(at.generation);
             replicator.back_off(&self.env);
         }
+    }
+
+    /// Whether the bundled broker may have the records before `first` from appends that were sent before a
+    /// rewind. If so, the partition is fetched again.
+    async fn may_have_appended(&self, replicator: &Replicator, at: FetchAt, first: i64) -> bool {
+        if self.produces() {
+            return false;
+        }
+        let has_chunks = Arc::strong_count(&replicator.chunks) > 1;
+        match list_offset(&self.target, &replicator.id, OffsetSpec::Latest).await {
+            Ok(end) if end.offset >= first => replicator.rewind_to(at.generation, end.offset),
+            Ok(_) if !has_chunks => return false,
+            Ok(_) | Err(_) => replicator.back_off(&self.env),
+        }
+        true
     }
 
     /// Whether the source still has the mirrored topic. One that was re-created under the same name looks

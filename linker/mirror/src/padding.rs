@@ -320,6 +320,7 @@ impl Mirror {
             let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(0) else { continue };
             let chunk = Chunk {
                 worker: replicator.worker(),
+                _counted: replicator.chunks.clone(),
                 replicator,
                 range: FetchedRange {
                     from: at.offset,

@@ -60,8 +60,6 @@ pub(crate) const ACKS: i16 = -1;
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader is assumed to keep the producer's state for this long after an acknowledgement.
 pub(crate) const KNOWN_FOR: Duration = Duration::from_secs(1);
-/// How often a partition that has changed its worker checks for the end of its last grant.
-const HANDOVER_POLL: Duration = Duration::from_millis(100);
 /// How long the responses of the other connections are awaited after one connection has failed.
 const REMAINING_RESPONSES_WITHIN: Duration = Duration::from_secs(2);
 
@@ -230,7 +228,6 @@ impl Writer<'_> {
                 continue;
             }
             let needs_timer = !self.turns.is_empty() || self.connections.has_additional();
-            let timer = if self.worker.is_some() { HANDOVER_POLL } else { KNOWN_FOR };
             tokio::select! {
                 biased;
                 Some((producers, written)) = self.transactions.running.next() => {
@@ -254,7 +251,7 @@ impl Writer<'_> {
                 _ = saves.changed() => {}
                 // A partition may be waiting for a response from its previous leader, or for `OUTAGE_DELAY`.
                 // Additional connections are closed when they are idle.
-                () = self.mirror.env.sleep(timer), if needs_timer => {}
+                () = self.mirror.env.sleep(KNOWN_FOR), if needs_timer => {}
             }
         }
     }

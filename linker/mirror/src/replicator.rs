@@ -115,6 +115,8 @@ pub struct Replicator {
     /// Set once the link has written the partition as a producer. Its lock is always taken before that of
     /// `state`.
     mapping: OnceLock<SharedOffsetMapping>,
+    /// Has one more reference for each of the partition's chunks.
+    pub(crate) chunks: Arc<()>,
     /// Also locked before `state`.
     pub(crate) assignment: Mutex<Assignment>,
     state: Mutex<State>,
@@ -221,6 +223,7 @@ impl Replicator {
             batch_times: BatchTimes::default(),
             start: 0,
             mapping: OnceLock::new(),
+            chunks: Arc::default(),
             assignment: Mutex::default(),
             state: Mutex::new(state),
             copying: tokio::sync::Mutex::default(),
@@ -328,10 +331,17 @@ impl Replicator {
 
     /// The next fetch; `None` during a halt or a backoff, and while the outcome of a batch is unknown.
     pub fn fetch_at(&self, now: Duration) -> Option<FetchAt> {
-        if self.mapping().is_some_and(|mapping| mapping.lock().flight().is_unknown) {
+        let mapping = self.mapping().map(|mapping| mapping.lock());
+        let flight = mapping.as_ref().map(|mapping| mapping.flight()).unwrap_or_default();
+        let mut state = self.state.lock();
+        // A rewound partition awaits its records in flight. If compaction removed some of them before a second
+        // fetch, the offset map would skip offsets that their acknowledgement then counts.
+        if flight.is_unknown || (flight.records > 0 && !state.next.has_moved) {
             return None;
         }
-        let state = self.state.lock();
+        if !state.next.has_moved && state.next.offset < state.positions.copied_to() {
+            state.restart();
+        }
         let next = &state.next;
         (state.halt.is_none() && now >= state.not_before).then_some(FetchAt {
             offset: next.offset,
@@ -350,8 +360,7 @@ impl Replicator {
     pub fn fetched(&self, at: FetchAt, response: FetchedPartition, now_ms: i64) -> FetchOutcome {
         let mut state = self.state.lock();
         let state = &mut *state;
-        // Two fetchers can request the same offset while the partition changes its leader or its worker.
-        if state.next.generation != at.generation || state.next.offset != at.offset || state.halt.is_some() {
+        if !state.expects(at) {
             return FetchOutcome::Nothing;
         }
         state.positions.record_origin(response.log_start, response.high_watermark, now_ms);
@@ -380,7 +389,7 @@ impl Replicator {
     /// Skips a gap from `at` to `end`, and returns the empty range that advances the copy's end offset.
     pub fn pass_gap(&self, at: FetchAt, end: i64) -> Option<FetchedRange> {
         let mut state = self.state.lock();
-        if state.next.generation != at.generation || state.halt.is_some() || end <= at.offset {
+        if !state.expects(at) || end <= at.offset {
             return None;
         }
         state.next.moved_to(end);
@@ -598,6 +607,11 @@ fn fetched_range(at: FetchAt, to: i64, last_epoch: i32) -> FetchedRange {
 }
 
 impl State {
+    /// Two fetchers can request the same offset while the partition changes its leader or its worker.
+    fn expects(&self, at: FetchAt) -> bool {
+        self.next.generation == at.generation && self.next.offset == at.offset && self.halt.is_none()
+    }
+
     fn restart(&mut self) {
         let offset = self.positions.copied_to();
         self.next = Next::at(offset, self.copy_epoch, self.next.generation + 1);
@@ -683,6 +697,34 @@ mod tests {
 
     fn held(log_end: i64) -> Acknowledgement {
         Acknowledgement { log_start: 0, log_end, timestamp_ms: -1, last_epoch: 3, bytes: 1 }
+    }
+
+    #[test]
+    fn only_the_first_of_two_responses_for_an_offset_is_written() {
+        let replicator = replicator(10);
+        let at = next(&replicator);
+        sent(replicator.fetched(at, response(40, Some((30, 3))), 1));
+        assert!(matches!(replicator.fetched(at, response(40, Some((20, 3))), 1), FetchOutcome::Nothing));
+        assert_eq!(next(&replicator).offset, 30);
+    }
+
+    #[test]
+    fn a_rewound_partition_continues_after_its_records_in_flight() {
+        use crate::maps::{Author, Both, incarnation};
+
+        let replicator = replicator(0);
+        let mapping = OffsetMapping::new(incarnation(Uuid::nil(), Uuid::nil()), Both::default());
+        let mapping = replicator.attach_mapping(|| Arc::new(Mutex::new(mapping)));
+        mapping.lock().set_author(Side::Target, Author { id: 1, epoch: 0, sequence: 0 });
+        sent(replicator.fetched(next(&replicator), response(40, Some((30, 3))), 1));
+        mapping.lock().send(Side::Source, &(0..20), 20).unwrap();
+        assert_eq!(next(&replicator).offset, 30);
+
+        replicator.rewind_all();
+        assert_eq!(replicator.fetch_at(Duration::MAX), None);
+        assert!(mapping.lock().acknowledged(Side::Source, 0, 0..20));
+        replicator.sync_with_mapping(&mapping.lock());
+        assert_eq!(next(&replicator).offset, 20);
     }
 
     #[test]

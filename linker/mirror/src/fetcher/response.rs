@@ -133,6 +133,7 @@ pub(super) async fn take(
         log_start: data.log_start_offset,
         high_watermark: data.high_watermark,
         permit,
+        _counted: replicator.chunks.clone(),
     })
 }
 

@@ -21,6 +21,7 @@ use super::protocol::{self, Outbox, ToService, ToWorker, VERSION};
 
 /// The lease, and time for the worker's last writes to reach the brokers.
 const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
+const READ_DELAY: Duration = Duration::from_millis(100);
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 const NAME_CHARS_MAX: usize = 100;
 
@@ -180,12 +181,13 @@ impl Worker {
 
     pub(super) async fn silent_for(&self, limit: Duration) {
         loop {
-            let deadline = self.reports.lock().heard_at + limit;
-            let remaining = deadline.saturating_sub(self.env.elapsed());
-            if remaining.is_zero() {
+            let heard_at = self.reports.lock().heard_at;
+            self.env.sleep((heard_at + limit).saturating_sub(self.env.elapsed() + READ_DELAY)).await;
+            // If the service itself was stalled, the heartbeats are waiting in its socket.
+            self.env.sleep(READ_DELAY).await;
+            if self.reports.lock().heard_at == heard_at {
                 return;
             }
-            self.env.sleep(remaining).await;
         }
     }
 }

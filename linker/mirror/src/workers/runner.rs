@@ -2,10 +2,12 @@
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
@@ -178,7 +180,8 @@ impl Session {
         // The lock keeps the task from ending before its entry exists.
         let mut jobs = self.jobs.lock();
         let task = tokio::spawn(async move {
-            match (handler.run)(body, context).await {
+            let ended = AssertUnwindSafe((handler.run)(body, context)).catch_unwind().await;
+            match ended.unwrap_or_else(|_| Err(Failure::bug("a job has panicked"))) {
                 Ok(output) => session.outbox.send_with(&ToService::Finished { job }, &output),
                 Err(failure) => {
                     tracing::info!(kind = handler.kind, error = failure.message, "a job has failed");
