@@ -182,9 +182,7 @@ impl Comparison {
         let mut committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
         committed.exceptions = self.exceptions.clone();
         committed.uninspected = self.uninspected.clone();
-        if self.distance.lock().is_worker {
-            committed.distance = self.distance.clone();
-        }
+        committed.distance = self.distance.clone();
         let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
         Box::pin(committed.compare_ranges(&written_back, terms, &mut report)).await
     }

@@ -149,7 +149,7 @@ impl Running {
         let hints = hints.unwrap_or_else(|| FamilyHints {
             opened_ms: setup.opened_ms,
             exceptions: Arc::default(),
-            distance: Arc::new(Mutex::new(Distance::of_worker())),
+            distance: Arc::default(),
         });
         comparison.exceptions = hints.exceptions.clone();
         comparison.distance = hints.distance.clone();

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use towpath_wire::client::{DISTANT_ROUND_TRIP, FetchSize};
+use towpath_wire::client::FetchSize;
 
-/// librdkafka's sample takes several round trips, during which nothing else is compared.
-const DISTANT_SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// librdkafka's sample takes several round trips, during which nothing else is compared. The library also
+/// prefetches and decompresses far more than the sample.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(in super::super) struct Distance {
@@ -16,22 +17,14 @@ pub(in super::super) struct Distance {
     /// of both. `None` before the first comparison.
     pub(super) fetch_size: Option<FetchSize>,
     next_sample_at: Duration,
-    /// A worker samples as rarely as a distant reader. librdkafka prefetches far more than the sample, and that
-    /// cost would recur for every worker in every round.
-    pub(in super::super) is_worker: bool,
 }
 
 impl Distance {
-    pub(in super::super) fn of_worker() -> Distance {
-        Distance { is_worker: true, ..Distance::default() }
-    }
-
     /// Returns whether the comparison that begins now leaves a sample to librdkafka.
     pub(super) fn take_sample(&mut self, now: Duration) -> bool {
-        let is_cheap = !self.is_worker && self.source_round_trip < DISTANT_ROUND_TRIP;
-        let is_due = is_cheap || now >= self.next_sample_at;
+        let is_due = now >= self.next_sample_at;
         if is_due {
-            self.next_sample_at = now + DISTANT_SAMPLE_INTERVAL;
+            self.next_sample_at = now + SAMPLE_INTERVAL;
         }
         is_due
     }
@@ -41,15 +34,10 @@ impl Distance {
 mod tests {
     use super::*;
 
-    fn sampled_seconds(round_trip_ms: u64) -> Vec<u64> {
-        let source_round_trip = Duration::from_millis(round_trip_ms);
-        let mut distance = Distance { source_round_trip, ..Distance::default() };
-        (0..25).filter(|second| distance.take_sample(Duration::from_secs(*second))).collect()
-    }
-
     #[test]
-    fn only_a_distant_source_is_not_sampled_in_every_comparison() {
-        assert_eq!(sampled_seconds(1).len(), 25);
-        assert_eq!(sampled_seconds(80), [0, 10, 20]);
+    fn the_first_comparison_is_sampled_and_then_one_every_ten_seconds() {
+        let mut distance = Distance::default();
+        let sampled = (0..25).filter(|second| distance.take_sample(Duration::from_secs(*second)));
+        assert_eq!(Vec::from_iter(sampled), [0, 10, 20]);
     }
 }
