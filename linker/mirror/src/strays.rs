@@ -421,7 +421,7 @@ impl<'a> DirectWriteLog<'a> {
         if needs_save {
             self.mirror.maps.save().await?;
         }
-        let written = Box::pin(self.produce(&read.copies, index, copier, limit)).await;
+        let written = Box::pin(self.produce(read, index, copier, limit)).await;
         let is_forgotten = match written.as_ref().err().and_then(ClientError::code) {
             // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch
             // did not arrive. A broker also remembers the sequence numbers of copies that expired before they

@@ -19,7 +19,7 @@ use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::Mirror;
 use crate::maps::{Author, Flight, OffsetMapping, TailBatch};
-use crate::replicator::Replicator;
+use crate::replicator::{HaltKind, Replicator};
 use crate::strays::jobs::{LogReader, PartitionError};
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
 
@@ -224,11 +224,11 @@ impl Mirror {
             self.maps.note_rival();
         }
         if let Err(at) = mapping.take_tail(side, &batches, end) {
-            self.halt_damaged(
-                replicator,
-                side,
-                &format!("the link's batch at offset {at} is out of sequence"),
+            let reason = format!(
+                "{id}: the link's batch at offset {at} is out of sequence, so the {side} no longer has records that \
+                 it acknowledged, or has appended a delayed batch twice"
             );
+            self.halt_permanently(replicator, HaltKind::CopyDamaged, reason);
             return Ok(());
         }
         if let Some(author) = new_author {

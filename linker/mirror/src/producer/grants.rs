@@ -65,6 +65,7 @@ impl Lane {
         let mut runs = Vec::new();
         let mut bytes = 0;
         let mut author = None;
+        let mut oldest_timestamp_ms = i64::MAX;
         let ready = self.ready(0, mirror, origin.other(), &mapping).take_while(|next| {
             let has_room = bytes <= JOB_BYTES / busy_partitions;
             bytes += next.records.size_bytes();
@@ -78,6 +79,7 @@ impl Lane {
                 break;
             };
             author.get_or_insert(first);
+            oldest_timestamp_ms = oldest_timestamp_ms.min(run.timestamp_ms);
             self.replicator.sending(run.offsets.end);
             runs.push((records.id(), run.offsets.clone()));
         }
@@ -90,7 +92,14 @@ impl Lane {
         let sent = Sent { id: id.clone(), piece: None, round: mapping.flight().round, made_of };
         Some((
             sent,
-            Grant { id, author, runs, size_limit: self.size_limit, merged_batches_max: self.together_max },
+            Grant {
+                id,
+                author,
+                runs,
+                oldest_timestamp_ms,
+                size_limit: self.size_limit,
+                merged_batches_max: self.together_max,
+            },
         ))
     }
 }

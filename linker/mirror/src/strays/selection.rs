@@ -41,6 +41,7 @@ pub(crate) struct Selected {
 #[derive(Serialize, Deserialize)]
 pub(super) struct BatchOutline {
     pub bytes: usize,
+    pub timestamp_ms: i64,
     pub parts: Vec<Part>,
 }
 
@@ -65,7 +66,8 @@ impl BatchOutline {
                 }
             }
         }
-        BatchOutline { bytes, parts }
+        let timestamp_ms = pieces.iter().map(|piece| piece.batch.max_timestamp_ms()).max().unwrap_or(-1);
+        BatchOutline { bytes, timestamp_ms, parts }
     }
 
     pub fn offsets(&self) -> Range<i64> {

@@ -14,10 +14,10 @@ use towpath_env::simulation::spawn_blocking;
 use towpath_linker_base::error::LinkerError;
 use towpath_wire::client::{ClientError, To, TopicPartition};
 
-use super::DirectWriteLog;
 use super::connections::Connections;
 use super::jobs::{LogReader, PartitionError};
 use super::selection::{Purpose, Selected, Selection};
+use super::{DirectWriteLog, Read};
 use crate::maps::Author;
 use crate::pieces::{Piece, SizeLimit};
 use crate::workers::assignment::FamilyWorker;
@@ -114,16 +114,16 @@ impl DirectWriteLog<'_> {
         }
     }
 
-    /// Sends one of `copies` to the other side. `None` if the worker has failed, so that the outcome is unknown.
+    /// Sends one batch of `read` to the other side. `None` if the worker has failed, so that the outcome is unknown.
     pub(super) async fn produce(
         &self,
-        copies: &Copies,
+        read: &Read,
         index: usize,
         copier: Author,
         limit: SizeLimit,
     ) -> Result<Option<Produced>, ClientError> {
         let to = self.side.other();
-        match copies {
+        match &read.copies {
             Copies::InService(pieces) => {
                 let piece = &pieces[index];
                 let connections = &self.mirror.direct_writes.connections[to];
@@ -131,9 +131,18 @@ impl DirectWriteLog<'_> {
                     connections.produce(self.mirror.client(to), &self.id, piece.written_by(copier)).await;
                 Produced::of(result, piece, limit).map(Some)
             }
-            Copies::InWorker(member, read) => {
+            Copies::InWorker(member, handle) => {
+                let timestamp_ms = read.batches[index].timestamp_ms;
                 let cluster = self.mirror.workers.clusters[to].clone();
-                let job = WriteJob { cluster, id: self.id.clone(), read_job: read.id, index, copier, limit };
+                let job = WriteJob {
+                    cluster,
+                    id: self.id.clone(),
+                    read_job: handle.id,
+                    index,
+                    timestamp_ms,
+                    copier,
+                    limit,
+                };
                 let Some((output, _)) = self.mirror.run_job(member, to, &self.id, job).await else {
                     return Ok(None);
                 };
@@ -178,6 +187,7 @@ pub(super) struct WriteJob {
     id: TopicPartition,
     read_job: u64,
     index: usize,
+    timestamp_ms: i64,
     copier: Author,
     limit: SizeLimit,
 }
@@ -190,8 +200,12 @@ impl Job for WriteJob {
     const KIND: &'static str = "write-copy";
     type Output = Result<Produced, PartitionError>;
 
+    fn produced_timestamp_ms(&self) -> Option<i64> {
+        Some(self.timestamp_ms)
+    }
+
     async fn run(self, context: Context) -> Result<Self::Output, Failure> {
-        let WriteJob { cluster, id, read_job, index, copier, limit } = self;
+        let WriteJob { cluster, id, read_job, index, copier, limit, .. } = self;
         let copies = context.retained::<Vec<Piece>>(read_job)?;
         let piece = copies.get(index).ok_or_else(|| Failure::bug("a batch was not read"))?;
         let client = context.cluster(&cluster)?.client;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,14 +13,16 @@ use towpath_linker_base::safeguard::Safeguard;
 
 use super::job::{Failure, Job};
 use super::lease::HEARTBEAT_INTERVAL;
-use super::pool::Worker;
+use super::pool::{SILENCE_MAX, Worker};
 use super::protocol::{ToWorker, encode_body};
 
 /// Exceeds the timeouts of the worker's own requests, whose errors say more.
 const STALL_MAX: Duration = Duration::from_secs(45);
 const STALL_IN_MOVE_MAX: Duration = Duration::from_secs(3);
-/// This is less than the lease. Until the lease ends, only the brokers reject the worker's late batches. They
-/// have the producer's state for that, because the link has just repeated those batches.
+/// No broker is assumed to expire the state of a producer whose last batch is younger. The default is a day.
+const RECENT_MS: i64 = 600_000;
+/// This is less than the lease. Until the lease ends, only the producer's state protects against late batches,
+/// so a job that produces older records than [`RECENT_MS`] waits for the lease.
 const SILENCE_IN_MOVE_MAX: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 const CHECK_THE_WORKER: &str = "check the worker's log, its CPU load and its network";
 
@@ -109,7 +112,9 @@ impl Worker {
             Ok(body) => self.outbox.send_with(&message, &body),
             Err(failure) => self.calls.lock().end(handle.id, Err(failure), self.env.elapsed()),
         }
-        Call { handle, output, progressed_at, long_poll: Duration::ZERO, job: PhantomData }
+        let has_old_records =
+            job.produced_timestamp_ms().is_some_and(|ms| ms < self.env.now_ms() - RECENT_MS);
+        Call { handle, output, progressed_at, long_poll: Duration::ZERO, has_old_records, job: PhantomData }
     }
 
     async fn stalled(&self, progressed_at: &ProgressedAt, limit: Duration) -> Failure {
@@ -129,6 +134,7 @@ pub(crate) struct Call<J> {
     output: oneshot::Receiver<Result<Bytes, Failure>>,
     progressed_at: ProgressedAt,
     long_poll: Duration,
+    has_old_records: bool,
     job: PhantomData<fn() -> J>,
 }
 
@@ -141,7 +147,7 @@ impl<J: Job> Call<J> {
     /// The output, and the handle of what the job retains. Shorter timeouts apply from the time at which
     /// `move_waits` resolves.
     pub async fn wait(self, move_waits: impl Future<Output = ()>) -> Result<(J::Output, Handle), Failure> {
-        let Call { handle, output, progressed_at, long_poll, .. } = self;
+        let Call { handle, output, progressed_at, long_poll, has_old_records, .. } = self;
         let worker = handle.worker.clone();
         let left = || Failure::new("the worker has left", CHECK_THE_WORKER);
         let delays_move = async {
@@ -149,6 +155,7 @@ impl<J: Job> Call<J> {
             tokio::select! {
                 biased;
                 () = worker.silent_for(SILENCE_IN_MOVE_MAX) => {
+                    worker.is_bypassed.store(true, Ordering::SeqCst);
                     worker.removed.cancel();
                     left()
                 }
@@ -157,11 +164,14 @@ impl<J: Job> Call<J> {
         };
         let body = tokio::select! {
             biased;
-            Ok(output) = output => output?,
-            () = worker.removed.cancelled() => return Err(left()),
-            failure = worker.stalled(&progressed_at, long_poll + STALL_MAX) => return Err(failure),
-            failure = delays_move, if Safeguard::MoveBypassesWorker.is_on() => return Err(failure),
+            Ok(output) = output => output,
+            () = worker.removed.cancelled() => Err(left()),
+            failure = worker.stalled(&progressed_at, long_poll + STALL_MAX) => Err(failure),
+            failure = delays_move, if Safeguard::MoveBypassesWorker.is_on() => Err(failure),
         };
-        Ok((serde_json::from_slice(&body).map_err(Failure::bug)?, handle))
+        if body.is_err() && has_old_records && worker.is_bypassed.load(Ordering::SeqCst) {
+            worker.silent_for(SILENCE_MAX).await;
+        }
+        Ok((serde_json::from_slice(&body?).map_err(Failure::bug)?, handle))
     }
 }

@@ -25,6 +25,11 @@ pub(crate) trait Job: Serialize + DeserializeOwned + Send + 'static {
     const RETAINS: bool = false;
     type Output: Serialize + DeserializeOwned + Send;
 
+    /// Of a job that produces: the lowest timestamp of a batch, by which a broker expires the producer's state.
+    fn produced_timestamp_ms(&self) -> Option<i64> {
+        None
+    }
+
     fn run(self, context: Context) -> impl Future<Output = Result<Self::Output, Failure>> + Send;
 }
 

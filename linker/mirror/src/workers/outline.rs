@@ -35,6 +35,8 @@ pub(crate) struct Outline {
 pub(crate) struct RecordRun {
     pub offsets: Range<i64>,
     pub bytes: usize,
+    /// The lowest of its batches' timestamps.
+    pub timestamp_ms: i64,
     /// The producer ID, if the fetch has named it as one of the link's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_producer: Option<i64>,
@@ -83,21 +85,23 @@ pub(super) fn runs_of(
         {
             last.offsets.end = new.offsets.end;
             last.bytes += new.bytes;
+            last.timestamp_ms = last.timestamp_ms.min(new.timestamp_ms);
         }
         Some(_) | None => runs.push(new),
     };
     for batch in batches {
         batch.check_crc()?;
         let link_producer = link_producers.get(&batch.producer_id()).copied();
+        let timestamp_ms = batch.max_timestamp_ms();
         let offsets = batch.base_offset()..batch.next_offset();
         if i64::from(batch.record_count()) == offsets.end - offsets.start {
-            push(RecordRun { offsets, bytes: batch.size_bytes(), link_producer });
+            push(RecordRun { offsets, bytes: batch.size_bytes(), timestamp_ms, link_producer });
             continue;
         }
         let bytes = batch.size_bytes().div_ceil(batch.record_count().max(1) as usize);
         for record in batch.records(OPENED_BYTES_MAX)? {
             let offset = record?.offset;
-            push(RecordRun { offsets: offset..offset + 1, bytes, link_producer });
+            push(RecordRun { offsets: offset..offset + 1, bytes, timestamp_ms, link_producer });
         }
     }
     Ok(runs)
@@ -122,7 +126,7 @@ pub(crate) fn runs_to_mirror(
             mapping.skip(origin, next..part.start);
             next = part.end;
             let bytes = (run.bytes as u64 * part.end.abs_diff(part.start)).div_ceil(length) as usize;
-            wanted.push(RecordRun { offsets: part, bytes, link_producer: None });
+            wanted.push(RecordRun { offsets: part, bytes, ..*run });
         }
     }
     mapping.skip(origin, next..offsets.end);

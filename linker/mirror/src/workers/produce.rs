@@ -44,6 +44,7 @@ pub(crate) struct Grant {
     pub author: Author,
     /// In order. Each of these offsets has a record.
     pub runs: Vec<(RecordsId, Range<i64>)>,
+    pub oldest_timestamp_ms: i64,
     pub size_limit: SizeLimit,
     pub merged_batches_max: usize,
 }
@@ -83,6 +84,10 @@ struct SentBatch {
 impl Job for ProduceJob {
     const KIND: &'static str = "produce";
     type Output = ProduceOutput;
+
+    fn produced_timestamp_ms(&self) -> Option<i64> {
+        self.grants.iter().map(|grant| grant.oldest_timestamp_ms).min()
+    }
 
     async fn run(self, mut context: Context) -> Result<ProduceOutput, Failure> {
         let ProduceJob { cluster, broker, mut merging, grants } = self;
