@@ -71,6 +71,21 @@ impl Daemon {
         Daemon::new(name, folder, arguments, (None, http))
     }
 
+    /// A worker of this linking service, with the service's file and environment. It is not yet started.
+    pub fn worker(&self, name: &str, folder: &Path) -> Result<Daemon> {
+        let file = self.folder.join("service.yaml").display().to_string();
+        let service = format!("http://{}", self.http_address());
+        let arguments = ["worker", "--config", &file, "--name", name, "--service", &service];
+        let arguments = arguments.map(str::to_owned).to_vec();
+        let mut worker = Daemon::new(name, folder, arguments, (None, Port::reserve()?))?;
+        worker.set_environment(self.environment.clone());
+        Ok(worker)
+    }
+
+    fn is_worker(&self) -> bool {
+        self.arguments[0] == "worker"
+    }
+
     fn new(name: &str, folder: &Path, arguments: Vec<String>, ports: (Option<Port>, Port)) -> Result<Daemon> {
         std::fs::create_dir_all(folder)?;
         Ok(Daemon {
@@ -125,6 +140,10 @@ impl Daemon {
     /// When it ends or isn't ready in time (with the end of its log).
     pub async fn start(&mut self) -> Result<()> {
         self.launch()?;
+        if self.is_worker() {
+            // The service's status shows when a worker has joined.
+            return Ok(());
+        }
         let http = self.http.address();
         let process = self.process.as_mut().context("it was just started")?;
         let what = format!("{} to be ready", self.name);
@@ -223,7 +242,9 @@ impl Daemon {
         }
         let log = std::fs::read(&path).with_context(|| format!("read {}", path.display()))?;
         let log = String::from_utf8_lossy(&log);
-        let problems = log.lines().filter(|line| is_problem(line));
+        // A worker warns whenever its service or a cluster stops, as they do at the end of every test.
+        let is_expected = |line: &str| self.is_worker() && line.contains("WARN");
+        let problems = log.lines().filter(|line| is_problem(line) && !is_expected(line));
         let undeclared = problems.filter(|line| !declared.iter().any(|text| line.contains(text.as_str())));
         Ok(undeclared.map(str::to_owned).collect())
     }

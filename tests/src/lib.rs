@@ -30,3 +30,4 @@ pub mod stores;
 pub mod transactional;
 pub mod wait;
 pub mod web;
+pub mod workers;

@@ -62,6 +62,10 @@ mod stored_batches;
 mod streams;
 #[path = "links/unseen/mod.rs"]
 mod unseen;
+#[path = "links/worker_api.rs"]
+mod worker_api;
+#[path = "links/workers.rs"]
+mod workers;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -82,6 +86,7 @@ use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect};
+use towpath_tests::workers::{default_count, scale_to};
 use towpath_tests::{daemon, wait};
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{NewTopic, create_topic};
@@ -150,11 +155,13 @@ async fn serve(folder: &Path, source: &Broker, target: &Broker) -> Arc<Service> 
     );
     let config = ServiceConfig::parse(&text, "service.yaml").unwrap();
     // A service that has just been closed releases its cache when its last task has ended.
-    wait::until("the service to open", LIMIT, async || {
+    let service = wait::until("the service to open", LIMIT, async || {
         Ok(Service::open(config.clone(), Env::real(), prometheus::Registry::new()).await.ok())
     })
     .await
-    .unwrap()
+    .unwrap();
+    scale_to(&service, default_count().unwrap()).await.unwrap();
+    service
 }
 
 fn request() -> Request {

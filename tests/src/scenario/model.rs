@@ -142,6 +142,9 @@ pub enum Node {
         /// `serve --standby`: it has started once it stands by or serves.
         #[serde(default)]
         standby: bool,
+        /// Starts this many workers, as the nodes `NODE-worker-1` and so on. The default is
+        /// `TOWPATH_TEST_WORKERS`, or none if the service has tokens or TLS. Workers may log warnings.
+        workers: Option<usize>,
     },
 }
 

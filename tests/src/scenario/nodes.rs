@@ -17,6 +17,7 @@ use crate::kfake::Kfake;
 use crate::managed::Managed;
 use crate::ports::Port;
 use crate::wait;
+use crate::workers::{JOIN_MAX, default_count};
 
 /// A version of Apache Kafka that stands in for Towpath's broker: shows that a scenario asks for nothing that
 /// Kafka itself would not do.
@@ -85,6 +86,32 @@ impl World<'_> {
                 self.set(format!("{name}.bootstrap"), bootstrap);
             }
             self.nodes.insert(name.clone(), running);
+            self.start_workers(name, node).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_workers(&mut self, service: &str, node: &Node) -> Result<()> {
+        let Node::Serve { config, standby, workers, .. } = node else { return Ok(()) };
+        let count = match workers {
+            Some(count) => *count,
+            None if config.contains_key("tokens") || config.contains_key("http_tls") => 0,
+            None => default_count()?,
+        };
+        for number in 1..=count {
+            let name = format!("{service}-worker-{number}");
+            let folder = self.folder().join(&name);
+            let mut worker = self.daemon(service)?.worker(&name, &folder)?;
+            worker.start().await?;
+            if !standby {
+                let address = self.daemon(service)?.http_address();
+                wait::until(&format!("{name} to join"), JOIN_MAX, async || {
+                    let (_, status) = get(&address, "/v1/status").await?;
+                    Ok(status.contains(&name).then_some(()))
+                })
+                .await?;
+            }
+            self.nodes.insert(name, RunningNode::Daemon(worker));
         }
         Ok(())
     }
@@ -161,7 +188,7 @@ impl World<'_> {
             }
             Node::Kfake => return Ok(RunningNode::Kfake(Kfake::start(&folder.with_extension("log")).await?)),
             Node::Cluster(kind) => bail!("the cluster {kind:?} was not resolved when the scenario was read"),
-            Node::Serve { target, config, open_files_max, standby } => {
+            Node::Serve { target, config, open_files_max, standby, .. } => {
                 let file = self.service_file(&folder, target, config)?;
                 let mut daemon = Daemon::serve(name, &folder, |http| {
                     let mut file = file;

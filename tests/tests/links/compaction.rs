@@ -82,7 +82,7 @@ async fn the_target_compacts_while_it_is_mirrored_and_while_it_is_written_back()
 
 /// One batch of a log that a test lays out itself.
 #[derive(Clone, Copy)]
-enum Entry {
+pub(super) enum Entry {
     Value(&'static str),
     InTransaction(&'static str),
     Abort,
@@ -92,7 +92,7 @@ enum Entry {
 }
 
 /// Writes a compacted mirror topic whose offsets are the indexes of `log`.
-async fn lay_out(cluster: &Cluster, topic: &str, log: &[Entry]) {
+pub(super) async fn lay_out(cluster: &Cluster, topic: &str, log: &[Entry]) {
     // Recent and the same on both sides: the broker's own cleaner leaves so few bytes alone until they are
     // `segment.ms` old.
     static NOW_MS: std::sync::LazyLock<i64> = std::sync::LazyLock::new(|| Env::real().now_ms());
@@ -131,7 +131,7 @@ async fn lay_out(cluster: &Cluster, topic: &str, log: &[Entry]) {
     assert_eq!(response.topics[0].partitions[0].log_end, log.len() as i64, "{response:?}");
 }
 
-async fn cluster(name: &str, broker: &Broker) -> Cluster {
+pub(super) async fn cluster(name: &str, broker: &Broker) -> Cluster {
     let address = broker.address().to_string();
     let client = connect(&address).await.unwrap();
     Cluster { name: name.into(), id: client.cluster_id(), client, config: ClientConfig::plaintext(&address) }

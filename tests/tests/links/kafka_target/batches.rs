@@ -45,7 +45,7 @@ async fn the_link_starts_a_new_epoch_before_its_sequence_numbers_wrap() {
 }
 
 /// Records of 10 kB each, which compress to almost nothing.
-fn compressible(records: std::ops::Range<u8>) -> BatchBuilder {
+pub(super) fn compressible(records: std::ops::Range<u8>) -> BatchBuilder {
     let mut batch = BatchBuilder::new(0).codec(Codec::Zstd);
     for number in records {
         batch.append(Env::real().now_ms(), None, Some(&[number; 10_000]), &[]);

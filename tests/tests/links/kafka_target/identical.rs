@@ -32,13 +32,13 @@ use super::member::Member;
 use super::proxy::Cluster;
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request, topic};
 
-const IDENTICAL: &str = "offsets: identical";
+pub(super) const IDENTICAL: &str = "offsets: identical";
 /// The bundled broker reports its producer ID expiry as Kafka did before 3.4.
 const KEEPS_MARKERS: (&str, &str) = ("delete.retention.ms", "604800000");
 
 /// The source has ten records from `start` on. Like most Kafka clusters, both sides deny the service
 /// WriteTxnMarkers.
-async fn starting_at(start: i64, configs: &[(&str, &str)]) -> Estate {
+pub(super) async fn starting_at(start: i64, configs: &[(&str, &str)]) -> Estate {
     let estate = Estate::start(configs).await;
     estate.source.rules.lock().denies_markers = true;
     estate.target.rules.lock().denies_markers = true;
@@ -50,7 +50,7 @@ async fn starting_at(start: i64, configs: &[(&str, &str)]) -> Estate {
 }
 
 /// The source is a compacted topic that has records only at these offsets.
-async fn compacted(offsets: &[i64]) -> Estate {
+pub(super) async fn compacted(offsets: &[i64]) -> Estate {
     let id = uuid::Uuid::from_u128(7);
     let estate = Estate::start(&[
         ("cleanup.policy", "compact"),
@@ -96,7 +96,7 @@ async fn link_as(estate: &Estate, keys: &str, request: &Request) -> String {
     outcome.warnings.join("\n")
 }
 
-async fn link(estate: &Estate, keys: &str) -> String {
+pub(super) async fn link(estate: &Estate, keys: &str) -> String {
     link_as(estate, keys, &request()).await
 }
 
@@ -114,7 +114,7 @@ async fn log(cluster: &Cluster) -> Range<i64> {
     offset(OffsetSpec::Earliest).await..offset(OffsetSpec::Latest).await
 }
 
-async fn values(cluster: &Cluster, only_committed: bool) -> BTreeMap<i64, Option<Bytes>> {
+pub(super) async fn values(cluster: &Cluster, only_committed: bool) -> BTreeMap<i64, Option<Bytes>> {
     let (mut unread, mut values) = (log(cluster).await, BTreeMap::new());
     let start = unread.start;
     while let Some(read) =
@@ -130,7 +130,7 @@ async fn values(cluster: &Cluster, only_committed: bool) -> BTreeMap<i64, Option
 }
 
 /// Writes 40 aborted and 3 committed records, and two markers.
-async fn transactions(cluster: &Cluster) {
+pub(super) async fn transactions(cluster: &Cluster) {
     let batches = |count| BTreeMap::from([(partition(), vec![("key".into(), "value".into()); count])]);
     let mut producer = Producer::new(&cluster.client, "shop", Protocol::V2, LIMIT);
     producer.init().await.unwrap();
@@ -158,7 +158,7 @@ async fn both_end_at(estate: &Estate, end: i64) -> FamilyStatus {
     .await
 }
 
-async fn assert_identical(estate: &Estate, offsets: Range<i64>) {
+pub(super) async fn assert_identical(estate: &Estate, offsets: Range<i64>) {
     both_end_at(estate, offsets.end).await;
     status_when(estate, |status| status.offsets.as_ref().unwrap().state == OffsetsState::Identical).await;
     assert_eq!([log(&estate.source).await, log(&estate.target).await], [offsets.clone(), offsets]);

@@ -24,6 +24,7 @@ mod rest;
 mod topic_claims;
 mod topic_operators;
 mod transactions;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::wait;
+use towpath_tests::workers::{default_count, scale_to};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
@@ -195,15 +197,17 @@ async fn serve_checking(
     );
     let config = ServiceConfig::parse(&text, "service.yaml").unwrap();
     // A service that has just been closed releases its cache when its last task has ended.
-    wait::until("the service to open", LIMIT, async || {
+    let service = wait::until("the service to open", LIMIT, async || {
         Ok(Service::open(config.clone(), Env::real(), prometheus::Registry::new()).await.ok())
     })
     .await
-    .unwrap()
+    .unwrap();
+    scale_to(&service, default_count().unwrap()).await.unwrap();
+    service
 }
 
 #[track_caller]
-fn assert_done(operation: &OperationView) {
+pub(super) fn assert_done(operation: &OperationView) {
     assert_eq!(operation.exit_code, Some(exit::DONE), "{operation:#?}");
 }
 

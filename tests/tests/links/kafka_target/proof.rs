@@ -153,7 +153,7 @@ async fn an_accepted_loss_is_counted_as_lost() {
 
 /// Writes `originals` to the target, and plays a link that copies them as `copies`. Returns the diff's
 /// samples.
-async fn differences_of_copy(
+pub(super) async fn differences_of_copy(
     estate: &Estate,
     originals: &[(&str, &str)],
     copies: &[(&str, &str)],

@@ -280,7 +280,7 @@ pub fn forwarding_to(folder: &Path, source: &Cluster) -> Value {
     json!({ "sources": { "legacy": { "bootstrap": source.address, "security": login(folder, "forwarder") } } })
 }
 
-fn login(folder: &Path, user: &str) -> Value {
+pub fn login(folder: &Path, user: &str) -> Value {
     json!({
         "protocol": "SASL_PLAINTEXT",
         "sasl": { "mechanism": "PLAIN", "username": user, "password": password(folder) },
