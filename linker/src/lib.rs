@@ -33,3 +33,4 @@ mod surveys;
 pub mod tables;
 mod tasks;
 mod throttling;
+pub mod worker;

@@ -16,6 +16,7 @@ x-linker: &linker
   environment:
     TOWPATH_TOKEN: ${TOWPATH_TOKEN:?set it to a random string}
     TOWPATH_SIGNING_KEY: ${TOWPATH_SIGNING_KEY:?set it to an Ed25519 private key in PEM format}
+    WORKER_TOKEN: ${WORKER_TOKEN:-}
 
 services:
   broker-1:
@@ -35,12 +36,22 @@ services:
     ports: ["127.0.0.1:39092:19092"]
   linker-a:
     <<: *linker
-    configs: [{ source: linker-a, target: /etc/towpath/service.yaml }]
+    configs: [{ source: linker-a, target: /etc/towpath/service.yaml }, api.pem, api.key]
     ports: ["127.0.0.1:8088:8088"]
   linker-b:
     <<: *linker
-    configs: [{ source: linker-b, target: /etc/towpath/service.yaml }]
+    configs: [{ source: linker-b, target: /etc/towpath/service.yaml }, api.pem, api.key]
     ports: ["127.0.0.1:8089:8088"]
+  worker:
+    <<: *towpath
+    command: [worker, --config=/etc/towpath/worker.yaml, "--service=https://linker-a:8088,https://linker-b:8088", --ca=/api.pem]
+    configs: [{ source: worker, target: /etc/towpath/worker.yaml }, api.pem]
+    deploy:
+      replicas: ${WORKERS:-0}
+    environment:
+      TOWPATH_TOKEN: ${WORKER_TOKEN:-}
+    # The shared volume contains the store.
+    volumes: []
 
 volumes:
   data:
@@ -85,7 +96,14 @@ configs:
       data: /var/lib/towpath/linker-a
       http: 0.0.0.0:8088
       signing_key: env:TOWPATH_SIGNING_KEY
-      tokens: [{ name: admin, role: approver, token: "env:TOWPATH_TOKEN" }]
+      tokens:
+        - { name: admin, role: approver, token: "env:TOWPATH_TOKEN" }
+        ${WORKER_TOKEN:+- name: worker}
+        ${WORKER_TOKEN:+  role: worker}
+        ${WORKER_TOKEN:+  token: env:WORKER_TOKEN}
+      ${API_TLS_KEY:+http_tls:}
+        ${API_TLS_KEY:+certificate: /api.pem}
+        ${API_TLS_KEY:+key: /api.key}
   linker-b:
     content: |
       clusters:
@@ -95,4 +113,20 @@ configs:
       data: /var/lib/towpath/linker-b
       http: 0.0.0.0:8088
       signing_key: env:TOWPATH_SIGNING_KEY
-      tokens: [{ name: admin, role: approver, token: "env:TOWPATH_TOKEN" }]
+      tokens:
+        - { name: admin, role: approver, token: "env:TOWPATH_TOKEN" }
+        ${WORKER_TOKEN:+- name: worker}
+        ${WORKER_TOKEN:+  role: worker}
+        ${WORKER_TOKEN:+  token: env:WORKER_TOKEN}
+      ${API_TLS_KEY:+http_tls:}
+        ${API_TLS_KEY:+certificate: /api.pem}
+        ${API_TLS_KEY:+key: /api.key}
+  worker:
+    content: |
+      clusters:
+        legacy: { bootstrap: "${SOURCE}" }
+        towpath: { bootstrap: "broker-1:9092,broker-2:9092,broker-3:9092" }
+  api.pem:
+    content: ${API_TLS_CERTIFICATE:-unset}
+  api.key:
+    content: ${API_TLS_KEY:-unset}

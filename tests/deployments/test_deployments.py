@@ -63,6 +63,30 @@ class Rendering(unittest.TestCase):
         self.assertIn('"role": "viewer"', output(*render, "--set=viewerToken=true"))
         self.assertNotIn("viewer.token", output(*render))
 
+    def test_the_workers_of_the_chart_get_neither_the_store_nor_the_signing_key(self) -> None:
+        render = ["helm", "template", "t", *HELM, "--set=tlsSecret=tls,env[0].name=AWS_SECRET_ACCESS_KEY"]
+        self.assertNotIn("worker", output(*render))
+        text = output(*render, "--set=linker.workers.replicas=3,linker.workers.secret=w")
+        self.assertIn('"role": "worker"', text)
+        objects = {it["kind"]: it for it in yaml.safe_load_all(text) if it["metadata"]["name"] == "t-worker"}
+        self.assertEqual(objects["Deployment"]["spec"]["replicas"], 3)
+        for private in ["s3://", "AWS_", "signing", '"secretName": "s"']:
+            self.assertNotIn(private, json.dumps(objects))
+
+    def test_the_workers_of_the_compose_file_get_neither_the_store_nor_the_signing_key(self) -> None:
+        variables = [f"SOURCE={SOURCE}", "TOWPATH_TOKEN=t", "TOWPATH_SIGNING_KEY=k"]
+        render = ["docker-compose", "--file=packaging/compose/compose.yaml", "config"]
+        project = yaml.safe_load(output("env", *variables, *render))
+        self.assertEqual(project["services"]["worker"]["deploy"]["replicas"], 0)
+        project = yaml.safe_load(output("env", *variables, "WORKERS=2", "WORKER_TOKEN=w", "API_TLS_KEY=k", *render))
+        worker = project["services"]["worker"]
+        self.assertEqual(worker["deploy"]["replicas"], 2)
+        self.assertEqual(worker["environment"], {"TOWPATH_TOKEN": "w"})
+        self.assertNotIn("volumes", worker)
+        service = yaml.safe_load(project["configs"]["linker-a"]["content"])
+        self.assertEqual(service["tokens"][1], {"name": "worker", "role": "worker", "token": "env:WORKER_TOKEN"})
+        self.assertEqual(service["http_tls"], {"certificate": "/api.pem", "key": "/api.key"})
+
 
 class Deployments(unittest.TestCase):
     def setUp(self) -> None:
@@ -162,6 +186,9 @@ class Deployments(unittest.TestCase):
             "external.host=kafka,tlsSecret=tls": "put {id} in external.host",
             "external.host=kafka,tlsSecret=tls,external.type=Ingress": "set it to LoadBalancer or NodePort",
             "external.host=kafka,tlsSecret=tls,external.type=NodePort": "set external.port",
+            "linker.workers.replicas=1,linker.workers.secret=w": "set tlsSecret",
+            "linker.workers.replicas=1,tlsSecret=tls": "set linker.workers.secret",
+            "linker.workers.replicas=1,tlsSecret=tls,linker.workers.secret=s": "set linker.workers.secret",
             "store=": "set it to s3:",
             "walStore=file:///tmp": "set it to s3:",
             "brokers.config.store=file:///tmp": "set it to s3:",
@@ -185,6 +212,7 @@ class Deployments(unittest.TestCase):
         containers = [
             Container(name, service["command"], project["configs"][service["configs"][0]["source"]]["content"])
             for name, service in project["services"].items()
+            if name != "worker"
         ]
         self.check(containers, dict.fromkeys([1, 2, 3]), "PLAINTEXT")
 

@@ -141,6 +141,7 @@ impl Visit {
             Right::Read | Right::Audit => "auditor, operator or approver",
             Right::Operate => "operator or approver",
             Right::Approve => "approver",
+            Right::Work => "worker",
         };
         (!self.caller.may(right)).then(|| format!("Requires the role {needed}."))
     }

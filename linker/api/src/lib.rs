@@ -28,6 +28,7 @@ mod status;
 mod tables;
 mod throttling;
 mod unplanned;
+mod workers;
 
 pub use catch_up::*;
 pub use connectors::*;
@@ -48,3 +49,4 @@ pub use status::*;
 pub use tables::*;
 pub use throttling::*;
 pub use unplanned::*;
+pub use workers::*;

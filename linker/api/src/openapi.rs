@@ -108,6 +108,12 @@ impl Endpoint {
         self.response("202", ResponseBuilder::new().description(description).content(JSON, content))
     }
 
+    /// Responds with status 101, after which the connection carries `protocol`.
+    pub fn upgrades_to(self, protocol: &str) -> Endpoint {
+        let description = format!("The connection is upgraded to the private protocol `{protocol}`.");
+        self.response("101", ResponseBuilder::new().description(description))
+    }
+
     /// May respond with status 503 and plain text, as a readiness probe does.
     pub fn may_be_unready(mut self) -> Endpoint {
         let error = content::<ErrorDocument>(&mut self.schemas);

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use crate::outcome::DiffReport;
 use crate::{
     CatchUp, EstateProgress, GroupRedeploy, NameSwitch, NextStep, OffsetsStatus, ProducerRedeploy,
-    RemainingWrites, TableStatus, ThrottledClient, UnderWay, UnplannedGroups,
+    RemainingWrites, TableStatus, ThrottledClient, UnderWay, UnplannedGroups, WorkerStatus,
 };
 
 /// The status of every family of a service.
@@ -48,6 +48,9 @@ pub struct ServiceStatus {
     /// The Iceberg tables that have not been removed, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tables: Vec<TableStatus>,
+    /// The connected workers, sorted by name.
+    #[serde(default)]
+    pub workers: Vec<WorkerStatus>,
     /// When the status was assembled, in milliseconds since the epoch.
     pub observed_ms: i64,
 }

@@ -9,6 +9,7 @@ pub mod known_logins;
 mod passwords;
 pub mod readiness;
 mod rest;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_http::TlsFiles;
 use towpath_plans::PlanError;
@@ -31,6 +33,7 @@ use known_logins::KnownLogins;
 pub use passwords::Passwords;
 use readiness::{FailureConfig, ProbeConfig};
 pub use rest::RestConfig;
+pub use worker::WorkerConfig;
 
 /// The file that `towpath serve --config FILE` reads. The first paragraph of each key's comment, here and in
 /// the nested types, is published in `docs/reference/service-config.md`.
@@ -158,6 +161,19 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
+    fn client(&self, service: &str) -> ClientConfig {
+        ClientConfig {
+            rack: self.client_rack.clone().filter(|rack| !rack.is_empty()),
+            bootstrap: self.bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
+            client_id: link_client_id(service),
+            security: self.security.clone(),
+            request_timeout: self.request_timeout.unwrap_or(REQUEST_TIMEOUT),
+            pin: self.pin.clone(),
+            throttle_log: Some(self.throttle_log.clone()),
+            ..ClientConfig::default()
+        }
+    }
+
     /// The addresses in `client_bootstrap`.
     pub fn client_addresses(&self) -> Vec<String> {
         let addresses = self.client_bootstrap.iter().flat_map(|list| list.split(','));
@@ -204,7 +220,8 @@ pub struct TokenConfig {
     /// The token's owner, whom the evidence records as the actor.
     pub name: String,
     /// `viewer` reads the status and metrics. `auditor` also reads the evidence. `operator` also runs every
-    /// command except `complete` and `attest`. `approver` runs every command.
+    /// command except `complete` and `attest`. `approver` runs every command. `worker` can only
+    /// join as a worker.
     pub role: Role,
     /// A secret reference to the token.
     pub token: String,
@@ -222,6 +239,8 @@ pub enum Role {
     Approver,
     /// Reads status and evidence.
     Auditor,
+    /// Joins as a worker, and reads nothing.
+    Worker,
 }
 
 /// The permission that an API route requires.
@@ -235,6 +254,8 @@ pub enum Right {
     Operate,
     /// Run commands that cannot be undone.
     Approve,
+    /// Join as a worker.
+    Work,
 }
 
 impl Role {
@@ -245,16 +266,18 @@ impl Role {
             Role::Operator => "operator",
             Role::Approver => "approver",
             Role::Auditor => "auditor",
+            Role::Worker => "worker",
         }
     }
 
     /// Whether the role has this permission.
     pub fn may(self, right: Right) -> bool {
         match right {
-            Right::Read => true,
-            Right::Audit => self != Role::Viewer,
+            Right::Read => self != Role::Worker,
+            Right::Audit => matches!(self, Role::Auditor | Role::Operator | Role::Approver),
             Right::Operate => matches!(self, Role::Operator | Role::Approver),
             Right::Approve => self == Role::Approver,
+            Right::Work => self == Role::Worker,
         }
     }
 }
@@ -333,41 +356,12 @@ fn default_name() -> String {
 impl ServiceConfig {
     /// Reads and checks the file at `path`.
     pub fn read(path: &Path) -> Result<ServiceConfig, LinkerError> {
-        let name = path.display().to_string();
-        let bytes = std::fs::read(path).map_err(|error| LinkerError::Config {
-            place: name.clone(),
-            problem: format!("cannot be read: {error}"),
-            fix: "pass the path of the service configuration file to --config".into(),
-        })?;
-        let text = decode(&name, bytes).map_err(|PlanError { problems }| {
-            let first = problems.into_iter().next();
-            first.map_or_else(
-                || LinkerError::Bug(format!("{name} was rejected without a reason")),
-                |Problem { file, line, column, message, fix }| LinkerError::Config {
-                    place: format!("{file}:{line}:{column}"),
-                    problem: message,
-                    fix,
-                },
-            )
-        })?;
-        ServiceConfig::parse(&text, &name)
+        ServiceConfig::parse(&read_text(path)?, &path.display().to_string())
     }
 
     /// Parses and checks `text`; `place` names it in errors.
     pub fn parse(text: &str, place: &str) -> Result<ServiceConfig, LinkerError> {
-        let mut config: ServiceConfig =
-            serde_saphyr::from_str(text).map_err(|error| LinkerError::Config {
-                place: place.into(),
-                // The lines after the first show an excerpt of the file.
-                problem: error
-                    .to_string()
-                    .lines()
-                    .next()
-                    .unwrap_or_default()
-                    .trim_start_matches("error: ")
-                    .into(),
-                fix: "compare the file with docs/reference/service-config.md".into(),
-            })?;
+        let mut config: ServiceConfig = parse_yaml(text, place)?;
         config.discovery.check(&config, place)?;
         readiness::check(&config, place)?;
         catalog::check(&config, place)?;
@@ -378,45 +372,8 @@ impl ServiceConfig {
                 fix: "bind to 127.0.0.1, or configure `tokens:`".into(),
             });
         }
-        config.resolve_logins(place)?;
+        resolve_logins(&mut config.clusters, place)?;
         Ok(config)
-    }
-
-    /// Reads the clusters' properties files.
-    fn resolve_logins(&mut self, place: &str) -> Result<(), LinkerError> {
-        let mut kerberos_principals = BTreeSet::new();
-        for (name, cluster) in &mut self.clusters {
-            let invalid = |problem: String, fix: &str| LinkerError::Config {
-                place: format!("{place}: clusters.{name}"),
-                problem,
-                fix: fix.into(),
-            };
-            for address in cluster.client_addresses() {
-                split_address(&address).map_err(|error| {
-                    invalid(format!("client_bootstrap: {error}"), error.fix().unwrap_or_default())
-                })?;
-            }
-            (cluster.bootstrap, cluster.security, cluster.warnings) = ClientProperties::resolve(
-                cluster.properties.as_deref(),
-                &cluster.bootstrap,
-                &cluster.security,
-            )
-            .and_then(|(bootstrap, file)| {
-                Ok((bootstrap, file.security.with_principal(cluster.principal.as_deref())?, file.warnings))
-            })
-            .map_err(|error| invalid(error.to_string(), error.fix().unwrap_or_default()))?;
-            if let Some(Credentials::Kerberos(login)) =
-                cluster.security.sasl.as_ref().map(|sasl| &sasl.credentials)
-            {
-                kerberos_principals.extend(login.principal.clone());
-            }
-            // librdkafka uses the one default credential cache for every cluster.
-            if kerberos_principals.len() > 1 {
-                let problem = "the service can use only one Kerberos principal".to_owned();
-                return Err(invalid(problem, "use the same principal for all clusters"));
-            }
-        }
-        Ok(())
     }
 
     /// The configuration of a raw client of the cluster that plans call `name`.
@@ -429,17 +386,80 @@ impl ServiceConfig {
                 self.clusters.keys().cloned().collect::<Vec<_>>().join(", ")
             ),
         })?;
-        Ok(ClientConfig {
-            rack: cluster.client_rack.clone().filter(|rack| !rack.is_empty()),
-            bootstrap: cluster.bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
-            client_id: format!("{}-link", self.name),
-            security: cluster.security.clone(),
-            request_timeout: cluster.request_timeout.unwrap_or(REQUEST_TIMEOUT),
-            pin: cluster.pin.clone(),
-            throttle_log: Some(cluster.throttle_log.clone()),
-            ..ClientConfig::default()
-        })
+        Ok(cluster.client(&self.name))
     }
+}
+
+/// The `client.id` of the service with this name, and of its workers.
+pub fn link_client_id(service: &str) -> String {
+    format!("{service}-link")
+}
+
+fn read_text(path: &Path) -> Result<String, LinkerError> {
+    let name = path.display().to_string();
+    let bytes = std::fs::read(path).map_err(|error| LinkerError::Config {
+        place: name.clone(),
+        problem: format!("cannot be read: {error}"),
+        fix: "pass the path of the service configuration file to --config".into(),
+    })?;
+    decode(&name, bytes).map_err(|PlanError { problems }| {
+        let first = problems.into_iter().next();
+        first.map_or_else(
+            || LinkerError::Bug(format!("{name} was rejected without a reason")),
+            |Problem { file, line, column, message, fix }| LinkerError::Config {
+                place: format!("{file}:{line}:{column}"),
+                problem: message,
+                fix,
+            },
+        )
+    })
+}
+
+fn parse_yaml<T: DeserializeOwned>(text: &str, place: &str) -> Result<T, LinkerError> {
+    serde_saphyr::from_str(text).map_err(|error| LinkerError::Config {
+        place: place.into(),
+        // The lines after the first show an excerpt of the file.
+        problem: error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").into(),
+        fix: "compare the file with docs/reference/service-config.md".into(),
+    })
+}
+
+/// Reads the clusters' properties files.
+fn resolve_logins(clusters: &mut BTreeMap<String, ClusterConfig>, place: &str) -> Result<(), LinkerError> {
+    let mut kerberos_principals = BTreeSet::new();
+    for (name, cluster) in clusters {
+        let invalid = |problem: String, fix: &str| LinkerError::Config {
+            place: format!("{place}: clusters.{name}"),
+            problem,
+            fix: fix.into(),
+        };
+        for address in cluster.client_addresses() {
+            split_address(&address).map_err(|error| {
+                invalid(format!("client_bootstrap: {error}"), error.fix().unwrap_or_default())
+            })?;
+        }
+        (cluster.bootstrap, cluster.security, cluster.warnings) =
+            ClientProperties::resolve(cluster.properties.as_deref(), &cluster.bootstrap, &cluster.security)
+                .and_then(|(bootstrap, file)| {
+                    Ok((
+                        bootstrap,
+                        file.security.with_principal(cluster.principal.as_deref())?,
+                        file.warnings,
+                    ))
+                })
+                .map_err(|error| invalid(error.to_string(), error.fix().unwrap_or_default()))?;
+        if let Some(Credentials::Kerberos(login)) =
+            cluster.security.sasl.as_ref().map(|sasl| &sasl.credentials)
+        {
+            kerberos_principals.extend(login.principal.clone());
+        }
+        // librdkafka uses the one default credential cache for every cluster.
+        if kerberos_principals.len() > 1 {
+            let problem = "the service can use only one Kerberos principal".to_owned();
+            return Err(invalid(problem, "use the same principal for all clusters"));
+        }
+    }
+    Ok(())
 }
 
 /// How long one request to a cluster may take, retries included, before the caller learns that it failed.

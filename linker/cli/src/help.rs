@@ -20,7 +20,7 @@ At any time:
   demo       Run a whole migration on this machine, in about a minute
 
 Other commands:
-  Setup:         serve, broker, doctor, plan, handbook, completion
+  Setup:         serve, worker, broker, doctor, plan, handbook, completion
   Single steps:  link, diff, cutover, connectors, pause, resume, cancel
   Operations:    operations, watch, abort
   Readiness:     scorecard, freshness, drill, erasure, cost, attest
@@ -70,6 +70,7 @@ it creates anything on your cluster.
   towpath demo --console                     migrate an estate yourself, in the browser
   towpath demo --secure                      use TLS, authentication and ACLs
   towpath demo --brokers 3                   migrate to a cluster, and kill one of its brokers
+  towpath demo --workers 2                   copy and compare through workers
   towpath demo --legacy kafka-1:9092";
 
 pub const SERVE: &str = "\
@@ -81,6 +82,13 @@ A minimal configuration file:
   data: \"/var/lib/towpath/linker\"
 
   towpath serve --config service.yaml";
+
+pub const WORKER: &str = "\
+Add workers if one machine is too slow for a family. A worker keeps no state. It needs the service's
+version, and a token with the role `worker`. List the service and its standby in --service.
+
+  towpath worker --config service.yaml
+  towpath worker --config worker.yaml --service https://linker-a:8088,https://linker-b:8088";
 
 pub const DISCOVER: &str = "\
 The scan only reads: it creates no topic, joins no group and commits no offset. What the principal

@@ -71,6 +71,9 @@ enum Command {
     /// Run the linking service and its HTTP API
     #[command(after_help = help::SERVE)]
     Serve(commands::serve::Arguments),
+    /// Copy and compare records for a linking service, on another machine
+    #[command(after_help = help::WORKER)]
+    Worker(commands::worker::Arguments),
     /// Scan a cluster, and propose the families that must move together, with their plans
     #[command(after_help = help::DISCOVER)]
     Discover(commands::discover::Arguments),
@@ -173,7 +176,10 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments.verb,
         Err(error) => return misused(&error),
     };
-    log_to_stderr(matches!(verb, Command::Broker(broker::Arguments { verb: None, .. }) | Command::Serve(_)));
+    log_to_stderr(matches!(
+        verb,
+        Command::Broker(broker::Arguments { verb: None, .. }) | Command::Serve(_) | Command::Worker(_)
+    ));
     let (output, ended) = run(verb);
     let code = ended.unwrap_or_else(|failure| {
         output.failure(&failure);
@@ -217,6 +223,9 @@ fn run(verb: Command) -> (Output, ExitResult) {
             (output, ended)
         }
         Command::Serve(arguments) => daemon("serve", arguments.json, || commands::serve::run(arguments)),
+        Command::Worker(arguments) => {
+            daemon("worker", arguments.talk.json, || commands::worker::run(arguments))
+        }
         Command::Discover(arguments) => {
             talk("discover", arguments.talk.clone(), |out| commands::discover::run(arguments, out))
         }

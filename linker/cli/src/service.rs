@@ -6,11 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::join_all;
 use reqwest::header::RETRY_AFTER;
-use reqwest::{Certificate, Method, Response, StatusCode, Url};
+use reqwest::{Certificate, ClientBuilder, Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use towpath_api::{ClusterAnswer, Clusters, ErrorDocument, RequestOptions, exit};
 use towpath_env::{Env, Problem};
+use towpath_linker::worker::ServiceEndpoint;
 use towpath_linker_base::config::resolve_secret;
 
 use crate::failure::Failure;
@@ -59,18 +60,36 @@ impl Talk {
     /// # Errors
     /// The URL or the token's reference is wrong.
     pub fn api(&self) -> Result<Api, Failure> {
-        let example = "specify a URL, for example --service http://127.0.0.1:8088";
-        let base: Url = self.service.parse().map_err(|error| {
-            Failure::caller(format!("--service {}: not a URL ({error})", self.service), example)
+        let base = service_url(&self.service)?;
+        let token = self.bearer_token()?;
+        let http = self.client_for(&base)?.build().map_err(|error| {
+            let fix = "install the system's CA certificates (Debian: ca-certificates)";
+            Failure::caller(format!("HTTP client: {}", root_cause(&error)), fix)
         })?;
-        if base.cannot_be_a_base() || !matches!(base.scheme(), "http" | "https") {
-            return Err(Failure::caller(format!("--service {}: not an http URL", self.service), example));
+        Ok(Api { base, http, token, about: Vec::new(), is_in_batch: false })
+    }
+
+    /// For a worker, `--service` lists the service and its standbys, separated by commas.
+    pub fn worker_endpoints(&self) -> Result<Vec<ServiceEndpoint>, Failure> {
+        let mut endpoints = Vec::new();
+        for service in self.service.split(',') {
+            let base = service_url(service.trim())?;
+            let http = self.client_for(&base)?;
+            let endpoint = ServiceEndpoint::new(base, http, self.bearer_token()?);
+            endpoints.push(endpoint.map_err(|problem| Failure::new("caller", problem, exit::FAILED))?);
         }
-        let token = match &self.token {
+        Ok(endpoints)
+    }
+
+    fn bearer_token(&self) -> Result<Option<String>, Failure> {
+        Ok(match &self.token {
             Some(reference) => Some(resolve_secret(reference)?),
             None => std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()),
-        };
-        let mut builder = towpath_wire::http_client::builder_for(&base)
+        })
+    }
+
+    fn client_for(&self, base: &Url) -> Result<ClientBuilder, Failure> {
+        let mut builder = towpath_wire::http_client::builder_for(base)
             .connect_timeout(CONNECT_MAX)
             .pool_idle_timeout(IDLE_MAX)
             .user_agent(concat!("towpath/", env!("CARGO_PKG_VERSION")));
@@ -79,12 +98,19 @@ impl Talk {
         {
             builder = builder.tls_certs_only(authorities(ca)?);
         }
-        let http = builder.build().map_err(|error| {
-            let fix = "install the system's CA certificates (Debian: ca-certificates)";
-            Failure::caller(format!("HTTP client: {}", root_cause(&error)), fix)
-        })?;
-        Ok(Api { base, http, token, about: Vec::new(), is_in_batch: false })
+        Ok(builder)
     }
+}
+
+fn service_url(service: &str) -> Result<Url, Failure> {
+    let example = "specify a URL, for example --service http://127.0.0.1:8088";
+    let base: Url = service
+        .parse()
+        .map_err(|error| Failure::caller(format!("--service {service}: not a URL ({error})"), example))?;
+    if base.cannot_be_a_base() || !matches!(base.scheme(), "http" | "https") {
+        return Err(Failure::caller(format!("--service {service}: not an http URL"), example));
+    }
+    Ok(base)
 }
 
 /// The certificates in a PEM file.

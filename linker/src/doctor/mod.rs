@@ -17,6 +17,7 @@ mod permissions;
 mod store;
 mod tables;
 mod wal;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,6 +30,7 @@ use towpath_plans::Plan;
 pub use self::link::rehearse_links;
 pub use self::name_switch::examine_name_switches;
 pub use self::tables::{examine_for_tables, examine_tables};
+pub use self::workers::examine_workers;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 

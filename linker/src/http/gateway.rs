@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tower::ServiceExt;
 use towpath_api::{ErrorDocument, Problem};
 
-use super::guard::{Caller, Guard, refuse_other_hosts};
+use super::guard::{Caller, Guard, Right, refuse_other_hosts};
 use crate::service::Service;
 
 /// What the console gets from the API.
@@ -24,9 +24,9 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// The holder of a configured token.
+    /// The holder of a configured token that may read the status.
     pub fn holder_of(&self, token: &str) -> Option<Caller> {
-        self.guard.holder_of(token)
+        self.guard.holder_of(token).filter(|caller| caller.may(Right::Read))
     }
 
     /// The caller of a service without tokens, which serves only its own host; `None` if the service has

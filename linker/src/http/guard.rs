@@ -7,7 +7,7 @@ use axum::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN, WWW_AUTHENTICA
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use towpath_api::{Request, RequestOptions};
+use towpath_api::{Request, RequestOptions, WORKER_PATH};
 use towpath_plans::evidence::Actor;
 
 use super::problem::Refusal;
@@ -162,7 +162,15 @@ pub async fn admit(
     next: Next,
 ) -> Response {
     let open = Guard::is_open(request.uri().path()) && !guard.tokens.is_empty();
-    match guard.admit(request.headers()) {
+    let admitted = guard.admit(request.headers()).and_then(|caller| {
+        // Even `/readyz` and some errors name clusters and families, which a worker's token must not read.
+        if caller.may(Right::Read) || request.uri().path() == WORKER_PATH {
+            return Ok(caller);
+        }
+        let message = "a token with the role worker can only join as a worker";
+        Err(Refusal::caller(StatusCode::FORBIDDEN, message, "use a token with another role"))
+    });
+    match admitted {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
@@ -198,6 +206,7 @@ pub async fn require(State(right): State<Right>, request: HttpRequest, next: Nex
                 Right::Read | Right::Audit => "use a token whose role is auditor",
                 Right::Operate => "use a token whose role is operator",
                 Right::Approve => "use a token whose role is approver",
+                Right::Work => "use a token whose role is worker",
             };
             Refusal::caller(StatusCode::FORBIDDEN, message, fix).into_response()
         }

@@ -27,6 +27,7 @@ mod standby;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::sync::Arc;
 

@@ -6,12 +6,13 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use prometheus::{Registry, TextEncoder};
+use prometheus::TextEncoder;
+use prometheus::proto::MetricFamily;
 use towpath_api::openapi::OpenApi;
 use towpath_linker_base::outage;
 
-use super::Shared;
 use super::guard::Caller;
+use super::{Shared, workers};
 
 /// Whether the service may act, runs every link, and is not draining. Only callers who may read status get
 /// the reason: it names families and clusters.
@@ -39,7 +40,12 @@ pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller
 /// All metrics of the process.
 pub async fn metrics(State(shared): State<Shared>) -> Response {
     shared.service.tables().update_metrics();
-    exposition(shared.service.registry())
+    let mut metrics = shared.service.registry().gather();
+    match workers::metrics(&shared.service.worker_statuses()) {
+        Ok(of_workers) => metrics.extend(of_workers),
+        Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+    exposition(&metrics)
 }
 
 /// `GET /v1/openapi.json`.
@@ -48,8 +54,8 @@ pub async fn openapi(Extension(document): Extension<Arc<OpenApi>>) -> Json<Arc<O
 }
 
 /// What Prometheus reads.
-pub(super) fn exposition(registry: &Registry) -> Response {
-    match TextEncoder::new().encode_to_string(&registry.gather()) {
+pub(super) fn exposition(metrics: &[MetricFamily]) -> Response {
+    match TextEncoder::new().encode_to_string(metrics) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

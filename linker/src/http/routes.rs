@@ -14,7 +14,7 @@ use towpath_api::{
     Handbook, HandbookQuery, LinkBody, MigrateBody, Names, OperationView, Operations, OperationsQuery,
     PlanChecked, PlanText, ProducerHandbook, Recovery, ServiceStatus, StraysSeen, TableApplyBody,
     TableCommandBody, TableDraft, TableDraftBody, TableList, TablePreview, TableStatus, TranslateQuery,
-    Translated,
+    Translated, WORKER_PATH, WORKER_PROTOCOL,
 };
 use towpath_linker_base::config::Role;
 use towpath_plans::readiness::Scorecard;
@@ -23,7 +23,7 @@ use super::guard::{self, Right};
 use super::methods::{get, post};
 use super::{
     Shared, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
-    pages, readiness, tables,
+    pages, readiness, tables, workers,
 };
 
 /// Every route, without the middleware that applies to all requests.
@@ -40,7 +40,7 @@ pub fn openapi_document() -> OpenApi {
 
 #[rustfmt::skip]
 fn declared() -> Routes {
-    use Right::{Approve, Audit, Operate, Read};
+    use Right::{Approve, Audit, Operate, Read, Work};
     let family = |path: &str| format!("/v1/families/{{family}}/{path}");
     let command = |path: &str, id, summary| Endpoint::post::<CommandBody>(&family(path), id, summary).starts_operation();
     let of_table = |path: &str, id, summary| {
@@ -155,6 +155,8 @@ fn declared() -> Routes {
         .route(Operate, tables::command, of_table("pause", "pauseTable", "Pause a table"))
         .route(Operate, tables::command, of_table("resume", "resumeTable", "Resume a table"))
         .route(Operate, tables::command, of_table("remove", "removeTable", "Stop writing a table, and keep its data"))
+        .route(Work, workers::join,
+            Endpoint::get(WORKER_PATH, "joinAsWorker", "Join as a worker").upgrades_to(WORKER_PROTOCOL))
 }
 
 #[derive(Default)]
@@ -174,7 +176,7 @@ impl Routes {
     }
 
     fn add_guarded(self, right: Right, handler: MethodRouter<Shared>, endpoint: Endpoint) -> Routes {
-        let roles = [Role::Viewer, Role::Auditor, Role::Operator, Role::Approver];
+        let roles = [Role::Viewer, Role::Auditor, Role::Operator, Role::Approver, Role::Worker];
         let allowed: Vec<&str> = roles.into_iter().filter(|role| role.may(right)).map(Role::as_str).collect();
         let guarded = handler.layer(from_fn_with_state(right, guard::require));
         self.add(guarded, endpoint.for_roles(&allowed))

@@ -26,7 +26,7 @@ pub(super) fn router(
     guard: Arc<Guard>,
     limiter: Arc<Limiter>,
 ) -> Router {
-    let metrics = get(async move || exposition(&registry));
+    let metrics = get(async move || exposition(&registry.gather()));
     let metrics = Router::new().route("/metrics", metrics);
     Router::new()
         .route("/healthz", get(async || "ok\n"))

@@ -22,6 +22,7 @@ impl Service {
         raised.extend(self.journal.store_alarm());
         raised.extend(self.supervisor.overload.alarm());
         raised.extend(open_files);
+        raised.extend(self.worker_alarms());
         families.sort_by(|left, right| left.link.source.name.cmp(&right.link.source.name));
         families.dedup_by(|left, right| left.link.source.name == right.link.source.name);
         raised.extend(families.iter().flat_map(|running| running.source_switch_alarms()));

@@ -11,6 +11,7 @@ mod startup;
 mod status;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 pub use self::standby::Standby;
 pub use status::status;

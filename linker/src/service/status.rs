@@ -23,6 +23,7 @@ pub fn status(service: &Service) -> ServiceStatus {
             .into_iter()
             .filter(|it| it.state != TableState::Removed)
             .collect(),
+        workers: service.worker_statuses(),
         outages: service.outages(),
         alarms: alarms.iter().map(Alarm::to_string).collect(),
         alarm_details: alarms,

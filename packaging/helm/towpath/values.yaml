@@ -62,5 +62,15 @@ linker:
       requests: { storage: 10Gi }
   # Keys of docs/reference/service-config.md, which override those of the chart.
   config: {}
+  # See docs/guides/deploying.md#workers. Workers need tlsSecret.
+  workers:
+    replicas: 0
+    # An existing Secret with only worker.token, towpath.password and the credentials of the sources. The main Secret must have
+    # the same worker.token. Restart the linking service after you set this value.
+    secret: ""
+    # Workers inherit neither the environment nor the service account, because those give access to the store.
+    env: []
+    resources:
+      requests: { cpu: "2", memory: 1Gi }
   # Further linking services by name, for other families. Each overrides the values above, and needs its own `config.store`.
   additional: {}

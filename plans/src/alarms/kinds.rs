@@ -262,6 +262,8 @@ alarm_kinds! {
     "The linking service has too few file descriptors left for a move."
     Overload "overload" Warning, Nothing, Resolved;
     "The tasks of the linking service run late."
+    WorkerFailing "worker_failing" Warning, Nothing, Resolved;
+    "The jobs of a worker keep failing, so the linking service copies the affected partitions itself."
     TableDiffers "table_differs" Critical, Nothing, Resolved;
     "A table differs from its topic."
     TableErasureOverdue "table_erasure_overdue" Critical, Nothing, Resolved;

@@ -46,7 +46,7 @@ pub use orderly_stop::{StopObserved, evaluate_rebalancing, evaluate_stop, evalua
 pub use permissions::{
     Condition, Resource, Right, SCRATCH_PREFIX, Stage, consumer_rights, forwarding_rights, grant_all,
     padding_id_prefix, padding_right, producer_rights, quoted, readiness_rights, restart_rights, rights,
-    rolling_rights, seat_rights, transactional_producer_rights,
+    rolling_rights, seat_rights, transactional_producer_rights, worker_rights,
 };
 pub use producers::{
     DIRECT_WRITES_MS, DirectWrites, OLD_FORMAT_FIX, ProducersObserved, ShortDeleteRetention,

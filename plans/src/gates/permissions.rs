@@ -220,6 +220,26 @@ pub fn rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     rights
 }
 
+/// What a worker with its own login needs. The service obtains the producer IDs, and writes all padding.
+pub fn worker_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
+    // `link_principals` authorizes the mirror's writes to the bundled broker.
+    let target_writes_from = if is_kafka { Stage::Link } else { Stage::Producers };
+    let mut rights = Vec::new();
+    for (side, writes_from) in [(Side::Source, Stage::Producers), (Side::Target, target_writes_from)] {
+        for topic in plan.topics.iter().map(topic_resource) {
+            let read = Right::new(Stage::Link, topic.clone(), &[Describe, Read], "mirror and compare");
+            let write = Right::new(writes_from, topic, &[Write], "copy the other cluster's records");
+            rights.extend([Right { side, ..read }, Right { side, ..write }]);
+        }
+    }
+    if !plan.topics.is_empty() {
+        let purpose = "write as an idempotent producer; unused from Kafka 2.8 on";
+        let right = Right::new(Stage::Producers, Resource::Cluster, &[Operation::IdempotentWrite], purpose);
+        rights.push(right.when(Condition::OldSource));
+    }
+    rights
+}
+
 fn source_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     let mut rights = Vec::new();
     for topic in plan.topics.iter().map(topic_resource) {

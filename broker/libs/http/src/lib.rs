@@ -8,4 +8,4 @@ mod certificate;
 mod server;
 
 pub use certificate::{Certificate, PemFile, PemFiles, TlsFiles, server_config};
-pub use server::{Bounds, Counters, Server};
+pub use server::{Bounds, Counters, Server, upgraded};

@@ -2,14 +2,16 @@
 //! them gracefully.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use hyper::server::conn::http1;
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use prometheus::{IntCounter, IntGauge};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,6 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use towpath_env::files;
 use towpath_env::rate_limit::RateLimit;
 
@@ -89,7 +92,7 @@ impl Server {
     /// Serves `router` on `socket` until `stop`; then takes no connection, and waits until the requests under
     /// way are answered.
     pub async fn serve(&self, socket: TcpListener, router: Router, stop: CancellationToken) {
-        let ending = GracefulShutdown::new();
+        let connections = TaskTracker::new();
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(self.bounds.head_max);
         loop {
@@ -120,14 +123,17 @@ impl Server {
                 }
                 continue;
             };
+            // An upgraded connection carries small messages, which Nagle's algorithm would delay. The call
+            // fails only if the connection is already closed.
+            let _ = stream.set_nodelay(true);
             let connection =
-                Connection { builder: builder.clone(), router: router.clone(), watcher: ending.watcher() };
+                Connection { builder: builder.clone(), router: router.clone(), stop: stop.clone() };
             let acceptor =
                 self.certificate.as_ref().map(|certificate| TlsAcceptor::from(certificate.config()));
             let (what, handshakes, head_max) = (self.what, self.handshakes.clone(), self.bounds.head_max);
             let (open, stop) = (self.counters.open.clone(), stop.clone());
             open.inc();
-            tokio::spawn(async move {
+            connections.spawn(async move {
                 let failed = match acceptor {
                     None => {
                         connection.serve(stream).await;
@@ -161,8 +167,15 @@ impl Server {
             });
         }
         drop(socket);
-        ending.shutdown().await;
+        connections.close();
+        connections.wait().await;
     }
+}
+
+/// The connection of `request`, once its response with status 101 has been sent. The server's bounds no longer
+/// apply to that connection, and the caller must close it when the server stops.
+pub async fn upgraded(request: Request) -> io::Result<TokioIo<Upgraded>> {
+    hyper::upgrade::on(request).await.map(TokioIo::new).map_err(io::Error::other)
 }
 
 /// How a client of an encrypted address began.
@@ -183,15 +196,19 @@ async fn greet(acceptor: TlsAcceptor, stream: TcpStream) -> io::Result<Greeted> 
 struct Connection {
     builder: http1::Builder,
     router: Router,
-    watcher: Watcher,
+    stop: CancellationToken,
 }
 
 impl Connection {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
         let service = TowerToHyperService::new(self.router);
-        let connection = self.builder.serve_connection(TokioIo::new(stream), service);
+        let mut connection =
+            pin!(self.builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
         // An error ends only this connection: the peer went away, or sent no request in time.
-        let _ = self.watcher.watch(connection).await;
+        if self.stop.run_until_cancelled(connection.as_mut()).await.is_none() {
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
+        }
     }
 
     async fn refuse(self, stream: TcpStream) {

@@ -10,16 +10,20 @@ pub(crate) fn builder() -> ClientBuilder {
     Client::builder().redirect(redirect::Policy::none())
 }
 
-/// A client for the server at `url`. It follows no redirect, and uses no proxy for a server on this machine.
-pub fn builder_for(url: &Url) -> ClientBuilder {
-    let mut builder = builder();
-    let is_loopback = match url.host() {
+/// Whether `url` names this machine.
+pub fn is_loopback(url: &Url) -> bool {
+    match url.host() {
         Some(Host::Domain(name)) => name == "localhost",
         Some(Host::Ipv4(address)) => address.is_loopback(),
         Some(Host::Ipv6(address)) => address.is_loopback(),
         None => false,
-    };
-    if is_loopback {
+    }
+}
+
+/// A client for the server at `url`. It follows no redirect, and uses no proxy for a server on this machine.
+pub fn builder_for(url: &Url) -> ClientBuilder {
+    let mut builder = builder();
+    if is_loopback(url) {
         builder = builder.no_proxy();
     }
     if url.scheme() == "http" {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use axum::response::Response;
-use towpath_api::{EstateProgress, EstateShare};
+use towpath_api::{EstateProgress, EstateShare, WorkerStatus};
 use towpath_linker_base::outage;
 use towpath_plans::Side;
 use towpath_plans::alarms::Alarm;
@@ -74,6 +74,7 @@ pub async fn families(visit: Visit) -> Response {
             .maybe(operations)
             .with(tiles(&estate))
             .with(Card::new("Families").with(visit.list("families", ROWS, rows, Row::text, table)))
+            .maybe(workers(&estate.status.workers))
             .with(Columns::of(
                 [clusters(&visit, &estate)]
                     .into_iter()
@@ -107,6 +108,31 @@ pub async fn maps(visit: Visit) -> Response {
         },
     );
     visit.show(page(&visit, paths::MAP).maybe(no_scan(&visit, &estate)).with(maps))
+}
+
+fn workers(workers: &[WorkerStatus]) -> Option<Card> {
+    if workers.is_empty() {
+        return None;
+    }
+    let mut notices = Vec::new();
+    let mut rows = Vec::new();
+    for worker in workers {
+        for problem in &worker.unused {
+            let message = format!("Worker {} is not used for {}", worker.name, problem.summary());
+            notices.push(Notice::new(Tone::Caution, message).fix(&problem.fix));
+        }
+        rows.push(vec![
+            Cell::text(&worker.name),
+            count(worker.partitions).into(),
+            format!("{}/s", size(worker.bytes_per_s)).into(),
+            size(worker.read_bytes).into(),
+            size(worker.written_bytes).into(),
+            count(worker.finished_jobs).into(),
+            count(worker.failed_jobs).into(),
+        ]);
+    }
+    let table = Table::new(&["Worker", "Partitions#", "Rate#", "Read#", "Written#", "Jobs#", "Failed#"]);
+    Some(Card::new("Workers").maybe(notices).with(table.rows(rows)))
 }
 
 /// The lag, with the time until the family has caught up and what limits it.

@@ -1,15 +1,17 @@
 //! `towpath doctor`: prints the checks of a service configuration, with a fix for each finding.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
 use towpath_api::doctor::{Check, CheckResult};
-use towpath_api::exit;
+use towpath_api::{ServiceStatus, exit};
 use towpath_env::{Env, Problem};
 use towpath_linker::doctor::{
-    examine, examine_for_tables, examine_name_switches, examine_tables, rehearse_links,
+    examine, examine_for_tables, examine_name_switches, examine_tables, examine_workers, rehearse_links,
 };
+use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::model::{PlanFile, check_plans};
 use towpath_plans::table::TableFile;
 
@@ -18,8 +20,11 @@ use super::table::is_table_file;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::rendered::{Rendered, sanitized};
+use crate::service::Talk;
 use crate::setup::{config_beside, path_argument, serve_command};
 use crate::show::{self, Tone};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `towpath doctor`.
 #[derive(Args)]
@@ -80,6 +85,9 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         checks.extend(of_names);
     }
     checks.extend(Box::pin(examine_tables(&config, &tables, &env)).await);
+    if let Ok(service) = ServiceConfig::read(&config) {
+        checks.extend(examine_workers(&service, running_status().await));
+    }
     checks.extend(problems.into_iter().map(|problem| Check {
         subject: format!("{}:{}:{}", problem.file, problem.line, problem.column),
         check: "plan".into(),
@@ -98,6 +106,16 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let rendered = render(&checks, &next, output.has_colours());
     output.result(&rendered.text, &rendered.document)?;
     Ok(rendered.exit_code)
+}
+
+/// Only the running service knows its workers. No other check needs that service, so it has no option.
+async fn running_status() -> Result<ServiceStatus, Problem> {
+    let Ok(service) = std::env::var("TOWPATH_SERVICE") else {
+        return Err(Problem::without_fix("only the running service knows its workers"));
+    };
+    let ca = std::env::var_os("TOWPATH_CA").map(PathBuf::from);
+    let api = Talk { service, ca, token: None, json: false }.api().map_err(|failure| failure.problem)?;
+    api.get_within(STATUS_TIMEOUT, &["v1", "status"], &[]).await.map_err(|failure| failure.problem)
 }
 
 fn render(checks: &[Check], next: &str, colours: bool) -> Rendered {

@@ -29,6 +29,7 @@ pub mod strays;
 pub mod table;
 mod warnings;
 pub mod watch;
+pub mod worker;
 
 /// Stack of each thread that runs the linking service: without optimization a move needs more than the usual
 /// 2 MiB.

@@ -15,9 +15,12 @@ use towpath_api::{CommandBody, FamilyStatus, LinkBody, OperationState, Operation
 use towpath_env::{Env, Problem};
 use towpath_linker::http::Api as ServiceApi;
 use towpath_linker::service::Service;
-use towpath_linker_base::config::ServiceConfig;
+use towpath_linker::worker;
+use towpath_linker_base::config::{ServiceConfig, WorkerConfig};
+use towpath_linker_mirror::workers::WorkerSpec;
 use towpath_plans::Plan;
 use towpath_plans::evidence::{self, PublicKey, Signer};
+use towpath_plans::model::format_size;
 use towpath_plans::readiness::{Check, Scorecard};
 
 use super::clusters::{Clusters, GROUPS, RANKER, TOPICS};
@@ -90,6 +93,7 @@ pub struct LinkingService {
     served: JoinHandle<()>,
     stop: CancellationToken,
     api: Api,
+    talk: Talk,
     plan: String,
     /// Checks what the service signs.
     key: PublicKey,
@@ -140,11 +144,38 @@ impl LinkingService {
             served,
             stop,
             api: talk.api()?,
+            talk,
             plan,
             key: signer.public(),
             _serving: serving,
             warehouse,
         })
+    }
+
+    /// Runs `towpath worker` as tasks of this process, and waits until all of them have joined.
+    pub async fn start_workers(&self, count: u8, clusters: &Clusters) -> Result<()> {
+        for number in 1..=count {
+            let spec = WorkerSpec {
+                name: format!("worker-{number}"),
+                clusters: WorkerConfig::read(&clusters.path("service.yaml"))?.clients(),
+                env: self.service.env().clone(),
+            };
+            let working = worker::run(spec, self.talk.worker_endpoints()?);
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(working));
+        }
+        until("the workers join", VERB_MAX, async || {
+            Ok((self.service.workers().members().len() == usize::from(count)).then_some(()))
+        })
+        .await
+    }
+
+    /// One sentence for each worker.
+    pub fn worker_loads(&self) -> Vec<String> {
+        let sentences = self.service.worker_statuses().into_iter().map(|worker| {
+            let read = format_size(worker.read_bytes);
+            format!("{} has read {read} and written {}", worker.name, format_size(worker.written_bytes))
+        });
+        sentences.collect()
     }
 
     /// `towpath link`.

@@ -61,6 +61,9 @@ pub struct Arguments {
     /// --console)
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9), conflicts_with = "secure")]
     brokers: u8,
+    /// Number of workers that copy and compare the records for the linking service
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9), conflicts_with = "console")]
+    workers: u8,
     /// Print one JSON document and do not prompt
     #[arg(long)]
     json: bool,
@@ -143,7 +146,7 @@ async fn perform(arguments: &Arguments, progress: &ProgressLog) -> Result<DemoRe
     let mut stage = Stage::new(clusters, env);
     let outcome = tokio::select! {
         failure = failed => Err(failure.into()),
-        outcome = scenario::run(&mut stage, progress, legacy) => outcome,
+        outcome = scenario::run(&mut stage, progress, legacy, arguments.workers) => outcome,
         stop = interrupted() => Err(stop),
     };
     if outcome.is_err() {

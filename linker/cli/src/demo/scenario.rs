@@ -30,11 +30,16 @@ const WORK: Duration = Duration::from_millis(1_500);
 ///
 /// # Errors
 /// A part fails, or takes too long.
-pub async fn run(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -> Result<DemoReport> {
+pub async fn run(
+    stage: &mut Stage,
+    progress: &ProgressLog,
+    legacy: Option<&str>,
+    workers: u8,
+) -> Result<DemoReport> {
     open(stage, progress, legacy).await?;
     progress.part("Discover");
     progress.step(&discover::family(&stage.clusters, &stage.env).await?);
-    link(stage, progress).await?;
+    link(stage, progress, workers).await?;
     let mut moves = rolling_redeploy(stage, progress, RANKER).await?;
     moves.extend(there_back_and_there(stage, progress, BUILDER).await?);
     drills::run(stage, progress, MEMBERS[BUILDER]).await?;
@@ -106,11 +111,15 @@ async fn open(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -
 }
 
 /// The service, the link, and a first comparison.
-async fn link(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
+async fn link(stage: &mut Stage, progress: &ProgressLog, workers: u8) -> Result<()> {
     progress.part("Mirror and compare");
     stage.linking_service =
         Some(LinkingService::open(&stage.clusters, stage.features.clone(), &stage.env).await?);
     let linking_service = linking_service(stage)?;
+    if workers > 0 {
+        linking_service.start_workers(workers, &stage.clusters).await?;
+        progress.step(&format!("towpath worker: {workers} connected"));
+    }
     linking_service.link().await?;
     progress.step(&format!("towpath link: family {FAMILY}"));
     let records = until("the mirror catches up", PART_MAX, async || {
@@ -289,6 +298,9 @@ async fn check_totals(
         count(iceberg.diff.compared)
     ));
     stage.linking_service.iter_mut().for_each(|service| service.warehouse.disable_cleanup(true));
+    for load in linking_service(stage)?.worker_loads() {
+        progress.step(&load);
+    }
     let scorecard = Some(linking_service(stage)?.scorecard().await?);
     let (evidence, evidence_entries) = linking_service(stage)?.evidence(&stage.clusters).await?;
     progress.step(&format!("towpath evidence export, verify: {evidence}"));

@@ -3,6 +3,7 @@
 
 mod apply;
 mod tables;
+mod workers;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::Problem;
 use towpath_linker::link::rights::{is_grantable, known_principal, principal};
-use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_base::config::{ServiceConfig, WorkerConfig};
 use towpath_linker_mirror::diff::reader_name;
 use towpath_plans::acls::Operation;
 use towpath_plans::discovery::printable;
@@ -26,6 +27,7 @@ use towpath_plans::model::{Offsets, Security};
 use towpath_plans::offsets::{INEXACT_PADDING, exact_padding_right};
 use towpath_plans::topic_claims::claim_rights;
 use towpath_plans::{Plan, Side};
+use towpath_wire::client::ClientConfig;
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
 pub use self::tables::is_table;
@@ -49,7 +51,8 @@ pub struct Arguments {
     /// With --apply: print the commands for the missing ACLs, and change nothing
     #[arg(long, requires = "apply")]
     dry_run: bool,
-    /// Service configuration file, for the addresses and the service's principals
+    /// Service configuration file, for the addresses and the service's principals. With a worker's file,
+    /// which has only `clusters`, print the ACLs of that worker's logins
     /// [default: setup/service.yaml beside the plan]
     #[arg(long, value_name = "SERVICE_FILE")]
     config: Option<PathBuf>,
@@ -99,6 +102,26 @@ struct Cluster {
     managed: Option<towpath_wire::client::ManagedService>,
 }
 
+impl Cluster {
+    fn of(name: &str, client: &ClientConfig) -> Cluster {
+        let service = known_principal(client);
+        Cluster {
+            name: name.to_owned(),
+            bootstrap: client.bootstrap.join(","),
+            is_service_unknown: service.is_none(),
+            service: service.unwrap_or_else(|| principal(client)),
+            readers: reader_name(client),
+            managed: client.managed_service(),
+        }
+    }
+
+    fn readers_right(&self, side: Side) -> Right {
+        let purpose = "avoid denials in the broker's log when the diff consumers look up a coordinator";
+        let group = Resource::Group(self.readers.clone());
+        Right { side, ..Right::new(Stage::Optional, group, &[Operation::Describe], purpose) }
+    }
+}
+
 /// One command: rights that it can grant together.
 struct Grant<'a> {
     rights: Vec<Right>,
@@ -142,6 +165,11 @@ pub fn run(arguments: &Arguments) -> Result<Rendered> {
     }
     let config = arguments.config.clone().or_else(|| config_beside(&arguments.files[0]));
     let arguments = &Arguments { config, ..arguments.clone() };
+    if let Some(Ok(worker)) = arguments.config.as_deref().map(WorkerConfig::read)
+        && !worker.is_service_file()
+    {
+        return workers::script(&plans, &worker, arguments);
+    }
     let config = arguments.config.as_deref().map(ServiceConfig::read).transpose()?;
     if arguments.apply || arguments.deny {
         let config = config.ok_or_else(|| {
@@ -171,21 +199,10 @@ pub fn run(arguments: &Arguments) -> Result<Rendered> {
 
 fn clusters_of(plan: &Plan, config: Option<&ServiceConfig>, arguments: &Arguments) -> Result<[Cluster; 2]> {
     let mut clusters = match config {
-        Some(config) => {
-            let cluster = |name: &str| -> Result<Cluster> {
-                let client = config.client(name)?;
-                let (bootstrap, service) = (client.bootstrap.join(","), known_principal(&client));
-                Ok(Cluster {
-                    name: name.to_owned(),
-                    bootstrap,
-                    is_service_unknown: service.is_none(),
-                    service: service.unwrap_or_else(|| principal(&client)),
-                    readers: reader_name(&client),
-                    managed: client.managed_service(),
-                })
-            };
-            [cluster(&plan.source)?, cluster(&plan.target)?]
-        }
+        Some(config) => [
+            Cluster::of(&plan.source, &config.client(&plan.source)?),
+            Cluster::of(&plan.target, &config.client(&plan.target)?),
+        ],
         None => {
             [(&plan.source, "SOURCE_ADDRESS"), (&plan.target, "TARGET_ADDRESS")].map(|(name, address)| {
                 Cluster {
@@ -199,12 +216,16 @@ fn clusters_of(plan: &Plan, config: Option<&ServiceConfig>, arguments: &Argument
             })
         }
     };
+    add_admin_logins(&mut clusters, arguments);
+    Ok(clusters)
+}
+
+fn add_admin_logins(clusters: &mut [Cluster; 2], arguments: &Arguments) {
     for (cluster, admin) in clusters.iter_mut().zip([&arguments.source_admin, &arguments.target_admin]) {
         if let Some(file) = admin {
             cluster.bootstrap += &format!(" --command-config {}", quoted(file));
         }
     }
-    Ok(clusters)
 }
 
 /// An ACL on `*` matches every resource, and so ends `allow.everyone.if.no.acl.found` for the whole cluster.
@@ -281,11 +302,7 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Render
                 lines.push(next.clone());
                 head = next;
             }
-            let line = format!("{} # {}", grant.command(), printable(&grant.purpose()));
-            match grant.warning() {
-                Some(warning) => lines.extend([warning.to_owned(), format!("# {line}")]),
-                None => lines.push(line),
-            }
+            lines.push(grant.script_lines());
         }
         if stage == Stage::Link && !arguments.kafka_target {
             let [_, target] = clusters;
@@ -332,11 +349,7 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Render
 fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) -> Vec<Grant<'a>> {
     let [source, target] = clusters;
     let at = |side| if side == Side::Source { source } else { target };
-    let readers = [Side::Source, Side::Target].map(|side| {
-        let purpose = "avoid denials in the broker's log when the diff consumers look up a coordinator";
-        let group = Resource::Group(at(side).readers.clone());
-        Right { side, ..Right::new(Stage::Optional, group, &[Operation::Describe], purpose) }
-    });
+    let readers = [Side::Source, Side::Target].map(|side| at(side).readers_right(side));
     let mut grants = Vec::new();
     let optional = readers.into_iter().chain(readiness_rights());
     let optional = optional.chain(restart_rights(plan, arguments.kafka_target));
@@ -480,6 +493,14 @@ impl Grant<'_> {
         grant_all(&rights, &self.cluster.bootstrap, &self.principal)
     }
 
+    fn script_lines(&self) -> String {
+        let line = format!("{} # {}", self.command(), printable(&self.purpose()));
+        match self.warning() {
+            Some(warning) => format!("{warning}\n# {line}"),
+            None => line,
+        }
+    }
+
     fn document(&self) -> Value {
         json!({
             "stage": self.stage(), "condition": self.rights[0].condition,
@@ -540,6 +561,15 @@ mod tests {
             );
         }
         insta::assert_snapshot!(rendered.text);
+    }
+
+    #[test]
+    fn a_worker_gets_the_topics_but_not_the_groups() {
+        let (worker, _) = SERVICE.split_once("store:").unwrap();
+        let text = printed(PLAN, Some(worker), &[]).text;
+        assert!(text.contains("'User:link' --operation Write --topic 'views'"), "{text}");
+        assert!(text.contains("link_principals"), "{text}");
+        assert!(!text.contains("ranker") && !text.contains("Alter"), "{text}");
     }
 
     #[test]

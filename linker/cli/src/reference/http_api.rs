@@ -71,6 +71,9 @@ fn required(is_required: bool) -> &'static str {
 }
 
 fn response(responses: &Value) -> String {
+    if responses.get("101").is_some() {
+        return "101 Switching Protocols".to_owned();
+    }
     let (status, success) =
         sorted(responses).into_iter().find(|(status, _)| status.starts_with('2')).unwrap();
     let (media_type, content) = sorted(&success["content"]).pop_first().unwrap();

@@ -13,6 +13,7 @@ pub mod scorecard;
 pub mod status;
 pub mod strays;
 pub mod tables;
+mod workers;
 
 use comfy_table::{Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table, Width, presets};
 use time::OffsetDateTime;

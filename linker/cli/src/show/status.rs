@@ -546,6 +546,9 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     if !status.tables.is_empty() {
         text.push_str(&format!("\n{}\n", super::tables::overview(&status.tables, view.colours)));
     }
+    if !status.workers.is_empty() {
+        text.push_str(&format!("\n{}\n", super::workers::overview(&status.workers, view.colours)));
+    }
     for estate in &status.estates {
         text.push_str(&format!("\n{}\n", super::discovery::estate(estate, view.colours)));
     }
@@ -678,6 +681,7 @@ mod tests {
     fn service_of(families: Vec<FamilyStatus>, alarms: Vec<Alarm>) -> ServiceStatus {
         ServiceStatus {
             tables: Vec::new(),
+            workers: Vec::new(),
             service: "towpath".into(),
             version: "0".into(),
             families,
@@ -895,6 +899,7 @@ mod tests {
     fn a_service_is_a_line_per_family() {
         let status = ServiceStatus {
             tables: Vec::new(),
+            workers: Vec::new(),
             service: "towpath".into(),
             version: "0".into(),
             families: vec![sample()],

@@ -14,13 +14,7 @@ app.kubernetes.io/component: {{ .component }}
 {{- . }}
 {{- end }}
 
-{{/* Ends with the list of volumes, so that a pod can append to it. */}}
-{{- define "towpath.pod" -}}
-{{- $values := .root.Values -}}
-serviceAccountName: {{ $values.serviceAccountName }}
-imagePullSecrets: {{ toJson $values.imagePullSecrets }}
-enableServiceLinks: false
-terminationGracePeriodSeconds: 480
+{{- define "towpath.securityAndSpread" -}}
 securityContext:
   runAsNonRoot: true
   seccompProfile: { type: RuntimeDefault }
@@ -42,6 +36,16 @@ topologySpreadConstraints:
     labelSelector:
       matchLabels: {{- include "towpath.labels" . | nindent 8 }}
   {{- end }}
+{{- end }}
+
+{{/* Ends with the list of volumes, so that a pod can append to it. */}}
+{{- define "towpath.pod" -}}
+{{- $values := .root.Values -}}
+serviceAccountName: {{ $values.serviceAccountName }}
+imagePullSecrets: {{ toJson $values.imagePullSecrets }}
+enableServiceLinks: false
+terminationGracePeriodSeconds: 480
+{{ include "towpath.securityAndSpread" . }}
 volumes:
   - name: config
     configMap: { name: {{ .root.Release.Name }}-{{ .component }} }

@@ -8,6 +8,10 @@
 {{- $part := dict "root" $ "component" $component }}
 {{- $labels := include "towpath.labels" $part }}
 {{- $config := mergeOverwrite (include "towpath.serviceConfig" $ | fromYaml) $linker.config }}
+{{- $workers := $linker.workers | default dict }}
+{{- if $workers.secret }}
+{{- $_ := set $config "tokens" (append $config.tokens (dict "name" "worker" "role" "worker" "token" "file:/run/secrets/towpath/worker.token")) }}
+{{- end }}
 {{- $store := trimSuffix "/" $config.store }}
 {{- if hasKey $stores $store }}
 {{- fail (printf "each linking service needs a store of its own; fix: set linker.additional.%s.config.store to another bucket or prefix" (trimPrefix "linker-" $component)) }}
@@ -67,4 +71,7 @@ spec:
   volumeClaimTemplates:
     - metadata: { name: data }
       spec: {{ toJson $linker.volume }}
+{{- if gt (int $workers.replicas) 0 }}
+{{ include "towpath.workers" (dict "root" $ "linker" $component "workers" $workers "clusters" $config.clusters) }}
+{{- end }}
 {{- end }}

@@ -12,6 +12,7 @@ use crate::LIMIT;
 
 pub const APPROVER: &str = "approver-token-0123456789";
 pub const VIEWER: &str = "viewer-token-0123456789";
+pub const WORKER: &str = "worker-token-0123456789";
 
 /// One method on one path template of the document.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +69,17 @@ impl CheckedClient {
 
     pub async fn post(&self, url: &str, body: Value) -> Response {
         self.send("post", url, Some(body), Some(APPROVER)).await
+    }
+
+    pub async fn upgrade(&self, path: &str, protocol: &str) -> reqwest::Upgraded {
+        let request = self.http.get(format!("{}{path}", self.base)).bearer_auth(WORKER);
+        let request = request.header("connection", "upgrade").header("upgrade", protocol);
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), 101);
+        let endpoint = Endpoint { method: "get".into(), path: path.into() };
+        assert!(self.description(&endpoint)["responses"]["101"].is_object(), "{path}: 101 is not documented");
+        self.succeeded.lock().insert(endpoint);
+        response.upgrade().await.unwrap()
     }
 
     pub async fn send(&self, method: &str, url: &str, body: Option<Value>, token: Option<&str>) -> Response {

@@ -12,18 +12,20 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use towpath_api::outcome::{GroupOutcome, MoveResult, TargetLostGroup};
-use towpath_api::{OperationView, Outcome, exit};
+use towpath_api::{OperationView, Outcome, WORKER_PATH, WORKER_PROTOCOL, exit};
 use towpath_broker::{Broker, BrokerConfig, SourceConfig};
 use towpath_env::Env;
 use towpath_linker::http::Api;
 use towpath_linker::service::Service;
 use towpath_linker_base::config::ServiceConfig;
+use towpath_linker_mirror::worker_session;
+use towpath_linker_mirror::workers::WorkerSpec;
 use towpath_tests::mirroring::{connect, produce};
 use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
-use self::client::{APPROVER, CheckedClient, VIEWER};
+use self::client::{APPROVER, CheckedClient, VIEWER, WORKER};
 use crate::LIMIT;
 
 // With `fence: evict`, `complete` does not wait for held consumers to rejoin.
@@ -83,6 +85,7 @@ async fn every_route_and_outcome_conforms_to_the_served_openapi_document() {
     link_and_pause(&api).await;
     assert_stages(&api, [(1, 2), (1, 2), (0, 0), (0, 0)]).await;
     errors_and_permissions(&api).await;
+    unused_worker(&api).await;
     tables(&api).await;
     move_groups(&api).await;
     assert_stages(&api, [(1, 2), (1, 0), (0, 2), (0, 0)]).await;
@@ -179,11 +182,24 @@ async fn errors_and_permissions(api: &CheckedClient) {
             description["description"].as_str().is_some_and(|roles| !roles.contains("viewer"));
         let viewer = api.send(&endpoint.method, &url, None, Some(VIEWER)).await;
         assert_eq!(viewer.status == 403, excludes_viewers, "{endpoint:?}");
+        let worker = api.send(&endpoint.method, &url, None, Some(WORKER)).await;
+        assert_eq!(worker.status == 403, anonymous.status == 401 && url != WORKER_PATH, "{endpoint:?}");
         // The client fails if the service accepts a method that the document does not list.
         for method in ["get", "post", "put", "patch", "delete"] {
             api.send(method, &url, None, Some(APPROVER)).await;
         }
     }
+}
+
+async fn unused_worker(api: &CheckedClient) {
+    let spec = WorkerSpec { name: "one".into(), clusters: BTreeMap::new(), env: Env::real() };
+    let stream = api.upgrade(WORKER_PATH, WORKER_PROTOCOL).await;
+    let session = tokio::spawn(async move { worker_session::run(&spec, stream).await });
+    let listed = wait::until("the worker to be listed", LIMIT, async || {
+        Ok(api.get("/v1/status").await.json["workers"][0]["unused"].get(0).cloned())
+    });
+    assert_eq!(listed.await.unwrap()["families"], json!(["views"]));
+    session.abort();
 }
 
 async fn tables(api: &CheckedClient) {
@@ -423,7 +439,7 @@ async fn serve(
         "catalogs": { "lake": { "warehouse": format!("file://{}/lake", folder.display()) } },
         "limits": { "fetch_wait_ms": 100, "topic_check_ms": 300 },
         "discovery": { "clusters": ["legacy"], "interval_ms": 300, "requests_per_s_max": 1000 },
-        "tokens": [token("approver", APPROVER), token("viewer", VIEWER)],
+        "tokens": [token("approver", APPROVER), token("viewer", VIEWER), token("worker", WORKER)],
     });
     let config = ServiceConfig::parse(&file.to_string(), "service.yaml").unwrap();
     let registry = prometheus::Registry::new();
