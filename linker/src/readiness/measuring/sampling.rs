@@ -97,6 +97,17 @@ impl Measuring {
         plan.measures_freshness() && (!record.is_over() || is_recent)
     }
 
+    /// Copies no record, because it runs for every family each second.
+    fn has_current_sampler(&self, name: &str) -> bool {
+        let sampled =
+            self.samplers.lock().get(name).map(|it| (it.family.plan.clone(), it.family.ledger.clone()));
+        let Some((plan, ledger)) = sampled else { return false };
+        self.evidence.last_ledger(name).is_some_and(|last| last.is(&ledger))
+            && self
+                .journal
+                .with(|recorded| recorded.families.get(name).is_some_and(|it| it.linked.plan == *plan))
+    }
+
     async fn keep_sampling(self: &Arc<Self>) {
         loop {
             let wanted: BTreeSet<String> = self.journal.with(|recorded| {
@@ -108,7 +119,7 @@ impl Measuring {
                     .collect()
             });
             self.samplers.lock().retain(|name, _| wanted.contains(name));
-            for name in wanted {
+            for name in wanted.into_iter().filter(|name| !self.has_current_sampler(name)) {
                 // A family that is starting has an alarm of its own.
                 if let Ok(family) = self.measured(&name).await {
                     self.sampler(&family);
