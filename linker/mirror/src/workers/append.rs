@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
@@ -54,21 +55,14 @@ impl RemoteAppends {
         let call = self.channel.begin(&AppendJob { cluster, broker, request, records });
         async move {
             let output = call.wait(mirror.move_waits()).await;
-            let response = output.and_then(|(output, _)| decode(output, &mirror.workers.clusters.target));
+            let response = output.and_then(|(AppendOutput(encoded), _)| decode(encoded.0));
             response.map_err(|failure| mirror.job_failed(&member, Side::Target, broker, failure))
         }
     }
 }
 
-fn decode(
-    AppendOutput(encoded): AppendOutput,
-    cluster: &ClusterRef,
-) -> Result<MirrorAppendResponse, Failure> {
-    let response = MirrorAppendResponse::decode(encoded.0).map_err(Failure::bug)?;
-    if response.topics.iter().flat_map(|topic| &topic.partitions).any(|one| is_denial(one.error_code)) {
-        return Err(denied(cluster, "write"));
-    }
-    Ok(response)
+fn decode(response: Bytes) -> Result<MirrorAppendResponse, Failure> {
+    MirrorAppendResponse::decode(response).map_err(Failure::bug)
 }
 
 pub(crate) fn is_denial(error_code: i16) -> bool {
@@ -109,6 +103,10 @@ impl Job for AppendJob {
         let pending = connection.begin_raw("MirrorAppend", MIRROR_APPEND, 0, request.encode()).await?;
         context.pass_channel(connection.clone());
         let response = pending.wait_within(crate::producer::RESPONSE_TIMEOUT).await?;
+        let mut results = decode(response.clone())?.topics.into_iter().flat_map(|topic| topic.partitions);
+        if results.any(|result| is_denial(result.error_code)) {
+            return Err(denied(&self.cluster, "write"));
+        }
         context.count_written(bytes);
         Ok(AppendOutput(Encoded(response)))
     }

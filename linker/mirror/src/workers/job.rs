@@ -33,11 +33,13 @@ pub(crate) trait Job: Serialize + DeserializeOwned + Send + 'static {
     fn run(self, context: Context) -> impl Future<Output = Result<Self::Output, Failure>> + Send;
 }
 
+type EncodedOutput = BoxFuture<'static, Result<Vec<u8>, Failure>>;
+
 /// Runs the encoded jobs of one kind.
 #[derive(Clone, Copy)]
 pub(crate) struct Handler {
     pub(super) kind: &'static str,
-    pub(super) run: fn(Bytes, Context) -> BoxFuture<'static, Result<Vec<u8>, Failure>>,
+    pub(super) run: fn(Bytes, Context) -> EncodedOutput,
 }
 
 impl Handler {

@@ -111,7 +111,6 @@ impl Job for ProduceJob {
                 merging.recompresses |= bytes < SMALL_REQUEST_BYTES && env.elapsed() > began + MERGES_AFTER;
                 in_flight
                     .push_back((sent, connection.begin_produce(ACKS, RESPONSE_TIMEOUT, &records).await?));
-                context.count_written(bytes as u64);
             }
             let Some((sent, pending)) = in_flight.pop_front() else { break };
             let response = pending.wait_within(RESPONSE_TIMEOUT).await?;
@@ -135,6 +134,7 @@ impl Job for ProduceJob {
         {
             return Err(denied(&cluster, "write"));
         }
+        context.count_written(outcomes.iter().flat_map(|outcome| &outcome.appended).map(|it| it.bytes).sum());
         context.pass_channel(connection);
         Ok(ProduceOutput { outcomes, throttled })
     }
