@@ -227,7 +227,12 @@ pub fn worker_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     let mut rights = Vec::new();
     for (side, writes_from) in [(Side::Source, Stage::Producers), (Side::Target, target_writes_from)] {
         for topic in plan.topics.iter().map(topic_resource) {
-            let read = Right::new(Stage::Link, topic.clone(), &[Describe, Read], "mirror and compare");
+            let read = Right::new(
+                Stage::Link,
+                topic.clone(),
+                &[Describe, DescribeConfigs, Read],
+                "mirror and compare",
+            );
             let write = Right::new(writes_from, topic, &[Write], "copy the other cluster's records");
             rights.extend([Right { side, ..read }, Right { side, ..write }]);
         }
