@@ -40,7 +40,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use prometheus::{IntGauge, Registry};
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 use towpath_http::Server;
@@ -71,6 +71,7 @@ struct Shared {
     /// Streams of events end when the service drains.
     stop: CancellationToken,
     limiter: Arc<Limiter>,
+    worker_slots: Arc<Semaphore>,
     report: ReportPage,
 }
 
@@ -113,7 +114,8 @@ impl Api {
     pub async fn serve(self, service: Arc<Service>, socket: TcpListener, stop: CancellationToken) {
         let Api { guard, limiter, server, is_active, report, console, .. } = self;
         is_active.set(1);
-        let shared = Shared { service, stop: stop.clone(), limiter, report };
+        let worker_slots = workers::slots(service.config());
+        let shared = Shared { service, stop: stop.clone(), limiter, worker_slots, report };
         server.serve(socket, with_console(shared, guard, console), stop).await;
     }
 
@@ -139,7 +141,8 @@ impl Api {
                 () = stop.cancelled() => {}
                 Ok(service) = service => {
                     is_active.set(1);
-                    let shared = Shared { service, stop: stop.clone(), limiter, report };
+                    let worker_slots = workers::slots(service.config());
+                    let shared = Shared { service, stop: stop.clone(), limiter, worker_slots, report };
                     *current.write() = with_console(shared, guard, console);
                 }
             }

@@ -58,7 +58,8 @@ impl Api {
                 Ok(Ok(format!("<html>{}", String::from_utf8_lossy(&bundle))))
             })
         };
-        let shared = Shared { service: service.clone(), stop: stop.clone(), limiter, report };
+        let worker_slots = super::workers::slots(service.config());
+        let shared = Shared { service: service.clone(), stop: stop.clone(), limiter, worker_slots, report };
         Api { router: router(shared, Arc::new(Guard::new(tokens).unwrap())), service, stop, _data: data }
     }
 

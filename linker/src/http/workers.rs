@@ -1,5 +1,7 @@
 //! The route on which workers join, and their metrics.
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -7,8 +9,10 @@ use axum::http::header::{CONNECTION, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use tokio::sync::Semaphore;
 use towpath_api::{CLIENT_ID_HEADER, WORKER_PROTOCOL, WorkerStatus};
-use towpath_linker_base::config::link_client_id;
+use towpath_linker_base::config::{ServiceConfig, link_client_id};
+use towpath_linker_base::files::api_connections;
 
 use super::Shared;
 use super::guard::Caller;
@@ -16,6 +20,12 @@ use super::problem::Refusal;
 
 /// Further workers share the label `other`.
 const LABELED_WORKERS_MAX: usize = 100;
+
+/// The server does not count an upgraded connection, so the workers have a separate limit of the same size.
+pub(super) fn slots(config: &ServiceConfig) -> Arc<Semaphore> {
+    let workers_max = api_connections(config.limits.http_connections_max);
+    Arc::new(Semaphore::new(workers_max.min(Semaphore::MAX_PERMITS)))
+}
 
 /// The session has its own task, so that it has neither a request's timeout nor one of the request slots.
 pub async fn join(
@@ -30,16 +40,24 @@ pub async fn join(
             "connect `towpath worker` directly, or through a proxy that passes HTTP/1.1 upgrades",
         ));
     }
-    let Shared { service, stop, .. } = shared;
+    let Shared { service, stop, worker_slots, .. } = shared;
     if service.stopping().is_cancelled() {
         return Err(Refusal::busy("the linking service is stopping"));
     }
+    let Ok(slot) = worker_slots.try_acquire_owned() else {
+        return Err(Refusal::caller(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the linking service has its maximum number of workers",
+            "run fewer workers, or raise the service's limits.http_connections_max and open file limit",
+        ));
+    };
     let principal = match caller {
         Caller::Holder { name, .. } => name,
         Caller::Unauthenticated => "unauthenticated".to_owned(),
     };
     let client_id = [(CLIENT_ID_HEADER, link_client_id(&service.config().name))];
     tokio::spawn(async move {
+        let _slot = slot;
         let Ok(stream) = towpath_http::upgraded(request).await else { return };
         tokio::select! {
             biased;
