@@ -1,5 +1,7 @@
 //! How a worker joins the service, and the status of the workers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -16,6 +18,9 @@ pub struct WorkerStatus {
     pub name: String,
     /// The name of the worker's token, or `unauthenticated`.
     pub principal: String,
+    /// By cluster ID: the Kafka principals that the worker has reported for its logins.
+    #[serde(default)]
+    pub cluster_principals: BTreeMap<String, Vec<String>>,
     /// When the worker connected, in milliseconds since the epoch.
     pub joined_ms: i64,
     /// The number of partitions that are assigned to the worker, in all families.

@@ -79,7 +79,7 @@ use crate::idle::SharedCluster;
 use crate::maps::{Both, Maps};
 use crate::pace::BrokerLimits;
 use crate::route::{BrokerRoute, RouteKey};
-use crate::workers::FamilyWorkers;
+use crate::workers::{FamilyWorkers, Workers};
 use chunk::Chunk;
 pub use pieces::committed;
 use replicator::{Direction, FetchAt, HaltKind, Replicator};
@@ -573,6 +573,11 @@ impl Mirror {
         // The semaphore is never closed.
         #[allow(clippy::expect_used)]
         in_flight.clone().acquire_many_owned(share).await.expect("the semaphore stays open")
+    }
+
+    /// All workers of the service, including those that this family does not use.
+    pub fn worker_pool(&self) -> &Workers {
+        &self.workers.pool
     }
 
     /// The bytes in flight in the service and in its workers.

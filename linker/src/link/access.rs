@@ -22,6 +22,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
+use towpath_linker_mirror::workers::Workers;
 use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
@@ -62,6 +63,8 @@ pub struct Compared {
     listed: AclsAndUsers,
     /// The users that the source's ACLs allow to use the topics and groups.
     named_users: BTreeSet<String>,
+    /// Towpath's own principals at the time of the comparison.
+    service: Vec<String>,
 }
 
 impl Compared {
@@ -87,11 +90,12 @@ pub struct Sides {
     pub logins: KnownLogins,
     /// The principals of the service's client certificates. They are read once, because that decrypts a key store.
     pub certificate_principals: Vec<String>,
+    pub workers: Workers,
 }
 
 impl Sides {
     /// Both clusters, to compare who may use a family's topics and groups.
-    pub fn new(config: &ServiceConfig, source: &Cluster, target: &Cluster) -> Sides {
+    pub fn new(config: &ServiceConfig, source: &Cluster, target: &Cluster, workers: &Workers) -> Sides {
         let passwords = config.clusters.get(&target.name).map(|cluster| cluster.users.clone());
         let logins = config.clusters.get(&target.name).map(|cluster| cluster.logins.clone());
         let with_certificate =
@@ -104,6 +108,7 @@ impl Sides {
             target: target.clone(),
             passwords: passwords.unwrap_or_default(),
             logins: logins.unwrap_or_default(),
+            workers: workers.clone(),
         }
     }
 
@@ -134,7 +139,7 @@ impl Sides {
         let groups = on_source.iter().map(|group| (ResourceType::Group, group.name.clone()));
         let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
         let resources: Vec<(ResourceType, String)> = topics.chain(groups).collect();
-        let service = self.service();
+        let service = self.service(&at_source, &at_target);
         let Differences { mut missing, mut extra } =
             acls::compare(&at_source, &at_target, &resources, &service);
         // An administrator who retires the source denies its topics to all principals. Such an ACL must not
@@ -192,7 +197,7 @@ impl Sides {
         for new in &new_users {
             target.users.get_or_insert_default().entry(new.user.clone()).or_default().push(new.mechanism);
         }
-        let mut admission = Admission::of(&source, &target, &usage).boxed().await;
+        let mut admission = Admission::of(&source, &target, &usage, &self.workers).boxed().await;
         logins.add_to(&mut admission, self);
         Ok(Compared {
             missing,
@@ -203,6 +208,7 @@ impl Sides {
             admission,
             listed,
             named_users: named,
+            service,
         })
     }
 
@@ -218,7 +224,7 @@ impl Sides {
         to: Side,
     ) -> Result<AccessObserved, LinkerError> {
         let AclsAndUsers { at_source, at_target, source_users, target_users } = self.read().await?;
-        let service = self.service();
+        let service = self.service(&at_source, &at_target);
         let consumers = Consumers { group, topics, service: &service };
         let (from_acls, to_acls, from_users, to_users, arriving) = match to {
             Side::Target => (at_source, at_target, source_users, target_users, &self.target),
@@ -289,12 +295,13 @@ impl Sides {
         read.boxed()
     }
 
-    /// The linking service's own principals, whose ACLs are not copied.
-    fn service(&self) -> Vec<String> {
+    /// The principals of the linking service and its workers, whose ACLs are not copied.
+    fn service(&self, at_source: &[Acl], at_target: &[Acl]) -> Vec<String> {
         let logins =
             [&self.source, &self.target].into_iter().filter_map(|side| side.config.security.sasl.as_ref());
         let of_logins = logins.map(|sasl| format!("User:{}", sasl.principal_name()));
-        of_logins.chain(self.certificate_principals.iter().cloned()).collect()
+        let of_workers = workers_on_both(&self.workers, &self.source, at_source, &self.target, at_target);
+        of_logins.chain(self.certificate_principals.iter().cloned()).chain(of_workers).collect()
     }
 
     /// `None` if only the target knows it. A listener may map a certificate's subject to another name, so the
@@ -550,7 +557,7 @@ impl Access {
     ) -> AccessChanges {
         let Compared { listed, named_users, new_users, .. } = compared;
         let situation = self.situation(groups);
-        let acls = FamilyAcls::of(listed, topics, groups, &situation, &self.sides.service());
+        let acls = FamilyAcls::of(listed, topics, groups, &situation, &compared.service);
         let mut changes = AccessChanges::default();
         changes.decide_acls(&acls, listed, &situation, agreed);
         let delay = Duration::from_millis(self.mirror.limits.topic_check_ms);
@@ -593,6 +600,21 @@ impl Access {
             target_bootstrap: self.sides.target.config.bootstrap.join(","),
         }
     }
+}
+
+/// The workers' principals on both clusters. A login on the target does not hide an application that has the
+/// same name on the source.
+pub(super) fn workers_on_both(
+    workers: &Workers,
+    source: &Cluster,
+    at_source: &[Acl],
+    target: &Cluster,
+    at_target: &[Acl],
+) -> Vec<String> {
+    let mut principals = acls::worker_principals(at_target, &workers.reported_principals(&target.id));
+    principals.retain(|principal| at_source.iter().all(|acl| acl.principal != *principal));
+    principals.extend(acls::worker_principals(at_source, &workers.reported_principals(&source.id)));
+    principals
 }
 
 /// The alarm about users that cannot connect to the cluster `target`.

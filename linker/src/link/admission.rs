@@ -18,6 +18,7 @@ use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
 use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::workers::Workers;
 use towpath_plans::acls::{Acl, Applications, ClusterAcls, Operation, Usage};
 use towpath_plans::gates::Obstacle;
 use towpath_plans::{Plan, Side};
@@ -26,7 +27,7 @@ use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, list_scram_users};
 use towpath_wire::private::{ForwardingCheck, LinkTopicsRequest, TopicsOp};
 
 use super::Link;
-use super::access::{TOPIC_CHECKS_PER_POLL, Users, groups_and_sinks, is_on_source};
+use super::access::{TOPIC_CHECKS_PER_POLL, Users, groups_and_sinks, is_on_source, workers_on_both};
 use super::rights::{cluster_operations, known_principal};
 
 /// The most missing permissions that one message lists, each with its command.
@@ -61,6 +62,7 @@ impl Admission {
         source: &'a Cluster,
         target: &'a Cluster,
         usage: &'a Usage,
+        workers: &'a Workers,
         listings: &'a PerCluster<SharedQuery<ListedAccounts>>,
         sharing: Sharing,
     ) -> BoxFuture<'a, Result<Admission, LinkerError>> {
@@ -73,7 +75,7 @@ impl Admission {
             }
             let source =
                 Accounts::read(source, &listings.of(source), sharing).await.map_err(failed(Side::Source))?;
-            let mut admission = Admission::of(&source, &target, usage).await;
+            let mut admission = Admission::of(&source, &target, usage, workers).await;
             if let Some(obstacle) = &mut admission.obstacle
                 && !source.acls.acls().is_empty()
                 && matches!(target.acls, Listing::Acls(_))
@@ -84,7 +86,12 @@ impl Admission {
         })
     }
 
-    pub(super) async fn of(source: &Accounts<'_>, target: &Accounts<'_>, usage: &Usage) -> Admission {
+    pub(super) async fn of(
+        source: &Accounts<'_>,
+        target: &Accounts<'_>,
+        usage: &Usage,
+        workers: &Workers,
+    ) -> Admission {
         let name = &target.cluster.name;
         let mut unverified = Vec::new();
         for side in [source, target].into_iter().filter(|side| matches!(side.acls, Listing::Hidden)) {
@@ -97,6 +104,13 @@ impl Admission {
         };
         let mut own = Vec::from_iter(known_principal(&source.cluster.config));
         own.extend(known_principal(&target.cluster.config));
+        own.extend(workers_on_both(
+            workers,
+            source.cluster,
+            source.acls.acls(),
+            target.cluster,
+            target.acls.acls(),
+        ));
         let mut enforced = matches!(target.acls, Listing::Acls(_)).then(|| target.acls.acls());
         let mut found = compare(&own, enforced);
         // These requests can only remove findings, so they are not sent if there is none.
@@ -299,14 +313,15 @@ impl AdmissionWatch {
             let mut sharing = Sharing::default();
             loop {
                 let usage = usage(&link.plan, Vec::from_iter(link.mirror.topics()), &link.journal);
-                let admission =
-                    match Admission::observe(&link.source, &link.target, &usage, &listings, sharing).await {
-                        Ok(admission) => admission,
-                        Err(error) => Admission {
-                            obstacle: self.latest().and_then(|it| it.obstacle),
-                            ..(&error).into()
-                        },
-                    };
+                let workers = link.mirror.worker_pool();
+                let observed =
+                    Admission::observe(&link.source, &link.target, &usage, workers, &listings, sharing);
+                let admission = match observed.await {
+                    Ok(admission) => admission,
+                    Err(error) => {
+                        Admission { obstacle: self.latest().and_then(|it| it.obstacle), ..(&error).into() }
+                    }
+                };
                 *self.0.lock() = Some(admission);
                 sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
                 link.mirror.sleep_until_poll(interval).await;

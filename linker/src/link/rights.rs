@@ -9,7 +9,9 @@ mod commands;
 mod forwarding;
 mod probes;
 
-pub use towpath_linker_base::cluster::permissions::{cluster_operations, lacking, lacking_at, principal};
+pub use towpath_linker_base::cluster::permissions::{
+    cluster_operations, known_principal, lacking, lacking_at, principal,
+};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::gates::{Permission, Resource, Right, rights};
 use towpath_wire::client::{Client, ClientConfig, ManagedService, Urgency};
 
-pub use self::administrator::{Administrator, known_principal};
+pub use self::administrator::Administrator;
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::cluster::acls::deny_acls;
 use towpath_linker_base::cluster::forwarding::secure_group_forwarding;

@@ -30,6 +30,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::note::without_note;
 use towpath_linker_groups::survey::Denied;
 use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::workers::Workers;
 use towpath_plans::gates::{Condition, Resource, Stage, rights};
 use towpath_plans::model::{Offsets, PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::start::{Omitted, Start};
@@ -120,11 +121,12 @@ pub(crate) struct PlanChecker {
     journal: Journal,
     pub(crate) families: Families,
     surveys: Arc<Surveys>,
+    workers: Workers,
     mirror_makers: RecentMirrorMakers,
 }
 
 impl PlanChecker {
-    pub(crate) fn new(shared: &Handles, surveys: Arc<Surveys>) -> Arc<PlanChecker> {
+    pub(crate) fn new(shared: &Handles, surveys: Arc<Surveys>, workers: Workers) -> Arc<PlanChecker> {
         Arc::new(PlanChecker {
             config: shared.config.clone(),
             env: shared.env.clone(),
@@ -132,6 +134,7 @@ impl PlanChecker {
             journal: shared.journal.clone(),
             families: shared.families.clone(),
             surveys,
+            workers,
             mirror_makers: RecentMirrorMakers::default(),
         })
     }
@@ -226,9 +229,16 @@ impl PlanChecker {
             Some(access) => access.admission.clone(),
             None => {
                 let usage = usage(plan, topics.clone(), &self.journal);
-                Admission::observe(&source, &target, &usage, &self.surveys.accounts, Sharing::default())
-                    .await
-                    .unwrap_or_else(|error| (&error).into())
+                Admission::observe(
+                    &source,
+                    &target,
+                    &usage,
+                    &self.workers,
+                    &self.surveys.accounts,
+                    Sharing::default(),
+                )
+                .await
+                .unwrap_or_else(|error| (&error).into())
             }
         };
         let (tenure, takeover) =
@@ -640,7 +650,7 @@ impl PlanChecker {
             return Ok(None);
         }
         let is_on_source = |group: &str| is_on_source(&self.journal, &file.plan.family, group);
-        let sides = Sides::new(&self.config, source, target);
+        let sides = Sides::new(&self.config, source, target, &self.workers);
         let compared = sides.compare(topics.to_vec(), &groups_and_sinks(&file.plan), is_on_source).await;
         compared.map(Some).map_err(|error| match error {
             LinkerError::Answer { side, problem, fix } => {

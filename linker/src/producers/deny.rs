@@ -7,7 +7,7 @@
 use towpath_linker_base::cluster::acls::{add_acls, list_acls, remove_acls};
 use towpath_linker_base::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, writers};
+use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, worker_principals, writers};
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 use towpath_wire::client::{ManagedService, Sasl};
@@ -16,11 +16,11 @@ use super::route::described;
 use super::{Direct, Producers};
 
 impl Producers {
-    /// The principals that the source's ACLs allow to write the topics, except this service and the target's
-    /// broker.
+    /// The principals that the source's ACLs allow to write the topics, except this service, its workers and
+    /// the target's broker.
     ///
     /// # Errors
-    /// The ACLs do not distinguish the applications from those two principals.
+    /// The ACLs do not distinguish the applications from those principals.
     pub(super) async fn direct_writers(
         &self,
         direct: &Direct,
@@ -72,7 +72,7 @@ impl Producers {
             }
             _ => {}
         }
-        let Some(ours) = ours.into_iter().collect::<Option<Vec<String>>>() else {
+        let Some(mut ours) = ours.into_iter().collect::<Option<Vec<String>>>() else {
             let why = format!("{} cannot distinguish Towpath from other producers", source.name);
             return Err(refused(
                 why,
@@ -83,6 +83,13 @@ impl Producers {
         let acls = list_acls(source, Side::Source).await?;
         let acls = acls
             .ok_or_else(|| refused(format!("{} has no authorizer", source.name), "enable its authorizer"))?;
+        let reported = self.link.mirror.worker_pool().reported_principals(&source.id);
+        for worker in worker_principals(&acls, &reported) {
+            if !ours.contains(&worker) {
+                operation.step(None, format!("--deny-direct omits {worker}, which is a worker's principal"));
+                ours.push(worker);
+            }
+        }
         let mut denied = Vec::new();
         for topic in topics {
             let writers = writers(&acls, &topic);

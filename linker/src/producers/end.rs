@@ -177,7 +177,8 @@ impl Producers {
     async fn deny_acls(&self) -> Result<String, NotStopped> {
         let record = self.record();
         let link = &self.link;
-        let mut check = StopCheck::of_topics(&link.source);
+        let reported = link.mirror.worker_pool().reported_principals(&link.source.id);
+        let mut check = StopCheck::of_topics(&link.source).with_workers(reported).await;
         if link.mirror.features.forwards_producers {
             // The request fails if a topic has been deleted, which must not prevent the completion.
             let state =

@@ -23,7 +23,9 @@ impl Producers {
         // The bundled broker forwards under its own principal. Otherwise the applications return to the
         // source themselves.
         if verb == MoveKind::Rollback && !link.mirror.features.forwards_producers {
-            permissions.extend(StopCheck::of_topics(&link.source).locking_out(&record.topics).await);
+            let reported = link.mirror.worker_pool().reported_principals(&link.source.id);
+            let check = StopCheck::of_topics(&link.source).with_workers(reported).await;
+            permissions.extend(check.locking_out(&record.topics).await);
         }
         if verb == MoveKind::Cutover && permissions.iter().all(|one| one.granted) {
             permissions.extend(Box::pin(self.denied_transactional_ids()).await?);

@@ -195,7 +195,7 @@ impl Prepared {
             scans: Scans::new(&shared),
             alarm_gauge: self.alarm_gauge,
             alarm_starts: parking_lot::Mutex::default(),
-            checker: PlanChecker::new(&shared, supervisor.surveys.clone()),
+            checker: PlanChecker::new(&shared, supervisor.surveys.clone(), supervisor.workers.clone()),
             clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
             runner: Runner::new(&shared),
             migrations: Migrations::new(&shared, measuring.clone()),

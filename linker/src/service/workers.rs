@@ -23,6 +23,7 @@ impl Service {
             let mut status = WorkerStatus {
                 name: printable(&worker.name),
                 principal: worker.principal.clone(),
+                cluster_principals: load.cluster_principals.clone(),
                 joined_ms: worker.joined_ms,
                 partitions: 0,
                 read_bytes: load.read_bytes,

@@ -350,7 +350,7 @@ impl Supervisor {
             );
         }
         let access = (plan.security == Security::Copy).then(|| {
-            let sides = Sides::new(&self.config, &source, &target);
+            let sides = Sides::new(&self.config, &source, &target, &self.workers);
             let (plan, mirror) = (plan.clone(), mirror.clone());
             Arc::new(Access::new(plan, sides, mirror, self.journal.clone(), ledger.clone(), agreed.access))
         });

@@ -15,6 +15,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 mod transactional;
+mod workers;
 
 pub use applications::{Applications, ClusterAcls, Usage};
 pub use compare::{Differences, compare, users};
@@ -25,6 +26,7 @@ pub use readers::{denied_fetches, group_principals};
 pub use rehearse::{Consumers, Rehearsal, rehearse};
 pub use stop::{Stop, locking_out, stopped_operation};
 pub use transactional::{compare_transactional_ids, denied_writes};
+pub use workers::worker_principals;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -98,6 +98,7 @@ async fn consumers_of_the_source_can_log_in_read_and_commit_at_the_target_and_no
     let passwords = BTreeMap::from([("ann".to_owned(), Secret::Literal("ann's".to_owned()))]);
     let sides = Sides {
         certificate_principals: Vec::new(),
+        workers: Default::default(),
         source: cluster("legacy", &legacy).await,
         target: cluster("towpath", &target).await,
         passwords: Passwords::Each(passwords),

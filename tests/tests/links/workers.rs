@@ -3,10 +3,12 @@
 
 use serde_json::json;
 use tokio::net::TcpListener;
-use towpath_api::{Outcome, exit};
+use towpath_api::{Outcome, Request, exit};
 use towpath_env::Env;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
+use towpath_plans::Side;
+use towpath_plans::acls::Operation;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{RawLog, connect, ends, partitions, produce, same_bytes};
 use towpath_tests::{wait, workers};
@@ -19,7 +21,8 @@ use super::compaction::{Entry, cluster, lay_out};
 use super::kafka_target::assert_done;
 use super::kafka_target::proxy::hide_private_apis;
 use super::own_writes::{first_partition, forwarding};
-use super::permissions::estate::{Estate, bundled, listeners, login};
+use super::permissions::estate::{Acl, Estate, bundled, forwarding_to, listeners, login, producer_at_source};
+use super::permissions::migration::Command;
 use super::{FAMILY, LIMIT, Sides, request, serve};
 
 /// The size of a topic's batches without the markers, because the service writes the padding itself.
@@ -232,4 +235,51 @@ async fn the_service_copies_and_compares_for_a_worker_that_is_denied() {
         target_broker.stop().await;
         source_broker.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workers_own_login_is_exempt_but_an_applications_login_is_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (source_broker, source) = bundled(folder, "source", json!({ "producer_ids_from_zero": true })).await;
+    let (target_broker, target) = bundled(folder, "target", forwarding_to(folder, &source)).await;
+    let estate = Estate::start(folder, source, target, false, "").await;
+    estate.grant_everything().await;
+    for operation in [Operation::Read, Operation::Write, Operation::DescribeConfigs] {
+        estate.add([&Acl { principal: "User:worker".into(), operation, ..producer_at_source() }]).await;
+    }
+    let service = &estate.service;
+    let spec_of = |user: &str| {
+        let mut spec = workers::spec(service, user).unwrap();
+        spec.clusters.get_mut("legacy").unwrap().security =
+            serde_json::from_value(login(folder, user)).unwrap();
+        spec
+    };
+    workers::attach(service, spec_of("worker")).await.unwrap();
+    // Without the target, this worker reports the producer's principal but gets no partition.
+    let mut as_producer = spec_of("shop");
+    as_producer.clusters.remove("modern");
+    workers::attach(service, as_producer).await.unwrap();
+
+    let (exit_code, warnings) = estate.run(Command::Link, false).await;
+    assert!(exit_code == exit::DONE && !warnings.contains("User:worker"), "{warnings}");
+    estate.both_sides_end_at(10).await;
+    estate.succeeds(Command::Group(MoveKind::Cutover)).await;
+    let direct = Direct { accept: true, deny: true, ..Direct::default() };
+    let request = Request { accept_outage: true, ..request() };
+    let moved = service.move_producers(MoveKind::Cutover, FAMILY, direct, &request).await;
+    assert_done(&moved.unwrap().ended().await);
+    estate.produce_as_shop(folder, Side::Source).await.unwrap_err();
+    estate.produce_as_shop(folder, Side::Target).await.unwrap();
+    estate.both_sides_end_at(11).await;
+    assert_written_by_workers(service, record_bytes(&estate.source.admin, "views").await).await;
+
+    let obstacles = estate.blocked(Command::Complete).await;
+    let advised = estate.changes_in(&obstacles).added;
+    assert!(advised.iter().all(|acl| acl.principal == "User:ranker"), "{obstacles}");
+    estate.add(&advised).await;
+    estate.succeeds(Command::Complete).await;
+    service.close().await;
+    target_broker.stop().await;
+    source_broker.stop().await;
 }

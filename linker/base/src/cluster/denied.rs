@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_acl::{EVERYBODY, Operation, ResourceType};
-use towpath_plans::acls::{Stop, locking_out, stopped_operation};
+use towpath_plans::acls::{Stop, locking_out, stopped_operation, worker_principals};
 use towpath_plans::gates::{Permission, quoted};
 use towpath_wire::client::{Capability, Sasl};
 
 use super::Cluster;
-use super::acls::{acls_on, refused};
+use super::acls::{Listing, acls_on, refused};
 use super::authorizer::{Authorizer, UNIDENTIFIED};
 use crate::error::Side;
 
@@ -72,6 +72,17 @@ impl<'a> StopCheck<'a> {
     pub fn with_login(mut self, principal: Option<String>) -> StopCheck<'a> {
         self.has_unknown_login |= principal.is_none();
         self.own.extend(principal.filter(|principal| !self.own.contains(principal)));
+        self
+    }
+
+    /// Adds the workers' logins, unless the ACLs cannot be listed.
+    pub async fn with_workers(mut self, mut reported: BTreeSet<String>) -> StopCheck<'a> {
+        reported.retain(|principal| !self.own.contains(principal));
+        if !reported.is_empty()
+            && let Ok(listing) = Listing::of(&self.source.client).await
+        {
+            self.own.extend(worker_principals(listing.acls(), &reported));
+        }
         self
     }
 

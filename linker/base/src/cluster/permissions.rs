@@ -16,6 +16,18 @@ pub fn principal(source: &ClientConfig) -> String {
     }
 }
 
+/// The principal of a login as Kafka derives it by default; `None` if only the cluster knows it.
+pub fn known_principal(config: &ClientConfig) -> Option<String> {
+    match (
+        &config.security.sasl,
+        config.security.tls.as_ref().filter(|tls| tls.certificate_place().is_some()),
+    ) {
+        (Some(sasl), _) => sasl.principal(),
+        (None, Some(tls)) => tls.subject().map(|subject| format!("User:{subject}")),
+        (None, None) => Some(principal(config)),
+    }
+}
+
 /// The error when the source denies `operation`, with the command that grants it.
 pub fn lacking(source: &ClientConfig, resource: Resource, operation: &str, purpose: &str) -> LinkerError {
     lacking_at(Side::Source, source, resource, operation, purpose)

@@ -40,7 +40,7 @@ type BrokerId = (Side, i32);
 /// One family's use of the service's workers. The default never has a worker.
 #[derive(Default)]
 pub struct FamilyWorkers {
-    pool: Workers,
+    pub(crate) pool: Workers,
     pub(crate) clusters: Both<ClusterRef>,
     _counted: Arc<()>,
     state: Mutex<State>,

@@ -1,6 +1,6 @@
 //! The workers of a service. A worker is a member for as long as its connection is open and not silent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -67,6 +67,8 @@ struct Reports {
 pub struct WorkerLoad {
     /// By name: the cluster's ID, or why the worker cannot connect to it.
     pub clusters: BTreeMap<String, Result<String, Failure>>,
+    /// By cluster ID: the principals of the worker's logins.
+    pub cluster_principals: BTreeMap<String, Vec<String>>,
     pub read_bytes: u64,
     pub written_bytes: u64,
     /// Read and written, in the last five seconds.
@@ -79,6 +81,16 @@ impl Workers {
     /// In the order in which they joined.
     pub fn members(&self) -> Vec<Arc<Worker>> {
         self.members.borrow().clone()
+    }
+
+    /// The members' principals on a cluster. [`towpath_plans::acls::worker_principals`] decides which of them
+    /// count as Towpath's own.
+    pub fn reported_principals(&self, cluster_id: &str) -> BTreeSet<String> {
+        let mut principals = BTreeSet::new();
+        for worker in self.members() {
+            principals.extend(worker.load().cluster_principals.remove(cluster_id).unwrap_or_default());
+        }
+        principals
     }
 
     /// Uses the authenticated worker at the other end of `stream`, until it leaves or the future is dropped.
@@ -134,7 +146,11 @@ impl Workers {
             worker.reports.lock().heard_at = now;
             match message {
                 ToService::Hello { .. } => return Err(io::Error::other("it sent a second Hello")),
-                ToService::Cluster { name, id } => {
+                ToService::Cluster { name, id, principal } => {
+                    if let Ok(id) = &id {
+                        let mut reports = worker.reports.lock();
+                        reports.load.cluster_principals.entry(id.clone()).or_default().extend(principal);
+                    }
                     worker.reports.lock().load.clusters.insert(name, id);
                     self.members.send_modify(|_| {});
                 }

@@ -34,6 +34,8 @@ pub(super) enum ToService {
     Cluster {
         name: String,
         id: Result<String, Failure>,
+        /// `None` if the connection has failed, or if only the cluster knows the principal.
+        principal: Option<String>,
     },
     Heartbeat {
         sent: Clocks,

@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::permissions::known_principal;
 use towpath_wire::client::{Client, ClientConfig};
 
 use super::job::{ChannelState, Context, Failure, Handler};
@@ -118,7 +119,11 @@ impl Session {
             };
             if reported.as_ref() != Some(&failure) {
                 tracing::warn!(cluster = name, error = failure.message, fix = failure.fix, "cannot connect");
-                self.outbox.send(&ToService::Cluster { name: name.to_owned(), id: Err(failure.clone()) });
+                self.outbox.send(&ToService::Cluster {
+                    name: name.to_owned(),
+                    id: Err(failure.clone()),
+                    principal: None,
+                });
                 reported = Some(failure);
             }
             self.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
@@ -129,7 +134,9 @@ impl Session {
         config.pin.restore(&id, client.brokers().into_iter().map(|broker| broker.address).collect());
         let cluster = Cluster { name: name.to_owned(), id: id.clone(), client, config: config.clone() };
         self.clusters.lock().insert(name.to_owned(), cluster);
-        self.outbox.send(&ToService::Cluster { name: name.to_owned(), id: Ok(id) });
+        // An access token names its principal, so this follows the login.
+        let principal = known_principal(config);
+        self.outbox.send(&ToService::Cluster { name: name.to_owned(), id: Ok(id), principal });
     }
 
     async fn send_heartbeats(&self) -> SessionEnd {

@@ -8,7 +8,7 @@ use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::Side;
-use towpath_plans::acls::{EVERYBODY, group_principals, readers};
+use towpath_plans::acls::{EVERYBODY, group_principals, readers, worker_principals};
 use towpath_plans::gates::{Risk, quoted};
 use towpath_plans::transition::HoldKind;
 
@@ -50,12 +50,13 @@ impl Checks<'_> {
                 .push(format!("consumers without a group were not checked, because {source} shows no ACLs"));
             return Ok(());
         };
-        let own = [Some(principal(&link.source.config)), self.running.producers.forwarder().await];
+        let mut own = vec![principal(&link.source.config)];
+        own.extend(self.running.producers.forwarder().await);
+        let reported = link.mirror.worker_pool().reported_principals(&link.source.id);
+        own.extend(worker_principals(&acls, &reported));
         let mut topics_of: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for topic in link.mirror.topics() {
-            for reader in
-                readers(&acls, &topic).into_iter().filter(|it| !own.iter().flatten().any(|own| own == it))
-            {
+            for reader in readers(&acls, &topic).into_iter().filter(|it| !own.contains(it)) {
                 topics_of.entry(reader).or_default().push(topic.clone());
             }
         }

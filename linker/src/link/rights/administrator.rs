@@ -13,7 +13,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::acls::{Acl, CLUSTER_NAME, is_without_acl};
 use towpath_plans::gates::{Condition, Right};
 use towpath_wire::client::admin::{group_operations, may_write_transactional_ids, topic_operations};
-use towpath_wire::client::{Capability, Client, ClientConfig, ClientError};
+use towpath_wire::client::{Capability, Client, ClientError};
 
 use super::principal;
 
@@ -21,18 +21,6 @@ use super::principal;
 const UNUSED_NAMES: [&str; 2] = ["towpath-permissions-probe", "0-towpath-permissions-probe"];
 /// Brokers learn of new ACLs a moment after the controller, and the next command would miss them.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
-
-/// The principal of a login as Kafka derives it by default; `None` if only the cluster knows it.
-pub fn known_principal(config: &ClientConfig) -> Option<String> {
-    match (
-        &config.security.sasl,
-        config.security.tls.as_ref().filter(|tls| tls.certificate_place().is_some()),
-    ) {
-        (Some(sasl), _) => sasl.principal(),
-        (None, Some(tls)) => tls.subject().map(|subject| format!("User:{subject}")),
-        (None, None) => Some(principal(config)),
-    }
-}
 
 /// An administrator's connection to a cluster that has an authorizer.
 pub struct Administrator {

@@ -29,8 +29,8 @@ pub const FAMILY: &str = "product-views";
 pub const TOPIC: &str = "views";
 pub const GROUP: &str = "ranker";
 pub const LIMIT: Duration = Duration::from_secs(60);
-/// The service, the user in the broker's `sources:`, the producer and the consumer.
-pub const USERS: [&str; 4] = ["towpath", "forwarder", "shop", "ranker"];
+/// The service, the user in the broker's `sources:`, the producer, the consumer and a worker.
+pub const USERS: [&str; 5] = ["towpath", "forwarder", "shop", "ranker", "worker"];
 pub const PASSWORD: &str = "one-for-all";
 
 /// Kafka's codes.

@@ -4,7 +4,7 @@
 mod applications;
 mod changes;
 pub mod estate;
-mod migration;
+pub mod migration;
 mod passwords;
 
 use serde_json::{Value, json};

@@ -31,7 +31,7 @@ async fn sides(folder: &Path, source: &Cluster, target: &Cluster) -> Sides {
     let config = ServiceConfig::parse(&config.to_string(), "service.yaml").unwrap();
     let source = Connected::connect(&config, "legacy", Side::Source, &Env::real()).await.unwrap();
     let target = Connected::connect(&config, "modern", Side::Target, &Env::real()).await.unwrap();
-    Sides::new(&config, &source, &target)
+    Sides::new(&config, &source, &target, &Default::default())
 }
 
 async fn sync(sides: &Sides) -> Compared {

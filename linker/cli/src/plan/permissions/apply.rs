@@ -17,6 +17,7 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::acls::{
     Acl, EVERYBODY, Operation, ResourceType, Stop, stopped_operation, transactional_ids_of_writers,
+    worker_principals,
 };
 use towpath_plans::gates::{shell_word, transactional_producer_rights};
 use towpath_plans::model::format_rounded;
@@ -222,10 +223,19 @@ async fn denials(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) 
         Problem::new(format!("{} does not use Kafka ACLs", source.name), fix)
     })?;
     let (own, mut acls) = (own_principals(&source, arguments)?, BTreeSet::new());
+    let status: ServiceStatus = arguments.talk.api()?.get(&["v1", "status"], &[]).await?;
+    let reported = status.workers.iter().filter_map(|worker| worker.cluster_principals.get(&source.id));
+    let mut exempt = own.to_vec();
+    for worker in worker_principals(&administrator.acls, &reported.flatten().cloned().collect()) {
+        if !exempt.contains(&worker) {
+            note(&sanitized(&format!("--deny omits {worker}, which is a worker's principal.")));
+            exempt.push(worker);
+        }
+    }
     let mut closed = Vec::new();
     for (kind, name) in &resources {
         let (resource, operation) = ((*kind, name.as_str()), stopped_operation(*kind));
-        match Stop::of(&administrator.acls, resource, &own) {
+        match Stop::of(&administrator.acls, resource, &exempt) {
             Stop::EverybodyDenied | Stop::OnlyTowpath => {}
             // The first ACL of a resource denies it to every principal without one.
             Stop::NoAcl => {
@@ -253,7 +263,7 @@ async fn denials(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) 
         }
     }
     if !closed.is_empty() {
-        check_no_reader_remains(&closed, &source, arguments).await?;
+        check_no_reader_remains(&closed, &source, &status)?;
         note(&format!(
             "These topics get their first ACL, which also denies consumers without a group: {}",
             closed.join(", ")
@@ -335,12 +345,7 @@ async fn check_quiet(api: &Api, family: &str, arguments: &Arguments) -> Result<(
 }
 
 /// The first ACL of a topic also stops the groups of other plans, and the groups outside all plans.
-async fn check_no_reader_remains(
-    topics: &[&str],
-    source: &Cluster,
-    arguments: &Arguments,
-) -> Result<(), Failure> {
-    let status: ServiceStatus = arguments.talk.api()?.get(&["v1", "status"], &[]).await?;
+fn check_no_reader_remains(topics: &[&str], source: &Cluster, status: &ServiceStatus) -> Result<(), Failure> {
     let mut remaining = Vec::new();
     for family in status.families.iter().filter(|family| family.source.id == source.id) {
         let readers = family
