@@ -93,10 +93,21 @@ pub(crate) async fn run(mirror: Arc<Mirror>, route: BrokerRoute, stop: Cancellat
             () = stop.cancelled() => return,
             result = fetcher.read_until_error(&mut delays) => result,
         };
-        let Err(error) = result else { return };
-        if fetcher.route.has_lost_worker() && mirror.retire_fetcher(fetcher.route.key()) {
-            return;
-        }
+        let error = match result {
+            Err(error)
+                if !(fetcher.route.has_lost_worker() && mirror.retire_fetcher(fetcher.route.key())) =>
+            {
+                error
+            }
+            // Workers come and go, and their abandoned sessions would fill the broker's cache.
+            Ok(()) | Err(_) => {
+                if fetcher.session.is_open() {
+                    stop.run_until_cancelled(mirror.close_session(mirror.origin(), broker, fetcher.session))
+                        .await;
+                }
+                return;
+            }
+        };
         tracing::info!(side = %mirror.origin(), broker, %error, "cannot fetch from the broker; retrying");
         mirror.errors(mirror.origin()).inc();
         mirror.placement_stale();
@@ -258,12 +269,7 @@ impl Fetcher<'_> {
                 reads_committed: mirror.produces(),
             };
             if let Some(parked) = parking.after_fetch(mirror, key, has_epochs, quiet) {
-                // The broker closes a connection that is idle while a worker fetches.
-                let connection = if connection.is_usable() {
-                    connection.clone()
-                } else {
-                    mirror.client(mirror.origin()).connection(To::Broker(self.route.broker)).await?
-                };
+                let connection = self.own_connection(connection).await?;
                 std::mem::take(&mut self.session).close(&connection, version).await?;
                 return Ok(Some(parked));
             }
@@ -298,6 +304,14 @@ impl Fetcher<'_> {
             return usual;
         }
         usual.min(self.backlog.poll_time(self.mirror.env.elapsed()))
+    }
+
+    /// The broker closes the service's connection if only a worker has fetched for a long time.
+    async fn own_connection(&self, known: &Arc<Connection>) -> Result<Arc<Connection>, ClientError> {
+        if known.is_usable() || self.route.worker.is_none() {
+            return Ok(known.clone());
+        }
+        self.mirror.client(self.mirror.origin()).connection(To::Broker(self.route.broker)).await
     }
 
     fn path(&self, connected: &Connected) -> Path {
@@ -534,7 +548,7 @@ impl Fetcher<'_> {
     /// one.
     async fn identify(
         &mut self,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         requested: &mut Vec<Requested>,
     ) -> Result<(), ClientError> {
         let mut doubtful: Vec<&str> = requested
@@ -553,7 +567,7 @@ impl Fetcher<'_> {
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let answer = connection.send(request).await?;
+        let answer = self.own_connection(connection).await?.send(request).await?;
         requested.retain(|requested| {
             let id = &requested.placed.replicator.id;
             if requested.at.topic_id.is_nil() || self.identified.contains(&id.topic) {

@@ -635,6 +635,7 @@ impl Writer<'_> {
     /// Marks the outcome of all batches in flight as unknown, after a connection was lost or closed.
     fn give_up(&mut self) {
         self.merges.jobs.abort_all();
+        self.await_lease();
         let mut unknown = Vec::new();
         // This closes the other connections too, before a partition can be sent again.
         for pipeline in std::mem::take(&mut self.connections).open {

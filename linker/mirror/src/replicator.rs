@@ -538,7 +538,13 @@ impl Replicator {
         let mut state = self.state.lock();
         let delays = state.delays.get_or_insert_with(|| RetryPolicy::FOREVER.delays(env));
         let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-        state.not_before = env.elapsed() + delay;
+        state.not_before = state.not_before.max(env.elapsed() + delay);
+    }
+
+    /// Fetches nothing before this time on the monotonic clock.
+    pub(crate) fn delay_fetches(&self, until: Duration) {
+        let mut state = self.state.lock();
+        state.not_before = state.not_before.max(until);
     }
 
     /// Whether the partition waits for `towpath resume`.

@@ -38,7 +38,7 @@ use crate::Mirror;
 use crate::awaited::Awaited;
 use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
 use crate::pieces::SizeLimit;
-use crate::replicator::Replicator;
+use crate::replicator::{HaltKind, Replicator};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::job::Handler;
 
@@ -264,6 +264,18 @@ impl<'a> DirectWriteLog<'a> {
         let (read, checked) = tokio::join!(reading, Box::pin(self.check_topic_id()));
         checked?;
         let (selected, copies) = read?;
+        if let Some(offset) = selected.repeated_batch {
+            let problem = format!(
+                "{}: the {} has appended the link's batch at offset {offset} twice",
+                self.id, self.side
+            );
+            self.mirror.halt_permanently(&self.replicator, HaltKind::CopyDamaged, problem.clone());
+            return Err(LinkerError::Answer {
+                side: self.side,
+                problem,
+                fix: self.mirror.fix_in_status().text,
+            });
+        }
         left.start = selected.offsets.end;
         let first = selected.offsets.start;
         if first > requested.start {

@@ -2,6 +2,7 @@
 //! tests with a Kafka target are in `kafka_target/workers.rs`.
 
 use serde_json::json;
+use std::sync::Arc;
 use tokio::net::TcpListener;
 use towpath_api::{Outcome, Request, exit};
 use towpath_env::Env;
@@ -36,7 +37,7 @@ pub(super) async fn record_bytes(client: &Client, topic: &str) -> u64 {
 }
 
 /// Without this check, a test would also pass if the service had replaced its workers.
-pub(super) async fn assert_written_by_workers(service: &Service, bytes: u64) {
+pub(super) async fn assert_written_by_workers(service: &Arc<Service>, bytes: u64) {
     assert!(bytes > 0);
     let reported = wait::until("the workers to report their writes", LIMIT, async || {
         let written: u64 = workers::loads(service).iter().map(|load| load.written_bytes).sum();
@@ -47,7 +48,7 @@ pub(super) async fn assert_written_by_workers(service: &Service, bytes: u64) {
     assert!(reported.is_ok() && loads.iter().all(|load| load.failed_jobs == 0), "{bytes} bytes: {loads:#?}");
 }
 
-async fn link(service: &Service, target: &str, keys: &str) {
+async fn link(service: &Arc<Service>, target: &str, keys: &str) {
     let plan = format!("family: {FAMILY}\nsource: legacy\ntarget: {target}\ngroups: []\n{keys}\n");
     assert_done(&service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
 }
@@ -60,7 +61,7 @@ async fn await_same_ends(source: &Client, target: &Client, topic: &str) {
     .unwrap();
 }
 
-async fn await_assignment(service: &Service) {
+async fn await_assignment(service: &Arc<Service>) {
     wait::until("the family to use the workers", LIMIT, async || {
         let shares = service.family(FAMILY).unwrap().link.mirror.worker_shares();
         let has_all = shares.len() == service.workers().members().len();
@@ -70,7 +71,7 @@ async fn await_assignment(service: &Service) {
     .unwrap();
 }
 
-async fn assert_equal(service: &Service) {
+async fn assert_equal(service: &Arc<Service>) {
     assert_done(&service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
 
@@ -152,7 +153,7 @@ async fn workers_find_a_record_that_differs_on_the_bundled_broker() {
 }
 
 /// The mirror must have had nothing to read, so that the workers' reads are those of the diff.
-pub(super) async fn assert_workers_find_one_difference(service: &Service) {
+pub(super) async fn assert_workers_find_one_difference(service: &Arc<Service>) {
     await_assignment(service).await;
     let diff = service.diff(FAMILY, true, &request()).await.unwrap().ended().await;
     assert_eq!(diff.exit_code, Some(exit::DIFFERENCES), "{diff:#?}");
@@ -165,7 +166,7 @@ pub(super) async fn assert_workers_find_one_difference(service: &Service) {
 }
 
 pub(super) async fn assert_workers_share_the_bandwidth(
-    service: &Service,
+    service: &Arc<Service>,
     target_name: &str,
     source: &Client,
     target: &Client,
@@ -225,8 +226,7 @@ async fn the_service_copies_and_compares_for_a_worker_that_is_denied() {
         assert_eq!(placed.replicator.halted(), None);
         wait::until("the worker to report a denied request", LIMIT, async || {
             let load = workers::loads(service).remove(0);
-            // A job that returns a rejected MirrorAppend response counts as finished.
-            Ok((load.failed_jobs > 0 || (!is_kafka && load.written_bytes > 0)).then_some(()))
+            Ok((load.failed_jobs > 0).then_some(()))
         })
         .await
         .unwrap();

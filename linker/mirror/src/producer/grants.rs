@@ -16,6 +16,7 @@ use crate::maps::OffsetMapping;
 use crate::pieces::Merging;
 use crate::replicator::{FetchedRange, Replicator};
 use crate::workers::assignment::FamilyWorker;
+use crate::workers::lease::needs_lease;
 use crate::workers::outline::{Outline, RetainedRecords, runs_to_mirror};
 use crate::workers::produce::{Grant, ProduceJob, ProduceOutput};
 
@@ -65,7 +66,6 @@ impl Lane {
         let mut runs = Vec::new();
         let mut bytes = 0;
         let mut author = None;
-        let mut oldest_timestamp_ms = i64::MAX;
         let ready = self.ready(0, mirror, origin.other(), &mapping).take_while(|next| {
             let has_room = bytes <= JOB_BYTES / busy_partitions;
             bytes += next.records.size_bytes();
@@ -79,7 +79,6 @@ impl Lane {
                 break;
             };
             author.get_or_insert(first);
-            oldest_timestamp_ms = oldest_timestamp_ms.min(run.timestamp_ms);
             self.replicator.sending(run.offsets.end);
             runs.push((records.id(), run.offsets.clone()));
         }
@@ -92,14 +91,7 @@ impl Lane {
         let sent = Sent { id: id.clone(), piece: None, round: mapping.flight().round, made_of };
         Some((
             sent,
-            Grant {
-                id,
-                author,
-                runs,
-                oldest_timestamp_ms,
-                size_limit: self.size_limit,
-                merged_batches_max: self.together_max,
-            },
+            Grant { id, author, runs, size_limit: self.size_limit, merged_batches_max: self.together_max },
         ))
     }
 }
@@ -123,6 +115,20 @@ impl Writer<'_> {
                 Err(failure) => Err(mirror.job_failed(&member, side, broker, failure)),
             }
         }));
+    }
+
+    /// Keeps the old records of the grants in flight from being repeated while the worker may still send them.
+    pub(super) fn await_lease(&self) {
+        let Some(member) = &self.worker else { return };
+        for sent in self.connections.open.iter().flat_map(|pipeline| pipeline.sent.iter().flatten()) {
+            let has_old_records = sent.made_of.iter().any(|waiting| match &waiting.records {
+                Queued::InService(_) => false,
+                Queued::InWorker(_, run) => needs_lease(run.timestamp_ms, &self.mirror.env),
+            });
+            if has_old_records && let Some(lane) = self.lanes.get(&sent.id) {
+                lane.replicator.delay_fetches(member.worker.lease_end());
+            }
+        }
     }
 
     pub(super) fn settle_grants(&mut self, index: usize, output: ProduceOutput, sent_at: Duration) {

@@ -10,7 +10,7 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
 use towpath_wire::client::admin::{ReadBatches, read_batches};
-use towpath_wire::client::{Client, ClientError, TopicPartition};
+use towpath_wire::client::{Client, ClientError, To, TopicPartition};
 
 use crate::Mirror;
 use crate::awaited::Waiting;
@@ -50,7 +50,12 @@ impl<'a> LogReader<'a> {
         offsets: Range<i64>,
         read_committed: bool,
     ) -> Result<Option<ReadBatches>, ClientError> {
-        let read = read_batches(&self.client, self.id, offsets, read_committed).await?;
+        let read = read_batches(&self.client, self.id, offsets, read_committed).await;
+        // A former leader can return empty responses without an error, and only the service lists offsets first.
+        if read.is_err() && self.context.is_some() {
+            self.client.forget_route(&To::Leader(self.id.topic.clone(), self.id.partition));
+        }
+        let read = read?;
         if let (Some(context), Some(read)) = (self.context, &read) {
             context.count_read(read.records.len() as u64);
             context.report_progress();

@@ -6,10 +6,11 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use towpath_wire::batch::BatchError;
+use towpath_wire::batch::{BatchError, views};
 use towpath_wire::client::admin::ReadBatches;
 
 use super::FORWARDED_PRODUCER_IDS;
+use crate::maps::Author;
 use crate::pieces::{Gaps, Merging, Piece, SizeLimit};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -25,6 +26,8 @@ pub(super) struct Selection {
     /// The parts of `offsets` without a counterpart, in order.
     pub unmapped: Vec<Range<i64>>,
     pub own_producers: Vec<i64>,
+    /// The producer of the mirrored records on this side.
+    pub mirror: Option<Author>,
     pub skips_forwarded: bool,
     pub keeps_offsets: bool,
     pub purpose: Purpose,
@@ -36,6 +39,8 @@ pub(crate) struct Selected {
     /// The offsets that the fetch has covered. Earlier offsets of the selection were deleted.
     pub(super) offsets: Range<i64>,
     pub(super) batches: Vec<BatchOutline>,
+    /// The offset of an unmapped batch of the mirror, which the broker must have appended twice.
+    pub(super) repeated_batch: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -85,12 +90,21 @@ impl Selection {
     pub fn apply(&self, read: Option<ReadBatches>) -> Result<(Selected, Vec<Piece>), BatchError> {
         let end = self.offsets.end;
         let Some(read) = read else {
-            return Ok((Selected { offsets: end..end, batches: Vec::new() }, Vec::new()));
+            return Ok((
+                Selected { offsets: end..end, batches: Vec::new(), repeated_batch: None },
+                Vec::new(),
+            ));
         };
         let offsets = read.from..read.next_offset().min(end);
+        let repeated_batch = self.mirror.and_then(|mirror| {
+            let batches = views(&read.records).map_while(Result::ok);
+            let mirrored =
+                batches.filter(|it| (it.producer_id(), it.producer_epoch()) == (mirror.id, mirror.epoch));
+            mirrored.map(|batch| batch.base_offset()).find(|offset| self.is_unmapped(*offset))
+        });
         let Purpose::Copy(limit) = self.purpose else {
             let all = BatchOutline::of(&self.pieces(read, SizeLimit::default())?, 0);
-            return Ok((Selected { offsets, batches: vec![all] }, Vec::new()));
+            return Ok((Selected { offsets, batches: vec![all], repeated_batch }, Vec::new()));
         };
         let pieces = self.pieces(read, limit)?;
         let mut batches = Vec::new();
@@ -104,17 +118,19 @@ impl Selection {
                 mergeable = &mergeable[count..];
             }
         }
-        Ok((Selected { offsets, batches }, copies))
+        Ok((Selected { offsets, batches, repeated_batch }, copies))
+    }
+
+    fn is_unmapped(&self, offset: i64) -> bool {
+        let next = self.unmapped.partition_point(|range| range.end <= offset);
+        self.unmapped.get(next).is_some_and(|range| range.contains(&offset))
     }
 
     fn pieces(&self, read: ReadBatches, limit: SizeLimit) -> Result<Vec<Piece>, BatchError> {
         let from = read.from;
         let gaps = if self.keeps_offsets { Gaps::Kept } else { Gaps::Closed };
         let is_direct_write = |records: Range<i64>| {
-            let next = self.unmapped.partition_point(|range| range.end <= records.start);
-            from <= records.start
-                && records.end <= self.offsets.end
-                && self.unmapped.get(next).is_some_and(|range| range.contains(&records.start))
+            from <= records.start && records.end <= self.offsets.end && self.is_unmapped(records.start)
         };
         let mut pieces = Vec::new();
         for batch in read.into_committed().take_while(|batch| batch.base_offset() < self.offsets.end) {
@@ -152,6 +168,7 @@ mod tests {
             offsets: 0..11,
             unmapped: vec![0..6, 8..11],
             own_producers: vec![OWN],
+            mirror: None,
             skips_forwarded: true,
             keeps_offsets: false,
             purpose: Purpose::Copy(SizeLimit::default()),
@@ -165,6 +182,15 @@ mod tests {
             assert_eq!((selected.offsets, selected.batches.len()), (1..11, 1));
             let parts = selected.batches[0].parts.iter().map(|part| (part.offsets.clone(), part.records));
             assert_eq!(Vec::from_iter(parts), [(1..4, 3), (10..11, 1)]);
+        }
+    }
+
+    #[test]
+    fn only_an_unmapped_batch_of_the_mirror_is_a_repetition() {
+        let mirror = Some(Author { id: OWN, epoch: 0, sequence: 2 });
+        for (unmapped, expected) in [(vec![0..6, 8..11], Some(4)), (vec![0..4, 8..11], None)] {
+            let (selected, _) = Selection { mirror, unmapped, ..selection() }.apply(fetched(0)).unwrap();
+            assert_eq!(selected.repeated_batch, expected);
         }
     }
 

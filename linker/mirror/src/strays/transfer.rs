@@ -108,6 +108,7 @@ impl DirectWriteLog<'_> {
             unmapped: mapping.unmapped(self.side, offsets.clone()),
             offsets,
             own_producers: mapping.own_producers(self.side).collect(),
+            mirror: mapping.author(self.side),
             skips_forwarded: self.mirror.features.forwards_producers,
             keeps_offsets: mapping.keeps_offsets(),
             purpose,

@@ -110,7 +110,7 @@ impl Mirror {
     }
 
     /// Kafka evicts an abandoned session only when its cache is full, and for a consumer only after two minutes.
-    async fn close_session(&self, side: Side, broker: i32, session: Session) {
+    pub(crate) async fn close_session(&self, side: Side, broker: i32, session: Session) {
         let client = self.client(side);
         let closing = async {
             let connection = client.borrow_connection(To::Broker(broker)).await?;

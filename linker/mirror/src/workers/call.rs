@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,17 +11,14 @@ use tokio::sync::oneshot;
 use towpath_linker_base::safeguard::Safeguard;
 
 use super::job::{Failure, Job};
-use super::lease::HEARTBEAT_INTERVAL;
-use super::pool::{SILENCE_MAX, Worker};
+use super::lease::{HEARTBEAT_INTERVAL, needs_lease};
+use super::pool::Worker;
 use super::protocol::{ToWorker, encode_body};
 
 /// Exceeds the timeouts of the worker's own requests, whose errors say more.
 const STALL_MAX: Duration = Duration::from_secs(45);
 const STALL_IN_MOVE_MAX: Duration = Duration::from_secs(3);
-/// No broker is assumed to expire the state of a producer whose last batch is younger. The default is a day.
-const RECENT_MS: i64 = 600_000;
-/// This is less than the lease. Until the lease ends, only the producer's state protects against late batches,
-/// so a job that produces older records than [`RECENT_MS`] waits for the lease.
+/// This is less than the lease: see [`needs_lease`].
 const SILENCE_IN_MOVE_MAX: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 const CHECK_THE_WORKER: &str = "check the worker's log, its CPU load and its network";
 
@@ -112,8 +108,7 @@ impl Worker {
             Ok(body) => self.outbox.send_with(&message, &body),
             Err(failure) => self.calls.lock().end(handle.id, Err(failure), self.env.elapsed()),
         }
-        let has_old_records =
-            job.produced_timestamp_ms().is_some_and(|ms| ms < self.env.now_ms() - RECENT_MS);
+        let has_old_records = job.produced_timestamp_ms().is_some_and(|ms| needs_lease(ms, &self.env));
         Call { handle, output, progressed_at, long_poll: Duration::ZERO, has_old_records, job: PhantomData }
     }
 
@@ -155,7 +150,6 @@ impl<J: Job> Call<J> {
             tokio::select! {
                 biased;
                 () = worker.silent_for(SILENCE_IN_MOVE_MAX) => {
-                    worker.is_bypassed.store(true, Ordering::SeqCst);
                     worker.removed.cancel();
                     left()
                 }
@@ -169,8 +163,8 @@ impl<J: Job> Call<J> {
             failure = worker.stalled(&progressed_at, long_poll + STALL_MAX) => Err(failure),
             failure = delays_move, if Safeguard::MoveBypassesWorker.is_on() => Err(failure),
         };
-        if body.is_err() && has_old_records && worker.is_bypassed.load(Ordering::SeqCst) {
-            worker.silent_for(SILENCE_MAX).await;
+        if body.is_err() && has_old_records && worker.has_left() {
+            worker.env.sleep(worker.lease_end().saturating_sub(worker.env.elapsed())).await;
         }
         Ok((serde_json::from_slice(&body?).map_err(Failure::bug)?, handle))
     }

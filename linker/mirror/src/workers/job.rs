@@ -25,7 +25,7 @@ pub(crate) trait Job: Serialize + DeserializeOwned + Send + 'static {
     const RETAINS: bool = false;
     type Output: Serialize + DeserializeOwned + Send;
 
-    /// Of a job that produces: the lowest timestamp of a batch, by which a broker expires the producer's state.
+    /// The timestamp of a batch that the caller repeats as soon as the job fails.
     fn produced_timestamp_ms(&self) -> Option<i64> {
         None
     }

@@ -2,8 +2,8 @@
 //!
 //! A broker rejects the late batch of a suspended worker by its sequence number, but only while it has the
 //! producer's state. Kafka expires that state by record timestamp, so during an old backlog it can expire at
-//! any time. The worker therefore checks its lease before each write to a socket, and the service gives the
-//! work of a silent worker to another process only when that lease has ended.
+//! any time. The worker therefore checks its lease before each write to a socket, and the service repeats the
+//! old records of a lost job only when that lease has ended.
 
 use std::time::Duration;
 
@@ -15,6 +15,14 @@ use towpath_linker_base::safeguard::Safeguard;
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 /// Counted from the sending of the last heartbeat that the service has confirmed.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
+
+/// No broker is assumed to expire the state of a producer whose last batch is younger. The default is a day.
+const RECENT_MS: i64 = 600_000;
+
+/// Whether only the lease, and not the producer's state, protects against a late batch with this timestamp.
+pub(crate) fn needs_lease(timestamp_ms: i64, env: &Env) -> bool {
+    timestamp_ms < env.now_ms() - RECENT_MS
+}
 
 /// Both clocks of a worker. The monotonic clock stops while a machine is suspended, and the wall clock can
 /// step back.

@@ -12,7 +12,7 @@ pub(crate) mod assignment;
 pub(crate) mod call;
 pub(crate) mod fetch;
 pub(crate) mod job;
-mod lease;
+pub(crate) mod lease;
 pub(crate) mod outline;
 mod pool;
 pub(crate) mod produce;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use super::lease::LEASE;
 use super::protocol::{self, Outbox, ToService, ToWorker, VERSION};
 
 /// The lease, and time for the worker's last writes to reach the brokers.
-pub(super) const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
+const SILENCE_MAX: Duration = LEASE.saturating_add(Duration::from_secs(1));
 const READ_DELAY: Duration = Duration::from_millis(100);
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 const NAME_CHARS_MAX: usize = 100;
@@ -49,8 +49,6 @@ pub struct Worker {
     pub(super) outbox: Outbox,
     pub(super) calls: Mutex<Calls>,
     pub(super) removed: CancellationToken,
-    /// Whether a move has removed the worker before the end of its lease.
-    pub(super) is_bypassed: AtomicBool,
     reports: Mutex<Reports>,
 }
 
@@ -121,7 +119,6 @@ impl Workers {
             outbox,
             calls: Mutex::default(),
             removed: CancellationToken::new(),
-            is_bypassed: AtomicBool::new(false),
             reports: Mutex::new(Reports { heard_at: env.elapsed(), ..Reports::default() }),
         });
         tracing::info!(worker = worker.name, principal, "a worker has joined");
@@ -188,6 +185,11 @@ impl Drop for Member<'_> {
 impl Worker {
     pub fn load(&self) -> WorkerLoad {
         self.reports.lock().load.clone()
+    }
+
+    /// By this time on the monotonic clock, the worker has stopped or has read what the service has sent so far.
+    pub(crate) fn lease_end(&self) -> Duration {
+        self.reports.lock().heard_at + SILENCE_MAX
     }
 
     pub fn has_left(&self) -> bool {

@@ -44,7 +44,6 @@ pub(crate) struct Grant {
     pub author: Author,
     /// In order. Each of these offsets has a record.
     pub runs: Vec<(RecordsId, Range<i64>)>,
-    pub oldest_timestamp_ms: i64,
     pub size_limit: SizeLimit,
     pub merged_batches_max: usize,
 }
@@ -85,10 +84,6 @@ impl Job for ProduceJob {
     const KIND: &'static str = "produce";
     type Output = ProduceOutput;
 
-    fn produced_timestamp_ms(&self) -> Option<i64> {
-        self.grants.iter().map(|grant| grant.oldest_timestamp_ms).min()
-    }
-
     async fn run(self, mut context: Context) -> Result<ProduceOutput, Failure> {
         let ProduceJob { cluster, broker, mut merging, grants } = self;
         let connection = channel_connection(&mut context, &cluster, broker).await?;
@@ -102,7 +97,9 @@ impl Job for ProduceJob {
         let mut throttled = Duration::ZERO;
         let mut in_flight = VecDeque::new();
         loop {
-            while in_flight.len() < REQUESTS_IN_FLIGHT_MAX {
+            // A broker reads the requests of a muted connection late, possibly after the lease has ended.
+            let in_flight_max = if throttled.is_zero() { REQUESTS_IN_FLIGHT_MAX } else { 1 };
+            while in_flight.len() < in_flight_max {
                 let (sent, records) = next_request(&mut partitions, merging, env.elapsed()).await;
                 if sent.is_empty() {
                     break;
