@@ -88,11 +88,12 @@ pub struct CopyRefresh<P> {
     copies: BTreeMap<P, i64>,
     /// `None` until the cluster's retention has been requested.
     interval: Option<Duration>,
+    retention: Option<Duration>,
 }
 
 impl<P> Default for CopyRefresh<P> {
     fn default() -> Self {
-        CopyRefresh { at: None, copies: BTreeMap::new(), interval: None }
+        CopyRefresh { at: None, copies: BTreeMap::new(), interval: None, retention: None }
     }
 }
 
@@ -111,12 +112,18 @@ impl<P: Ord + Clone> CopyRefresh<P> {
         has_idle_copy
     }
 
+    /// Whether the copies are known to expire if the group is polled only once a minute.
+    pub fn has_short_retention(&self) -> bool {
+        self.retention.is_some_and(|retention| retention < Duration::from_secs(300))
+    }
+
     pub fn needs_retention(&self) -> bool {
         self.interval.is_none()
     }
 
     /// `retention` is the cluster's `offsets.retention.minutes`; `None` if that is not readable.
     pub fn set_retention(&mut self, retention: Option<Duration>) {
+        self.retention = retention;
         let interval = retention.unwrap_or_default() / 4;
         self.interval = Some(interval.clamp(REFRESH_INTERVAL_MIN, REFRESH_INTERVAL_MAX));
     }

@@ -54,6 +54,10 @@ impl<'a> Rounds<'a> {
         self.synced.clear();
     }
 
+    pub fn may_be_skipped(&self) -> bool {
+        !self.on_source.refresh.has_short_retention() && !self.on_target.refresh.has_short_retention()
+    }
+
     /// Runs one round. The next round retries anything that fails.
     pub async fn run(&mut self, status: &mut StatusPoller<'_>) {
         let group = self.group;

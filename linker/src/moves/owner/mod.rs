@@ -226,7 +226,7 @@ impl Work<'_> {
                     group.link.mirror.mark_active();
                 }
                 () = self.schedule.due() => {
-                    if self.status.skip_if_quiet() {
+                    if self.rounds.may_be_skipped() && self.status.skip_if_quiet() {
                         self.schedule.advance();
                         continue;
                     }
