@@ -214,22 +214,22 @@ async fn the_service_copies_and_compares_for_a_worker_that_is_denied() {
         let estate = Estate::start(folder.path(), source, target, is_kafka, "").await;
         let service = &estate.service;
         let mut spec = workers::spec(service, "denied").unwrap();
-        // This user may only write to the source.
+        // This user has no ACL.
         spec.clusters.get_mut(denied_on).unwrap().security =
-            serde_json::from_value(login(folder.path(), "shop")).unwrap();
+            serde_json::from_value(login(folder.path(), "worker")).unwrap();
         workers::attach(service, spec).await.unwrap();
 
         assert_done(&service.link("plan.yaml", &estate.plan, &request()).await.unwrap().ended().await);
-        await_same_ends(&estate.source.admin, &estate.target.admin, "views").await;
-        assert_equal(service).await;
-        let placed = service.family(FAMILY).unwrap().link.mirror.partition(&first_partition()).unwrap();
-        assert_eq!(placed.replicator.halted(), None);
         wait::until("the worker to report a denied request", LIMIT, async || {
             let load = workers::loads(service).remove(0);
             Ok((load.failed_jobs > 0).then_some(()))
         })
         .await
-        .unwrap();
+        .unwrap_or_else(|error| panic!("is_kafka: {is_kafka}, denied on {denied_on}: {error}"));
+        await_same_ends(&estate.source.admin, &estate.target.admin, "views").await;
+        assert_equal(service).await;
+        let placed = service.family(FAMILY).unwrap().link.mirror.partition(&first_partition()).unwrap();
+        assert_eq!(placed.replicator.halted(), None);
         service.close().await;
         proxy.abort();
         target_broker.stop().await;

@@ -48,6 +48,9 @@ const PARTITIONS_PER_FETCH_MIN: usize = 64;
 const BACKLOG_OFFSETS_MIN: i64 = 256;
 /// The timeout of a request, including its connection. A move may be waiting for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// A fetch is slow while the mirror fills the machine's network. The prefetching of librdkafka would then only
+/// add to the load.
+const CONGESTION_MARGIN: Duration = Duration::from_secs(7);
 /// The timeout grows by this many round trips, for logins and for TCP's slow start.
 const TIMEOUT_ROUND_TRIPS: u32 = 50;
 /// An older idle connection is replaced, because a NAT or a load balancer may have dropped it silently.
@@ -153,6 +156,7 @@ pub(super) struct BatchReader {
     followers: Followers,
     /// Whether the current job may read from followers.
     may_redirect: bool,
+    is_background: bool,
     timeout: Duration,
     paused_until: Duration,
     /// The size of the fetches of [`BatchReader::read`].
@@ -171,6 +175,7 @@ impl BatchReader {
         BatchReader {
             followers: Followers::new(&config),
             may_redirect: false,
+            is_background: false,
             config,
             committed,
             env: env.clone(),
@@ -185,14 +190,15 @@ impl BatchReader {
         }
     }
 
-    /// Call this before each job. Only a job with a bandwidth limit may read from followers, because moves
-    /// wait for the others.
-    pub(super) fn allow_followers(&mut self, allowed: bool) {
-        self.may_redirect = allowed && self.config.rack.is_some();
+    /// Call this before each job. Only a job with a bandwidth limit may read from followers or wait long for a
+    /// fetch, because moves wait for the others.
+    pub(super) fn set_background(&mut self, is_background: bool) {
+        self.is_background = is_background;
+        self.may_redirect = is_background && self.config.rack.is_some();
     }
 
     fn fetch_timeout(&self) -> Duration {
-        if self.may_redirect { self.timeout + followers::TIMEOUT } else { self.timeout }
+        if self.is_background { self.timeout + followers::TIMEOUT + CONGESTION_MARGIN } else { self.timeout }
     }
 
     /// The longest round trip to a connected broker.

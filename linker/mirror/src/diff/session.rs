@@ -263,7 +263,7 @@ impl Reading<'_> {
         });
         let wanted = wanted.filter(|wanted| !wanted.offsets.is_empty()).collect();
         let mut records = 0;
-        session.batch_reader.borrow_mut().allow_followers(counter.is_some() && options.bytes_per_s > 0);
+        session.batch_reader.borrow_mut().set_background(counter.is_some() && options.bytes_per_s > 0);
         session.batch_reader.borrow_mut().read(client, wanted, &options.stop, &mut |read| match read {
             Read::Record(index, record) => {
                 records += 1;

@@ -278,7 +278,7 @@ fn take_batches(
 pub(crate) fn denied(cluster: &ClusterRef, operation: &str) -> Failure {
     Failure::new(
         format!("the worker's login may not {operation} a topic of the family on cluster {}", cluster.name),
-        "grant the workers the ACLs that `towpath plan permissions` lists",
+        "grant what `towpath plan permissions PLAN --config FILE` lists for the worker's file",
     )
 }
 

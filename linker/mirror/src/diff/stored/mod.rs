@@ -352,7 +352,7 @@ async fn fetch(
             librdkafka_from: offsets.end,
             estimated_bytes: *estimated_bytes,
         });
-        session.batch_reader.get_mut().allow_followers(is_limited);
+        session.batch_reader.get_mut().set_background(is_limited);
         let began = session.env.elapsed();
         let FetchedRanges { ranges, is_throttled, has_timed_out } =
             session.batch_reader.get_mut().fetch_stored(client, wanted.collect(), size, &stop)?;
