@@ -48,6 +48,7 @@ use crate::producers::Direct;
 use crate::readiness::measuring::Measuring;
 use crate::runner::{Runner, blocked, record_blocked, requested};
 use crate::status;
+use crate::supervisor::overload::Overload;
 use crate::tasks::Tasks;
 
 /// The interval of polls that read only in-memory state.
@@ -68,12 +69,13 @@ pub(crate) struct Migrations {
     tasks: Tasks,
     runner: Runner,
     measuring: Arc<Measuring>,
+    overload: Arc<Overload>,
     /// By the names of source and target, so that a cluster that hangs occupies no slot of the others.
     pacing: Mutex<BTreeMap<(String, String), Arc<Pacing>>>,
 }
 
 impl Migrations {
-    pub fn new(shared: &Handles, measuring: Arc<Measuring>) -> Arc<Migrations> {
+    pub fn new(shared: &Handles, measuring: Arc<Measuring>, overload: Arc<Overload>) -> Arc<Migrations> {
         Arc::new(Migrations {
             env: shared.env.clone(),
             journal: shared.journal.clone(),
@@ -83,13 +85,15 @@ impl Migrations {
             tasks: shared.tasks.clone(),
             runner: Runner::new(shared),
             measuring,
+            overload,
             pacing: Mutex::default(),
         })
     }
 
     fn pacing_of(&self, running: &Running) -> Arc<Pacing> {
         let clusters = (running.link.source.name.clone(), running.link.target.name.clone());
-        self.pacing.lock().entry(clusters).or_insert_with(|| Arc::new(Pacing::new(&self.env))).clone()
+        let create = || Arc::new(Pacing::new(&self.env, &self.overload));
+        self.pacing.lock().entry(clusters).or_insert_with(create).clone()
     }
 
     /// See [`ARMED_AT_FULL_RATE`].

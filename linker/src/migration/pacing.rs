@@ -1,6 +1,7 @@
 //! Limits the work that the armed moves between two clusters do at the same time. Thousands of them can become
 //! ready together, and their moves would then slow each other down until they exceed `pause_max`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -8,12 +9,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use towpath_env::Env;
 
 use super::waves::AT_ONCE_MAX;
+use crate::supervisor::overload::Overload;
 
 /// The limit for each kind of work except moves.
 const CHECKS_MAX: usize = 32;
 /// Work that takes longer is waiting for something, such as a backlog or an unavailable cluster. It continues
-/// without its slot, so that it does not block other families.
+/// without its slot, so that it does not block other families. During an overload it keeps the slot, because
+/// more work would only make it slower.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
+/// During an overload, queued work takes this many slots, so that few applications are paused at a time.
+const OVERLOAD_WEIGHT: u32 = 8;
 
 /// Each kind of work has its own queue, so that a group that is ready waits only for other such groups.
 pub(super) struct Pacing {
@@ -27,55 +32,62 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    pub fn new(env: &Env) -> Pacing {
+    pub fn new(env: &Env, overload: &Arc<Overload>) -> Pacing {
         Pacing {
-            comparisons: Slots::new(env, CHECKS_MAX),
-            previews: Slots::new(env, CHECKS_MAX),
-            group_gates: Slots::new(env, CHECKS_MAX),
-            group_moves: Slots::new(env, AT_ONCE_MAX),
-            producer_gates: Slots::new(env, CHECKS_MAX),
-            producer_moves: Slots::new(env, AT_ONCE_MAX),
+            comparisons: Slots::new(env, overload, CHECKS_MAX),
+            previews: Slots::new(env, overload, CHECKS_MAX),
+            group_gates: Slots::new(env, overload, CHECKS_MAX),
+            group_moves: Slots::new(env, overload, AT_ONCE_MAX),
+            producer_gates: Slots::new(env, overload, CHECKS_MAX),
+            producer_moves: Slots::new(env, overload, AT_ONCE_MAX),
         }
     }
 }
 
 pub(super) struct Slots {
     env: Env,
+    overload: Arc<Overload>,
     free: Semaphore,
 }
 
 pub(super) struct Slot<'a> {
-    env: &'a Env,
+    slots: &'a Slots,
     permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Slots {
-    fn new(env: &Env, count: usize) -> Slots {
-        Slots { env: env.clone(), free: Semaphore::new(count) }
+    fn new(env: &Env, overload: &Arc<Overload>, count: usize) -> Slots {
+        Slots { env: env.clone(), overload: overload.clone(), free: Semaphore::new(count) }
     }
 
     pub async fn acquire(&self) -> Slot<'_> {
+        let weight = if self.overload.is_active() { OVERLOAD_WEIGHT } else { 1 };
         // Only a closed semaphore returns an error.
-        Slot { env: &self.env, permit: self.free.acquire().await.ok() }
+        Slot { slots: self, permit: self.free.acquire_many(weight).await.ok() }
     }
 
     /// For work that must not wait for other families. It occupies a slot only if one is free.
     pub fn skip_queue(&self) -> Slot<'_> {
-        Slot { env: &self.env, permit: self.free.try_acquire().ok() }
+        Slot { slots: self, permit: self.free.try_acquire().ok() }
     }
 
     pub fn try_acquire(&self) -> Option<Slot<'_>> {
         let permit = self.free.try_acquire().ok()?;
-        Some(Slot { env: &self.env, permit: Some(permit) })
+        Some(Slot { slots: self, permit: Some(permit) })
     }
 }
 
 impl Slot<'_> {
     pub async fn run<T>(self, mut work: BoxFuture<'_, T>) -> T {
-        tokio::select! {
-            biased;
-            result = &mut work => return result,
-            () = self.env.sleep(SLOT_TIMEOUT) => {}
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut work => return result,
+                () = self.slots.env.sleep(SLOT_TIMEOUT) => {}
+            }
+            if !self.slots.overload.is_active() {
+                break;
+            }
         }
         drop(self.permit);
         work.await
@@ -88,10 +100,10 @@ mod tests {
 
     use super::*;
 
-    /// The seconds at which three jobs end, if they share two slots.
-    async fn end_times(job_s: u64) -> Vec<u64> {
+    /// The seconds at which three jobs end, if they share `slots`.
+    async fn end_times(job_s: u64, slots: usize, overload: Overload) -> Vec<u64> {
         let env = Env::seeded(1, 0);
-        let slots = Slots::new(&env, 2);
+        let slots = Slots::new(&env, &Arc::new(overload), slots);
         let job = || async {
             slots.acquire().await.run(Box::pin(env.sleep(Duration::from_secs(job_s)))).await;
             env.elapsed().as_secs()
@@ -101,7 +113,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn work_waits_for_a_slot_and_slow_work_continues_without_one() {
-        assert_eq!(end_times(1).await, [1, 1, 2]);
-        assert_eq!(end_times(100).await, [100, 100, 110]);
+        assert_eq!(end_times(1, 2, Overload::default()).await, [1, 1, 2]);
+        assert_eq!(end_times(100, 2, Overload::default()).await, [100, 100, 110]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overloaded_service_starts_less_work_and_waits_for_slow_work() {
+        assert_eq!(end_times(100, 16, Overload::active()).await, [100, 100, 200]);
     }
 }

@@ -198,7 +198,7 @@ impl Prepared {
             checker: PlanChecker::new(&shared, supervisor.surveys.clone(), supervisor.workers.clone()),
             clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
             runner: Runner::new(&shared),
-            migrations: Migrations::new(&shared, measuring.clone()),
+            migrations: Migrations::new(&shared, measuring.clone(), supervisor.overload.clone()),
             claims: supervisor.claims.clone(),
             supervisor,
             measuring,

@@ -8,7 +8,7 @@ mod end;
 pub(crate) mod hold;
 mod imports;
 pub(crate) mod outages;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod pins;
 mod sheets;
 mod short_outages;
@@ -71,7 +71,7 @@ pub(crate) struct Supervisor {
     owning_links: OwningLinks,
     reachability: Arc<Reachability>,
     capacity: Capacity,
-    pub overload: Overload,
+    pub overload: Arc<Overload>,
     readers: Readers,
     budgets: Arc<Budgets>,
     shared_clusters: SharedClusters,
@@ -109,7 +109,7 @@ impl Supervisor {
             reachability,
             readers: Readers::new(files.clone()),
             capacity: Capacity::new(files),
-            overload: Overload::default(),
+            overload: Arc::default(),
             budgets,
             shared_clusters: SharedClusters::default(),
             workers: Workers::default(),

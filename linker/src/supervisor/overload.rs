@@ -42,7 +42,16 @@ struct Delays {
 
 impl Overload {
     pub fn alarm(&self) -> Option<Alarm> {
-        self.0.lock().is_overloaded.then(alarm)
+        self.is_active().then(alarm)
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.0.lock().is_overloaded
+    }
+
+    #[cfg(test)]
+    pub fn active() -> Overload {
+        Overload(Mutex::new(Delays { is_overloaded: true, ..Delays::default() }))
     }
 
     /// Runs until the future is dropped.
