@@ -161,6 +161,8 @@ struct Lane {
     records_until: Duration,
     /// The offset of the batch that was last rejected as out of order.
     out_of_order_at: Option<i64>,
+    /// The offset of the batch that was last rejected as too large, and the time of its first rejection.
+    too_large: Option<(i64, Duration)>,
     /// The origin's high watermark at the last chunk.
     high_watermark: i64,
     /// An estimate of the origin's bytes after the last chunk.
@@ -342,6 +344,7 @@ impl Writer<'_> {
             together_max: usize::MAX,
             records_until: Duration::ZERO,
             out_of_order_at: None,
+            too_large: None,
             size_limit: SizeLimit::default(),
             high_watermark,
             unfetched_bytes: 0,
@@ -853,6 +856,7 @@ impl Lane {
             }
             error if error.is_retriable() => {}
             _ if rejection.merged_batches > 1 => self.together_max = rejection.merged_batches / 2,
+            E::MessageTooLarge if self.awaits_config_sync(from, mirror.env.elapsed()) => {}
             error => {
                 let said =
                     rejection.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
@@ -862,6 +866,14 @@ impl Lane {
                 (self.together_max, self.size_limit) = (usize::MAX, SizeLimit::default());
             }
         }
+    }
+
+    /// The origin's `max.message.bytes` may just have been raised. Each rejection makes the link sync the configs.
+    fn awaits_config_sync(&mut self, offset: i64, now: Duration) -> bool {
+        const CONFIG_SYNC_MAX: Duration = Duration::from_secs(3);
+        let since = self.too_large.filter(|(at, _)| *at == offset).map_or(now, |(_, since)| since);
+        self.too_large = (now < since + CONFIG_SYNC_MAX).then_some((offset, since));
+        self.too_large.is_some()
     }
 }
 
