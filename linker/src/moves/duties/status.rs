@@ -328,7 +328,7 @@ impl<'a> StatusPoller<'a> {
             _ => (&link.source, "rollback"),
         };
         let cause = format!(
-            "the group had members before its {verb}, but has had none on {} for more than {}",
+            "the group had members before or after its {verb}, but has had none on {} for more than {}",
             cluster.name,
             format_duration(limit_ms)
         );

@@ -53,7 +53,7 @@ async fn a_group_whose_members_end_after_its_cutover_is_an_alarm_while_it_has_la
     first.stop().await;
     let alarm = wait::until("an alarm", LIMIT, async || Ok(estate.status().alarms.pop())).await.unwrap();
     assert!(
-        alarm.starts_with("ranker: the group had members before its cutover, but has had none"),
+        alarm.starts_with("ranker: the group had members before or after its cutover, but has had none"),
         "{alarm}"
     );
     let second = Application::member(&estate.target, "ranker").await;
