@@ -197,7 +197,11 @@ impl Service {
         let running = self.family(family)?;
         self.runner
             .spawn("diff", &running.clone(), None, request.clone(), move |operation| async move {
-                CommandResult::of(running.diff.verify(from_scratch, &operation).await.map(diff_result))
+                let compared = async {
+                    Box::pin(running.link.follow.check_new_partitions()).await?;
+                    running.diff.verify(from_scratch, &operation).await
+                };
+                CommandResult::of(compared.await.map(diff_result))
             })
             .await
     }

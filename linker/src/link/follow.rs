@@ -194,6 +194,10 @@ impl Follow {
         alarms
     }
 
+    pub(super) fn has_problem_with(&self, topic: &str) -> bool {
+        self.alarms.lock().contains_key(topic)
+    }
+
     /// The groups' routes do not matter for a change of a topic.
     pub(super) fn phase(&self) -> Phase {
         match self.mirror.direction() {

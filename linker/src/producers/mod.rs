@@ -200,6 +200,7 @@ impl Producers {
         }
         self.link.follow.refresh_for_gates().await;
         self.check_link()?;
+        Box::pin(self.link.follow.check_new_partitions()).await?;
         let denied = if direct.deny && verb == MoveKind::Cutover {
             self.direct_writers(direct, operation).await?
         } else {

@@ -6,13 +6,20 @@ use std::collections::BTreeSet;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::topics::identity::{ChangedTopic, TopicChanges};
-use towpath_plans::transition::Position;
+use towpath_plans::transition::{MoveKind, Position};
+use towpath_wire::client::ClusterMetadata;
 
 use super::owning_links::{OwningLink, Topics};
 use crate::link::linked_topics::BOTH_SIDES;
 
 pub fn topics_of(positions: &[Position]) -> BTreeSet<String> {
     positions.iter().map(|at| at.topic.clone()).collect()
+}
+
+#[derive(Default)]
+struct Listing {
+    metadata: Vec<(Side, ClusterMetadata)>,
+    by_link: Vec<(OwningLink, TopicChanges)>,
 }
 
 impl Topics {
@@ -37,20 +44,38 @@ impl Topics {
         sides: &[Side],
     ) -> Result<TopicChanges, LinkerError> {
         let mut changes = TopicChanges::default();
-        for (_, of_link) in Box::pin(self.changes_by_link(topics, sides)).await? {
+        for (_, of_link) in Box::pin(self.changes_by_link(topics, sides)).await?.by_link {
             changes.merge(of_link);
         }
         Ok(changes)
     }
 
-    /// The first of these topics that either cluster has deleted or re-created.
+    /// The first of these topics that either cluster has deleted or re-created. Also waits until new partitions are
+    /// mirrored, and reports one that is not, except for a rollback.
     ///
     /// # Errors
     /// As [`Topics::observe_changes`].
-    pub async fn changed_topic(&self, topics: &[String]) -> Result<Option<ChangedTopic>, LinkerError> {
+    pub async fn changed_topic(
+        &self,
+        verb: MoveKind,
+        topics: &[String],
+    ) -> Result<Option<ChangedTopic>, LinkerError> {
         let topics: BTreeSet<String> = topics.iter().cloned().collect();
-        let by_link = Box::pin(self.changes_by_link(&topics, BOTH_SIDES)).await?;
-        Ok(by_link.iter().find_map(|(owner, changes)| owner.link.follow.first_of(changes)))
+        let Listing { metadata, by_link } = Box::pin(self.changes_by_link(&topics, BOTH_SIDES)).await?;
+        if let Some(changed) = by_link.iter().find_map(|(owner, changes)| owner.link.follow.first_of(changes))
+        {
+            return Ok(Some(changed));
+        }
+        let Some((_, source)) = metadata.iter().find(|(side, _)| *side == Side::Source) else {
+            return Ok(None);
+        };
+        for (owner, _) in &by_link {
+            let unmirrored = owner.link.follow.await_new_partitions(source).await;
+            if unmirrored.is_some() && verb == MoveKind::Cutover {
+                return Ok(unmirrored);
+            }
+        }
+        Ok(None)
     }
 
     /// A shared group consumes the topics of many links, so each cluster gets one request for all of them.
@@ -58,7 +83,7 @@ impl Topics {
         &self,
         topics: &BTreeSet<String>,
         sides: &[Side],
-    ) -> Result<Vec<(OwningLink, TopicChanges)>, LinkerError> {
+    ) -> Result<Listing, LinkerError> {
         let (mut owners, mut linked) = (Vec::new(), Vec::new());
         if !topics.is_empty() {
             for owner in self.owning_links() {
@@ -69,13 +94,13 @@ impl Topics {
                 }
             }
         }
-        let Some(first) = owners.first() else { return Ok(Vec::new()) };
+        let Some(first) = owners.first() else { return Ok(Listing::default()) };
         let listed = first.link.follow.list_topics(&linked, sides).await?;
         let mut by_link = Vec::new();
         for owner in owners {
             let changes = owner.link.follow.changes_in(topics, &listed).await?;
             by_link.push((owner, changes));
         }
-        Ok(by_link)
+        Ok(Listing { metadata: listed, by_link })
     }
 }

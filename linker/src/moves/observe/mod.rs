@@ -42,7 +42,7 @@ use self::consumers::Consumers;
 pub(crate) use self::rolling::not_forwardable;
 pub(crate) use self::streams::{has_stream_time, is_own as is_own_topic};
 use super::batching::FamilyGroups;
-use super::group::owning_links::Topics;
+use super::group::owning_links::{OwningLink, Topics};
 use super::source_side::SourceSide;
 pub(crate) use towpath_linker_base::cluster::OFFSETS_TOPIC;
 use towpath_linker_base::cluster::{GroupSettings, offsets};
@@ -118,6 +118,10 @@ struct Logs {
     target_starts: BTreeMap<TopicPartition, i64>,
 }
 
+fn partition_count(owning_links: &[OwningLink]) -> usize {
+    owning_links.iter().map(|owner| owner.link.mirror.partitions().len()).sum()
+}
+
 impl Observer<'_> {
     /// Collects the observations for the gates of a move.
     ///
@@ -141,7 +145,15 @@ impl Observer<'_> {
             }
             join_all(comparisons).await;
         }
-        match self.observe_all(verb, record, group_settings, with_producers).await {
+        let observed = loop {
+            let before = partition_count(&owning_links);
+            let observed = self.observe_all(verb, record, group_settings, with_producers).await;
+            // The observations do not cover a partition that was added meanwhile.
+            if partition_count(&owning_links) <= before {
+                break observed;
+            }
+        };
+        match observed {
             Err(refused) => {
                 Ok(Snapshot { seen: self.only_permissions(verb, refused).await?, empty: BTreeMap::new() })
             }
@@ -389,7 +401,7 @@ impl Observer<'_> {
         topics: &[String],
         partitions: &[TopicPartition],
     ) -> Result<Logs, LinkerError> {
-        let changed_topic = self.topics.changed_topic(topics).await?;
+        let changed_topic = self.topics.changed_topic(verb, topics).await?;
         if changed_topic.is_some() {
             return Ok(Logs { changed_topic, ..Logs::default() });
         }

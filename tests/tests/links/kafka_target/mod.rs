@@ -20,6 +20,7 @@ mod pipelines;
 mod proof;
 pub mod proxy;
 mod read_ahead;
+mod recent_changes;
 mod rest;
 mod topic_claims;
 mod topic_operators;
