@@ -290,7 +290,7 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=24)
     parser.add_argument("--codec", default="lz4", help="the producer's compression.type")
     parser.add_argument("--linger-ms", type=int, default=50, help="the producer's linger.ms")
-    parser.add_argument("--megabytes", type=float, default=180, help="the size of the backlog")
+    parser.add_argument("--megabytes", type=float, default=500, help="the size of the backlog")
     parser.add_argument("--cap", type=float, default=14, help="MB/s of each process in each direction, or 0")
     parser.add_argument("--rate", type=int, default=10_000, help="records per second of a steady load")
     parser.add_argument("--seconds", type=float, default=20, help="the duration of a steady load")
