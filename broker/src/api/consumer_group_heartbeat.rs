@@ -5,7 +5,7 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use kafka_protocol::protocol::StrBytes;
 
 use crate::group::Forwarder;
-use crate::group::consumer::{HeartbeatAnswer, HeartbeatInput, Rejection, Viewer};
+use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Rejection, Viewer};
 use crate::group::records::{PartitionSet, by_topic};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
@@ -39,7 +39,7 @@ async fn heartbeat(
     ctx: &ClientContext,
     version: i16,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<HeartbeatAnswer, Rejection> {
+) -> Result<HeartbeatResult, Rejection> {
     let access = broker.authorizer.access(ctx, API);
     access.check(Operation::Read, Resource::group(&request.group_id))?;
     for topic in request.subscribed_topic_names.iter().flatten() {

@@ -401,7 +401,7 @@ fn append_to_linked(
                         Accepted::Forwarded(partition, source.forward(records, request, admission, tracked))
                     }
                     Some(original) => {
-                        source.has(&records);
+                        source.mark_mirrored(&records);
                         Accepted::Here(partition, original)
                     }
                 });

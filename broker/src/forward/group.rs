@@ -27,7 +27,7 @@ use towpath_wire::client::admin::{GroupDescription, describe_groups};
 use towpath_wire::client::{Client, ClientError, Connection, To};
 
 use crate::group::classic::{JoinInput, JoinResult, JoinedMember, LeaveInput, SyncInput, SyncResult};
-use crate::group::consumer::{HeartbeatAnswer, HeartbeatInput, Rejection};
+use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Rejection};
 use crate::group::records::{OffsetRecord, by_topic};
 use crate::group::{Commit, FetchedTopic};
 use crate::storage::Lease;
@@ -308,7 +308,7 @@ impl SourceGroup {
     pub async fn consumer_heartbeat(
         &self,
         input: &HeartbeatInput,
-    ) -> Result<Result<HeartbeatAnswer, Rejection>, SourceFailure> {
+    ) -> Result<Result<HeartbeatResult, Rejection>, SourceFailure> {
         let owned = input.owned.as_ref().map(|owned| {
             let topics = by_topic(owned).into_iter();
             topics
@@ -338,7 +338,7 @@ impl SourceGroup {
             let topics = assignment.topic_partitions.iter();
             topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect()
         });
-        Ok(Ok(HeartbeatAnswer {
+        Ok(Ok(HeartbeatResult {
             member_id: response.member_id.map_or_else(|| input.member_id.clone(), |id| id.to_string()),
             epoch: response.member_epoch,
             interval_ms: response.heartbeat_interval_ms.max(0) as u64,

@@ -272,9 +272,9 @@ impl Source {
         answered
     }
 
-    /// The source has these already, and the mirror has brought them back: nothing after them waits for them
-    /// any more.
-    pub fn has(&self, records: &Records) {
+    /// Records that the source already has these batches and that the mirror has copied them. Later batches
+    /// no longer wait for them.
+    pub fn mark_mirrored(&self, records: &Records) {
         self.gaps.admits(records);
     }
 

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kafka_protocol::ResponseError;
 
 use super::classic::LeaveInput;
-use super::consumer::{HeartbeatAnswer, HeartbeatInput, Rejection, Viewer};
+use super::consumer::{HeartbeatInput, HeartbeatResult, Rejection, Viewer};
 use super::coordinator::Groups;
 
 impl Groups {
@@ -16,7 +16,7 @@ impl Groups {
         group_id: &str,
         mut input: HeartbeatInput,
         may_describe: &(dyn Fn(&Viewer, &str) -> bool + Sync),
-    ) -> Result<HeartbeatAnswer, Rejection> {
+    ) -> Result<HeartbeatResult, Rejection> {
         let inner = &self.inner;
         if group_id.trim().is_empty() {
             return Err(Rejection::new(ResponseError::InvalidRequest, "the group ID is empty"));

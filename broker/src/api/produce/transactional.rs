@@ -182,7 +182,7 @@ async fn forward_all(
         };
         if let Some((original, wal_end)) = partition.forwarded_before(&records) {
             // Records that the source has this batch, so that later batches do not wait for its retry.
-            source.has(&for_source(records));
+            source.mark_mirrored(&for_source(records));
             return Ok(acknowledge_again(partition, original, wal_end));
         }
         let tracked = partition.begin_forwarding(&records, forwarded_as)?;

@@ -41,7 +41,7 @@ pub struct HeartbeatInput {
 
 /// The response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeartbeatAnswer {
+pub struct HeartbeatResult {
     pub member_id: String,
     pub epoch: i32,
     pub interval_ms: u64,
@@ -138,7 +138,7 @@ impl ConsumerGroup {
         mut input: HeartbeatInput,
         may_describe: &dyn Fn(&Viewer, &str) -> bool,
         effects: &mut Effects,
-    ) -> Result<HeartbeatAnswer, Rejection> {
+    ) -> Result<HeartbeatResult, Rejection> {
         if input.epoch < JOIN_EPOCH {
             return self.handle_leave(cx, input, effects);
         }
@@ -174,7 +174,7 @@ impl ConsumerGroup {
         } else if !is_known {
             member.delivery = sent_here;
         }
-        Ok(HeartbeatAnswer {
+        Ok(HeartbeatResult {
             member_id: input.member_id,
             epoch: member.current.epoch,
             interval_ms,
@@ -210,7 +210,7 @@ impl ConsumerGroup {
         cx: &Context,
         input: HeartbeatInput,
         effects: &mut Effects,
-    ) -> Result<HeartbeatAnswer, Rejection> {
+    ) -> Result<HeartbeatResult, Rejection> {
         let HeartbeatInput { member_id, epoch, instance_id, .. } = input;
         let member = self.identify(&member_id, instance_id.as_deref())?;
         // A held member has nothing to return to, and partitions must not be reserved for it at the switch.
@@ -223,7 +223,7 @@ impl ConsumerGroup {
         } else {
             self.remove_all(cx.now, vec![member_id.clone()], effects);
         }
-        Ok(HeartbeatAnswer { member_id, epoch, interval_ms: 0, assignment: None })
+        Ok(HeartbeatResult { member_id, epoch, interval_ms: 0, assignment: None })
     }
 
     /// Takes the fields that the request has. A joining member sends all its fields, so an absent field is

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 pub use assignor::Assignor;
-pub use heartbeat::{HeartbeatAnswer, HeartbeatInput, Rejection};
+pub use heartbeat::{HeartbeatInput, HeartbeatResult, Rejection};
 use kafka_protocol::ResponseError;
 pub use member::{Member, Viewer};
 pub use routing::{MOVING_INTERVAL_MS, Routing};

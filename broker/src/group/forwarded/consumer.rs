@@ -13,7 +13,7 @@ use super::problems::Obstacle;
 use super::roster::ForwardedMember;
 use super::{Forwarder, InFlight, Side};
 use crate::group::classic::{Effects, Now};
-use crate::group::consumer::{HeartbeatAnswer, HeartbeatInput, MOVING_INTERVAL_MS, Rejection};
+use crate::group::consumer::{HeartbeatInput, HeartbeatResult, MOVING_INTERVAL_MS, Rejection};
 use crate::group::records::PartitionSet;
 use crate::group::state::Group;
 
@@ -22,7 +22,7 @@ impl Forwarder<'_> {
     pub async fn consumer_heartbeat(
         &self,
         input: &HeartbeatInput,
-    ) -> Result<Option<HeartbeatAnswer>, Rejection> {
+    ) -> Result<Option<HeartbeatResult>, Rejection> {
         input.validate(self.broker.groups.inner.config.consumer_subscription_bytes_max)?;
         self.recheck_foreign_topics().await;
         match self.choose(|group, now, effects| self.consumer_side(group, now, input, effects)).await {
@@ -64,7 +64,7 @@ impl Forwarder<'_> {
         &self,
         input: &HeartbeatInput,
         request: &InFlight,
-    ) -> Result<HeartbeatAnswer, Rejection> {
+    ) -> Result<HeartbeatResult, Rejection> {
         let owned = input.owned.as_ref().map(|owned| self.with_source_ids(owned));
         let result = self
             .check_source_result(

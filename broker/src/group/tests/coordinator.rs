@@ -198,11 +198,11 @@ async fn a_commit_is_answered_and_read_only_once_it_is_durable() {
 async fn a_refused_write_changes_nothing() {
     let bench = Bench::new().await;
     assert_eq!(bench.commit("", -1, 1).await, Ok(()));
-    bench.backing.refuse(true);
+    bench.backing.reject_writes(true);
     assert_eq!(bench.commit("", -1, 2).await, Err(Code::CoordinatorNotAvailable));
     assert!(bench.switch(1, Route::Source, Route::Target, 5).await.error.is_some());
     assert_eq!(bench.fetch().await, Ok(Some(1)));
-    bench.backing.refuse(false);
+    bench.backing.reject_writes(false);
     assert_eq!(bench.commit("", -1, 3).await, Ok(()));
 }
 
@@ -210,7 +210,7 @@ async fn a_refused_write_changes_nothing() {
 async fn an_assignment_that_can_not_be_written_is_not_sent() {
     let bench = Bench::new().await;
     let joined = bench.arrive(1).await.await.unwrap();
-    bench.backing.refuse(true);
+    bench.backing.reject_writes(true);
     let part = (joined.member_id.clone(), Bytes::from_static(b"part"));
     let answer = bench.groups.sync(&client(1), "g", sync(&joined.member_id, vec![part])).await;
     assert_eq!((answer.error, answer.assignment.len()), (Some(Code::CoordinatorNotAvailable), 0));

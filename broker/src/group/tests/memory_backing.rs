@@ -54,9 +54,9 @@ impl MemoryBacking {
         self.durable.send_replace(if delay { written } else { usize::MAX });
     }
 
-    /// Refuses writes, as a full disk does.
-    pub fn refuse(&self, refuse: bool) {
-        self.log.lock().is_full = refuse;
+    /// Rejects writes, as a full disk does.
+    pub fn reject_writes(&self, rejects: bool) {
+        self.log.lock().is_full = rejects;
     }
 
     /// Batches written so far.

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::memory_backing::MemoryBacking;
 use crate::group::classic::{JoinInput, JoinResult, Protocol, SyncInput};
-use crate::group::consumer::{HeartbeatAnswer, HeartbeatInput, Viewer};
+use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Viewer};
 use crate::group::records::PartitionSet;
 use crate::group::{Commit, CommittedOffset, GroupConfig, Groups};
 use crate::server::ClientContext;
@@ -81,7 +81,7 @@ impl Bench {
         bench
     }
 
-    async fn send(&self, input: HeartbeatInput) -> Result<HeartbeatAnswer, Code> {
+    async fn send(&self, input: HeartbeatInput) -> Result<HeartbeatResult, Code> {
         let answer = self.groups.consumer_heartbeat("g", input, &|_, topic| topic != "secret").await;
         answer.map_err(|rejection| rejection.error)
     }
@@ -191,7 +191,7 @@ impl Consumer {
         }
     }
 
-    fn apply(&mut self, answer: Result<HeartbeatAnswer, Code>) -> Result<(), Code> {
+    fn apply(&mut self, answer: Result<HeartbeatResult, Code>) -> Result<(), Code> {
         if matches!(answer, Err(Code::UnknownMemberId | Code::FencedMemberEpoch)) {
             (self.epoch, self.owned) = (0, PartitionSet::new());
         }

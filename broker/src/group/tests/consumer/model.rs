@@ -98,7 +98,7 @@ async fn run(steps: Vec<Step>) {
                 partitions += 1;
                 bench.backing.set_topic_partitions(partitions);
             }
-            Step::RejectWrites(rejects) => bench.backing.refuse(rejects),
+            Step::RejectWrites(rejects) => bench.backing.reject_writes(rejects),
             Step::Restart => bench = bench.restart().await,
             Step::Withdraw if route.route == Some(Route::Target) => {
                 if bench.link(GroupOp::Withdraw).await.is_withdrawn {
@@ -109,7 +109,7 @@ async fn run(steps: Vec<Step>) {
             }
             Step::Withdraw => {}
             Step::Move => {
-                bench.backing.refuse(false);
+                bench.backing.reject_writes(false);
                 let (from, to, share) = match (route.route, route.share) {
                     (Some(Route::Target), None) => (Route::Target, Route::Draining, None),
                     (Some(Route::Target), Some(_)) => (Route::Target, Route::Target, None),
@@ -132,7 +132,7 @@ async fn run(steps: Vec<Step>) {
         }
     }
 
-    bench.backing.refuse(false);
+    bench.backing.reject_writes(false);
     bench.link(GroupOp::Forget).await;
     pass(5_100).await;
     for _ in 0..6 {

@@ -165,14 +165,14 @@ async fn a_restart_changes_no_epoch_and_writes_nothing() {
 async fn an_assignment_is_sent_only_once_it_is_durable() {
     let bench = Bench::new();
     let (a, mut b) = bench.pair().await;
-    bench.backing.refuse(true);
+    bench.backing.reject_writes(true);
     assert_eq!(
         bench.send(HeartbeatInput { epoch: -1, ..a.request() }).await,
         Err(Code::CoordinatorNotAvailable)
     );
     assert_eq!(bench.beat(&mut b).await, Err(Code::CoordinatorNotAvailable));
     assert_eq!(bench.send(Consumer::new("c").request()).await, Err(Code::CoordinatorNotAvailable));
-    bench.backing.refuse(false);
+    bench.backing.reject_writes(false);
     bench.backing.delay_durability(true);
     assert_eq!(bench.beat(&mut b).await, Err(Code::CoordinatorNotAvailable));
     bench.backing.delay_durability(false);
@@ -240,9 +240,9 @@ async fn offsets_and_the_group_are_deleted_only_without_members_and_leave_no_rec
 async fn a_static_member_of_version_0_can_repeat_a_join_that_was_not_written() {
     let bench = Bench::new();
     let join = HeartbeatInput { version: 0, instance_id: Some("i".into()), ..Consumer::new("").request() };
-    bench.backing.refuse(true);
+    bench.backing.reject_writes(true);
     assert_eq!(bench.send(join.clone()).await, Err(Code::CoordinatorNotAvailable));
-    bench.backing.refuse(false);
+    bench.backing.reject_writes(false);
     assert_eq!(bench.send(join).await.unwrap().assignment.unwrap().len(), 6);
 }
 
