@@ -195,21 +195,15 @@ fn check_producer(
             _ => Ok(original),
         };
     };
-    let known = log.producers.0.get(&producer_id);
-    let last_sequence = known.and_then(|known| known.last_sequence());
-    let expected = match (original, last_sequence) {
-        // An acknowledgement would claim that the current transaction has these records.
-        (Some(original), Some(last)) if log.transactions.is_aborted(producer_id, original.base_offset) => {
-            last.checked_add(1).unwrap_or(0)
-        }
-        (_, Some(_)) => return Ok(original),
-        // A known producer without a batch has just got a new epoch from a marker.
-        _ if starts_at_zero || known.is_some() => 0,
-        _ => {
-            let producer = ProducerEpoch { id: producer_id, epoch: batch.producer_epoch() };
-            state.first_sequences.of(producer).map_or(found, |first| first.min(found))
-        }
-    };
+    let has_written = log.producers.0.get(&producer_id).is_some_and(|known| known.last_sequence().is_some());
+    // Acknowledging a duplicate of an aborted batch would claim that the current transaction has its records.
+    let is_aborted =
+        original.is_some_and(|original| log.transactions.is_aborted(producer_id, original.base_offset));
+    if has_written && !is_aborted {
+        return Ok(original);
+    }
+    let producer = ProducerEpoch { id: producer_id, epoch: batch.producer_epoch() };
+    let expected = if starts_at_zero && !has_written { 0 } else { state.expected_sequence(producer, found) };
     if found != expected {
         return Err(Refusal::OutOfOrderSequence { producer_id, expected, found });
     }

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use super::handoff::FIRST_BATCH_WITHIN;
+use super::state::State;
 use super::{Partition, ProducerEpoch};
 
 /// When more producers than this are waiting, all are forgotten. A forgotten producer may have to abort its
@@ -27,6 +28,19 @@ impl FirstSequences {
     }
 }
 
+impl State {
+    /// The base sequence that the producer's next transactional batch must have. An unknown producer may begin
+    /// with `found`, unless an earlier batch was rejected.
+    pub(super) fn expected_sequence(&self, producer: ProducerEpoch, found: i32) -> i32 {
+        match self.log.producers.0.get(&producer.id) {
+            // A known producer without a batch has just got a new epoch from a marker.
+            Some(known) if known.epoch == producer.epoch => known.next_sequence().unwrap_or(0),
+            Some(_) => 0,
+            None => self.first_sequences.of(producer).map_or(found, |first| first.min(found)),
+        }
+    }
+}
+
 impl Partition {
     /// Whether a sequence gap may be a batch that this broker or the previous owner has just rejected. The
     /// transactional batch behind the gap then gets a retriable error too, because librdkafka fails its
@@ -37,15 +51,7 @@ impl Partition {
 
     /// Whether the partition expects an earlier batch of this producer.
     pub fn is_behind_gap(&self, producer: ProducerEpoch, base_sequence: i32) -> bool {
-        let state = self.state.lock();
-        let expected = match state.log.producers.0.get(&producer.id) {
-            Some(known) if known.epoch == producer.epoch => {
-                known.last_sequence().and_then(|last| last.checked_add(1)).unwrap_or(0)
-            }
-            Some(_) => 0,
-            None => state.first_sequences.of(producer).unwrap_or(base_sequence),
-        };
-        base_sequence > expected
+        base_sequence > self.state.lock().expected_sequence(producer, base_sequence)
     }
 
     /// Notes that a transactional batch got a retriable error, so that no later batch of its producer

@@ -40,6 +40,11 @@ impl Producer {
     pub fn last_sequence(&self) -> Option<i32> {
         self.written.last().map(|written| written.last_sequence)
     }
+
+    /// `None` before the first batch of this epoch. Sequence numbers wrap around to 0.
+    pub fn next_sequence(&self) -> Option<i32> {
+        self.last_sequence().map(|last| last.checked_add(1).unwrap_or(0))
+    }
 }
 
 /// All producers of a partition, by id. The entries with negative IDs belong to `mirror::sequence_base`.
@@ -70,7 +75,7 @@ impl Producers {
         if original.is_some() {
             return Ok(original.copied());
         }
-        match known.last_sequence().map(|last| if last == i32::MAX { 0 } else { last + 1 }) {
+        match known.next_sequence() {
             Some(expected) if expected != first => {
                 Err(Refusal::OutOfOrderSequence { producer_id, expected, found: first })
             }
