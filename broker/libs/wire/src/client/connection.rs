@@ -118,8 +118,8 @@ impl Connection {
 
     /// Whether the client's throttle log has a response of this API, on any connection, that is this recent.
     pub fn was_throttled_within(&self, api: &'static str, time: Duration) -> bool {
-        let since_ms = self.env.now_ms() - time.as_millis() as i64;
-        self.pipe.throttles.latest(api).is_some_and(|throttle| throttle.at_ms >= since_ms)
+        let Some(throttle) = self.pipe.throttles.latest(api) else { return false };
+        throttle.at_ms >= self.env.now_ms() - time.as_millis() as i64
     }
 
     /// The API versions that this broker supports.

@@ -69,8 +69,12 @@ pub(super) struct ThrottleReporter {
 }
 
 impl ThrottleReporter {
+    /// Called for each produce request. The log is small and usually empty, so a scan is cheaper than allocating
+    /// a key.
     pub(super) fn latest(&self, api: &'static str) -> Option<Throttle> {
-        self.log.as_ref()?.0.lock().get(&(self.client_id.clone(), api)).copied()
+        let log = self.log.as_ref()?.0.lock();
+        let (_, throttle) = log.iter().find(|((id, name), _)| *id == self.client_id && *name == api)?;
+        Some(*throttle)
     }
 
     pub(super) fn report(&self, api: &'static str, throttle_time_ms: i32) {
