@@ -29,7 +29,7 @@ use crate::session::{SESSIONS_MS, SessionTimeout};
 use crate::static_member::{self, Join, SYNC_VERSION, text};
 
 /// The backoff after a retriable JoinGroup error.
-pub const JOIN_AGAIN: Duration = Duration::from_millis(20);
+pub const JOIN_RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Protocol type and protocol name of the fence member.
 pub const PROTOCOL: &str = "towpath-fence";
 /// How long a fence outlives its service where the cluster's default allows it.
@@ -55,13 +55,13 @@ pub struct Fence {
 
 /// The outcome of an attempt to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Joined {
+pub enum JoinOutcome {
     /// The fence is a member, confirmed by a heartbeat.
-    Holds(FenceHold),
+    Member(FenceHold),
     /// The group has other members. The caller describes the group, and retries.
     Occupied,
     /// Try again: the coordinator has moved, or began a new generation meanwhile.
-    Again,
+    Retry,
 }
 
 /// Whether the coordinator still knows one of Towpath's members.
@@ -99,7 +99,7 @@ impl Fence {
     ///
     /// # Errors
     /// The coordinator is unavailable, or returns a non-retriable error.
-    pub async fn join(&self, evicted: &[GroupMember]) -> Result<Joined, LinkerError> {
+    pub async fn join(&self, evicted: &[GroupMember]) -> Result<JoinOutcome, LinkerError> {
         let to = To::Coordinator(self.group.clone());
         let connection = match self.connection().await {
             Ok(connection) => connection,
@@ -147,9 +147,9 @@ impl Fence {
             use ResponseError as E;
             return match code {
                 E::RebalanceInProgress | E::UnknownMemberId | E::IllegalGeneration | E::FencedInstanceId => {
-                    Ok(Joined::Again)
+                    Ok(JoinOutcome::Retry)
                 }
-                code if code.is_retriable() => Ok(Joined::Again),
+                code if code.is_retriable() => Ok(JoinOutcome::Retry),
                 code => Err(self.request_error("complete its join", self.kafka_error("SyncGroup", code))),
             };
         }
@@ -157,9 +157,9 @@ impl Fence {
             Membership::Present => {
                 // Heartbeats and commits use the shared connection.
                 *self.connection.lock() = None;
-                Ok(Joined::Holds(FenceHold { since_ms: self.env.now_ms(), ..hold }))
+                Ok(JoinOutcome::Member(FenceHold { since_ms: self.env.now_ms(), ..hold }))
             }
-            Membership::Gone(_) => Ok(Joined::Again),
+            Membership::Gone(_) => Ok(JoinOutcome::Retry),
         }
     }
 
@@ -179,10 +179,10 @@ impl Fence {
         self.client.forget_route(to);
     }
 
-    fn handle_client_error(&self, what: &str, error: ClientError) -> Result<Joined, LinkerError> {
+    fn handle_client_error(&self, what: &str, error: ClientError) -> Result<JoinOutcome, LinkerError> {
         self.drop_connection(&To::Coordinator(self.group.clone()));
         if error.is_retriable() || error.is_outcome_unknown() {
-            Ok(Joined::Again)
+            Ok(JoinOutcome::Retry)
         } else {
             Err(self.request_error(what, error))
         }
@@ -211,15 +211,15 @@ impl Fence {
         response
     }
 
-    fn handle_join_error(&self, code: ResponseError) -> Result<Joined, LinkerError> {
+    fn handle_join_error(&self, code: ResponseError) -> Result<JoinOutcome, LinkerError> {
         use ResponseError as E;
         match code {
-            E::InconsistentGroupProtocol => Ok(Joined::Occupied),
+            E::InconsistentGroupProtocol => Ok(JoinOutcome::Occupied),
             E::InvalidSessionTimeout if self.session.shorten(self.session.requested_ms()) => {
-                Ok(Joined::Again)
+                Ok(JoinOutcome::Retry)
             }
-            E::UnknownMemberId | E::FencedInstanceId | E::RebalanceInProgress => Ok(Joined::Again),
-            code if code.is_retriable() => Ok(Joined::Again),
+            E::UnknownMemberId | E::FencedInstanceId | E::RebalanceInProgress => Ok(JoinOutcome::Retry),
+            code if code.is_retriable() => Ok(JoinOutcome::Retry),
             code => Err(self.request_error("join", self.kafka_error("JoinGroup", code))),
         }
     }
@@ -264,7 +264,7 @@ impl Fence {
     }
 
     /// Builds a membership from a described member. It has no generation, but suffices to remove that member.
-    pub fn seen(&self, member: &GroupMember) -> FenceHold {
+    pub fn hold_from_member(&self, member: &GroupMember) -> FenceHold {
         FenceHold {
             member_id: member.member_id.clone(),
             instance_id: self.instance_id.clone(),

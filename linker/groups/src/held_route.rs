@@ -24,7 +24,7 @@ use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupMember, LinkGroupStat
 
 pub use self::expiry::ExpiredHold;
 use self::expiry::HoldHistory;
-use crate::fence::{JOIN_AGAIN, Joined, Membership};
+use crate::fence::{JOIN_RETRY_BACKOFF, JoinOutcome, Membership};
 use crate::holder::{Holder, Parking, Removed, ResumeTimes, opaque_assignor};
 use crate::kafka_group::KafkaGroup;
 use crate::members;
@@ -173,7 +173,7 @@ impl HeldRoute {
             self.remember_offsets(&offsets, |partition| share.is_none_or(|share| partition < share));
         }
         self.has_own_member.store(description.fence.is_some(), Ordering::Relaxed);
-        self.has_seats.store(Seats::are_in(&description), Ordering::Relaxed);
+        self.has_seats.store(Seats::are_present(&description), Ordering::Relaxed);
         let held = description.fence.is_some() && route != Some(Route::Target);
         let (stopped, until) = *self.rejoining.lock();
         let rejoining = if held && self.client.env().elapsed() < until {
@@ -216,7 +216,7 @@ impl HeldRoute {
 
     pub(crate) async fn can_hold(&self) -> Result<bool, LinkerError> {
         let description = self.group.describe_group().await?;
-        if Seats::suit(&description) && !description.live.is_empty() {
+        if Seats::are_required(&description) && !description.live.is_empty() {
             return self.can_seat(&description).await;
         }
         Ok(description.live.is_empty() || self.group.holder.can_hold_here(&description).await?)
@@ -255,8 +255,8 @@ impl HeldRoute {
         Ok(())
     }
 
-    pub(crate) fn read_on(&self) -> watch::Receiver<ResumeTimes> {
-        self.group.holder.read_on()
+    pub(crate) fn resume_times(&self) -> watch::Receiver<ResumeTimes> {
+        self.group.holder.resume_times()
     }
 
     async fn switch(
@@ -298,7 +298,7 @@ impl HeldRoute {
     }
 
     /// Keeps Towpath's membership alive, and holds new members.
-    pub(crate) async fn keep(&self, is_at_rest: bool) -> Result<(), LinkerError> {
+    pub(crate) async fn renew_hold(&self, is_at_rest: bool) -> Result<(), LinkerError> {
         let Ok(mut hold) = self.hold.try_lock() else { return Ok(()) };
         let route = *self.route.lock();
         let is_shared = self.share().is_some();
@@ -310,7 +310,7 @@ impl HeldRoute {
             (Some(route), known) if route == Route::Source || is_shared => {
                 if let Some(known) = known {
                     if is_at_rest && known.kind() == HoldKind::Holder {
-                        self.group.holder.hold_again(&known).await?;
+                        self.group.holder.refresh_hold(&known).await?;
                     }
                     match self.group.heartbeat(&known).await? {
                         Membership::Present => self.confirm_hold(),
@@ -334,7 +334,7 @@ impl HeldRoute {
     /// one.
     async fn ensure_hold(&self, hold: &mut Option<FenceHold>) -> Result<FenceHold, LinkerError> {
         if let Some(known) = hold.clone() {
-            if self.group.stands(&known).await? == Membership::Present {
+            if self.group.check_membership(&known).await? == Membership::Present {
                 self.confirm_hold();
                 return Ok(known);
             }
@@ -344,7 +344,7 @@ impl HeldRoute {
         if self.has_withheld_assignment(&description) {
             self.record_expiry(&description, &committed(&self.client, &self.name).await?);
         } else if let Some(mut earlier_hold) =
-            description.fence.as_ref().map(|ours| self.group.seen(ours)).filter(|earlier_hold| {
+            description.fence.as_ref().map(|ours| self.group.hold_from_member(ours)).filter(|earlier_hold| {
                 earlier_hold.kind() == HoldKind::Seats
                     || earlier_hold.instance_id == self.group.holder.instance_ids()[0]
             })
@@ -376,7 +376,7 @@ impl HeldRoute {
     }
 
     /// Sends a heartbeat for the known membership. It neither creates nor removes a hold.
-    pub(crate) async fn keep_session(&self) {
+    pub(crate) async fn renew_session(&self) {
         let Ok(hold) = self.hold.try_lock() else { return };
         if let Some(known) = &*hold
             && let Err(error) = self.group.heartbeat(known).await
@@ -415,7 +415,7 @@ impl HeldRoute {
                         }
                         if description.fence.is_none() && description.is_rebalancing() {
                             // Only a stable group shows the user data that the holder must copy.
-                            self.client.env().sleep(JOIN_AGAIN).await;
+                            self.client.env().sleep(JOIN_RETRY_BACKOFF).await;
                             continue;
                         }
                     }
@@ -429,8 +429,10 @@ impl HeldRoute {
                 return Ok(hold);
             }
             match self.group.fence.join(&description.live).await? {
-                Joined::Holds(hold) => return Ok(hold),
-                Joined::Occupied | Joined::Again => self.client.env().sleep(JOIN_AGAIN).await,
+                JoinOutcome::Member(hold) => return Ok(hold),
+                JoinOutcome::Occupied | JoinOutcome::Retry => {
+                    self.client.env().sleep(JOIN_RETRY_BACKOFF).await
+                }
             }
         }
     }

@@ -120,8 +120,8 @@ pub struct Holder {
     local_state: Mutex<HolderState>,
     /// Locked while the holder joins.
     joining: tokio::sync::Mutex<()>,
-    /// See [`Holder::read_on`].
-    read_on: watch::Sender<ResumeTimes>,
+    /// See [`Holder::resume_times`].
+    resume_times: watch::Sender<ResumeTimes>,
 }
 
 #[derive(Default)]
@@ -170,7 +170,7 @@ impl Holder {
             custom_user_data: Mutex::default(),
             local_state: Mutex::default(),
             joining: tokio::sync::Mutex::default(),
-            read_on: watch::Sender::default(),
+            resume_times: watch::Sender::default(),
         }
     }
 
@@ -427,7 +427,7 @@ impl Holder {
 
     async fn evict_late(&self, late: &[GroupMember]) -> Result<(), LinkerError> {
         if !late.is_empty() {
-            ResumeTimes::note_removal(&self.read_on, self.env.elapsed());
+            ResumeTimes::record_removal(&self.resume_times, self.env.elapsed());
         }
         self.evict_members(late).await
     }

@@ -14,8 +14,8 @@ use crate::fence::{Fence, Membership};
 use crate::holder::{Holder, Parking};
 use crate::members::{self, Members};
 use crate::positions::Committed;
-use crate::seats::{Seats, consumed_partitions, is_of_seats};
-use crate::together::GroupsTogether;
+use crate::query_batcher::GroupQueryBatcher;
+use crate::seats::{Seats, consumed_partitions, is_seat_member};
 use crate::watch;
 
 /// One group of the source, or of a Kafka cluster as the target. Errors name the source: see
@@ -61,7 +61,7 @@ impl KafkaGroup {
     ///
     /// # Errors
     /// As [`KafkaGroup::describe_group`].
-    pub async fn describe_batched(&self, groups: &GroupsTogether) -> Result<Members, LinkerError> {
+    pub async fn describe_batched(&self, groups: &GroupQueryBatcher) -> Result<Members, LinkerError> {
         let described = groups.describe(&self.group).await.map(Some);
         members::read(Side::Source, &self.group, described, &self.own_instance_ids())
     }
@@ -97,11 +97,11 @@ impl KafkaGroup {
     ///
     /// # Errors
     /// The coordinator is unavailable.
-    pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+    pub async fn check_membership(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
             HoldKind::Watch => Box::pin(self.check_watch(hold)).await,
-            HoldKind::Seats => Box::pin(self.seats.stands(hold)).await,
-            HoldKind::Holder => self.holder.stands(hold).await,
+            HoldKind::Seats => Box::pin(self.seats.check_membership(hold)).await,
+            HoldKind::Holder => self.holder.check_membership(hold).await,
             HoldKind::Fence => self.fence.heartbeat(hold).await,
         }
     }
@@ -121,14 +121,14 @@ impl KafkaGroup {
         }
     }
 
-    /// See [`Holder::hold_again`].
+    /// See [`Holder::refresh_hold`].
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
-    pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+    pub async fn refresh_hold(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         match hold.kind() {
-            HoldKind::Seats | HoldKind::Watch => self.stands(hold).await,
-            HoldKind::Holder | HoldKind::Fence => self.holder.hold_again(hold).await,
+            HoldKind::Seats | HoldKind::Watch => self.check_membership(hold).await,
+            HoldKind::Holder | HoldKind::Fence => self.holder.refresh_hold(hold).await,
         }
     }
 
@@ -176,14 +176,14 @@ impl KafkaGroup {
             if hold.is_some() && !is_trigger && !self.is_own(hold, &remaining_member) {
                 return Ok(Some(remaining_member));
             }
-            if is_of_seats(&remaining_member) {
+            if is_seat_member(&remaining_member) {
                 self.seats.leave(None, reason).await?;
                 continue;
             }
             if !is_trigger {
                 *self.departed_holder_id.lock() = Some(remaining_member.member_id);
             }
-            self.holder.leave_by_name(reason).await?;
+            self.holder.leave_by_instance_id(reason).await?;
         }
         Ok(None)
     }
@@ -194,16 +194,16 @@ impl KafkaGroup {
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
-    pub async fn stay_away<'a>(
+    pub async fn ensure_left<'a>(
         &self,
         description: &'a Members,
     ) -> Result<Option<&'a GroupMember>, LinkerError> {
-        if let Some(own_member) = description.fence.as_ref().filter(|own_member| is_of_seats(own_member)) {
+        if let Some(own_member) = description.fence.as_ref().filter(|own_member| is_seat_member(own_member)) {
             if own_member.instance_id.as_deref() == Some(self.seats.anchor_id()) {
                 return Ok(Some(own_member));
             }
             // Without an anchor, these are joins of an abandoned stop that arrived after the release.
-            self.seats.leave(Some(&self.seen(own_member)), "the group has been released").await?;
+            self.seats.leave(Some(&self.hold_from_member(own_member)), "the group has been released").await?;
             return Ok(None);
         }
         let [instance_id, _] = self.holder.instance_ids();
@@ -227,7 +227,7 @@ impl KafkaGroup {
     }
 
     /// Builds a membership from a described member. It has no generation, but suffices to remove that member.
-    pub fn seen(&self, member: &GroupMember) -> FenceHold {
+    pub fn hold_from_member(&self, member: &GroupMember) -> FenceHold {
         let is_fence = member.instance_id.as_deref() == Some(self.fence.instance_id());
         FenceHold {
             member_id: member.member_id.clone(),

@@ -9,7 +9,7 @@ use towpath_plans::transition::{PartitionBounds, Position};
 use towpath_wire::client::admin::{CommittedOffset, OffsetSpec, offset_fetch, offset_fetch_all};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-use crate::note::without_note;
+use crate::lost_marker::without_marker;
 
 /// Committed offsets by partition.
 pub type Committed = BTreeMap<TopicPartition, CommittedOffset>;
@@ -21,7 +21,7 @@ pub type Committed = BTreeMap<TopicPartition, CommittedOffset>;
 pub async fn committed(client: &Client, group: &str) -> Result<Committed, LinkerError> {
     match offset_fetch_all(client, group, false).await {
         Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(Committed::new()),
-        read => read.map(without_note).map_err(|error| offset_fetch_error(group, error)),
+        read => read.map(without_marker).map_err(|error| offset_fetch_error(group, error)),
     }
 }
 
@@ -30,7 +30,7 @@ pub async fn committed(client: &Client, group: &str) -> Result<Committed, Linker
 ///
 /// # Errors
 /// The coordinator is unavailable, or rejects the request.
-pub async fn settled(
+pub async fn await_stable(
     client: &Client,
     group: &str,
     partitions: &[TopicPartition],
@@ -38,12 +38,12 @@ pub async fn settled(
     until_stable(group, || stable(client, group, partitions)).await
 }
 
-/// Like [`settled`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0,
+/// Like [`await_stable`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0,
 /// their plain commits can keep the group as a whole unstable forever.
 ///
 /// # Errors
-/// As [`settled`].
-pub async fn settled_in(
+/// As [`await_stable`].
+pub async fn await_stable_in(
     client: &Client,
     group: &str,
     partitions: &[TopicPartition],
@@ -85,7 +85,7 @@ pub async fn stable(
     if !partitions.is_empty() {
         offset_fetch(client, group, partitions, true).await?;
     }
-    offset_fetch_all(client, group, true).await.map(without_note)
+    offset_fetch_all(client, group, true).await.map(without_marker)
 }
 
 pub(crate) fn offset_fetch_error(group: &str, error: ClientError) -> LinkerError {

@@ -44,7 +44,7 @@ pub enum Withdrawal {
     /// No member owns a partition.
     Done,
     /// Some members still own partitions.
-    UnderWay,
+    InProgress,
     /// This version of the bundled broker cannot revoke partitions in order.
     Unsupported,
 }
@@ -145,14 +145,14 @@ impl TargetGroup {
         Ok(if self.execute(GroupOp::Withdraw).await?.is_withdrawn {
             Withdrawal::Done
         } else {
-            Withdrawal::UnderWay
+            Withdrawal::InProgress
         })
     }
 
     /// Reports when the members last resumed consuming during a withdrawal. On the bundled broker, they never
     /// do.
-    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
-        self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.read_on())
+    pub fn resume_times(&self) -> watch::Receiver<ResumeTimes> {
+        self.held.as_ref().map_or_else(|| watch::Sender::default().subscribe(), |held| held.resume_times())
     }
 
     /// Whether Kafka Streams instances can be stopped in order and given standby tasks. Earlier bundled
@@ -294,9 +294,9 @@ impl TargetGroup {
     ///
     /// # Errors
     /// The target is unavailable.
-    pub async fn keep(&self, is_at_rest: bool) -> Result<(), LinkerError> {
+    pub async fn renew_hold(&self, is_at_rest: bool) -> Result<(), LinkerError> {
         let Some(held) = &self.held else { return Ok(()) };
-        Box::pin(held.keep(is_at_rest)).await.map_err(LinkerError::at_target)
+        Box::pin(held.renew_hold(is_at_rest)).await.map_err(LinkerError::at_target)
     }
 
     /// Waits until any operation finds that the hold has expired, and has ended. `None` for the bundled broker,
@@ -305,10 +305,10 @@ impl TargetGroup {
         Some(self.held.as_ref()?.next_expiry().await)
     }
 
-    /// As [`TargetGroup::keep`], for a service whose route may be outdated: it only renews the session.
-    pub async fn keep_session(&self) {
+    /// As [`TargetGroup::renew_hold`], for a service whose route may be outdated: it only renews the session.
+    pub async fn renew_session(&self) {
         if let Some(held) = &self.held {
-            Box::pin(held.keep_session()).await;
+            Box::pin(held.renew_session()).await;
         }
     }
 

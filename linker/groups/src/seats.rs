@@ -37,7 +37,7 @@ use crate::positions::Committed;
 
 pub use self::decide::Withheld;
 pub use self::needs::consumed_partitions;
-pub use self::role::{belongs_to, is_of_seats, is_spare};
+pub use self::role::{belongs_to, is_seat_member, is_spare};
 
 /// The poll interval while consumers revoke, or while the coordinator computes an assignment.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -67,7 +67,7 @@ pub struct Seats {
     guarded: Mutex<BTreeMap<String, usize>>,
     /// Locked while the group is changed.
     cache: tokio::sync::Mutex<CachedState>,
-    read_on: watch::Sender<ResumeTimes>,
+    resume_times: watch::Sender<ResumeTimes>,
 }
 
 /// Cached state that only avoids requests. A restarted process sends those requests again.
@@ -100,13 +100,13 @@ impl Seats {
             withheld: Mutex::new(Withheld::All),
             guarded: Mutex::default(),
             cache: tokio::sync::Mutex::default(),
-            read_on: watch::Sender::default(),
+            resume_times: watch::Sender::default(),
         }
     }
 
     /// Reports only the removals, because the consumers never resume during a stop.
-    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
-        self.read_on.subscribe()
+    pub fn resume_times(&self) -> watch::Receiver<ResumeTimes> {
+        self.resume_times.subscribe()
     }
 
     /// The instance ID of the member whose membership the journal records.
@@ -116,17 +116,17 @@ impl Seats {
 
     /// Whether this group needs seats instead of a holder. Kafka downgrades a group in which only seats are
     /// left.
-    pub fn suit(description: &Members) -> bool {
-        description.group_type == GroupType::Consumer || Seats::are_in(description)
+    pub fn are_required(description: &Members) -> bool {
+        description.group_type == GroupType::Consumer || Seats::are_present(description)
     }
 
     /// Whether the group has seats of this family.
-    pub fn are_in(description: &Members) -> bool {
-        description.fence.as_ref().is_some_and(is_of_seats)
+    pub fn are_present(description: &Members) -> bool {
+        description.fence.as_ref().is_some_and(is_seat_member)
     }
 
     /// Sets the partitions that the consumers must not have. [`Seats::stop`] takes partitions;
-    /// [`Seats::stands`] releases them.
+    /// [`Seats::check_membership`] releases them.
     pub fn withhold(&self, withheld: Withheld) {
         *self.withheld.lock() = withheld;
     }
@@ -206,7 +206,7 @@ impl Seats {
             let is_known = removed.late.iter().any(|late| late.member_id == owner.member.member_id);
             if is_late && !owner.has_closed() && !is_known {
                 removed.late.push(owner.member.clone());
-                ResumeTimes::note_removal(&self.read_on, self.env.elapsed());
+                ResumeTimes::record_removal(&self.resume_times, self.env.elapsed());
             }
         }
         self.requests.remove(&ids, members::EVICTION_REASON).await
@@ -217,14 +217,14 @@ impl Seats {
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects a member.
-    pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+    pub async fn check_membership(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         self.cover(hold, BTreeSet::new()).await
     }
 
-    /// Like [`Seats::stands`], and also adds seats for `expected`.
+    /// Like [`Seats::check_membership`], and also adds seats for `expected`.
     ///
     /// # Errors
-    /// As [`Seats::stands`].
+    /// As [`Seats::check_membership`].
     pub async fn cover(
         &self,
         hold: &FenceHold,
@@ -233,11 +233,11 @@ impl Seats {
         self.renew_hold(hold, Progress { expected, ..Progress::default() }, false).await
     }
 
-    /// The same as [`Seats::stands`], and the work that a move does not wait for: spare seats, and the
+    /// The same as [`Seats::check_membership`], and the work that a move does not wait for: spare seats, and the
     /// periodic rejoin.
     ///
     /// # Errors
-    /// As [`Seats::stands`].
+    /// As [`Seats::check_membership`].
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         self.renew_hold(hold, Progress::default(), true).await
     }

@@ -37,28 +37,28 @@ pub struct StallWatch {
 }
 
 impl StallWatch {
-    /// Runs `stopping`, whose members get their time again whenever `read_on` reports that they have resumed.
+    /// Runs `stopping`, whose members get their time again whenever `resume_times` reports that they have resumed.
     ///
     /// # Errors
     /// `stopping` fails, or it is cancelled because a broker has stalled and the members have not stopped in
     /// time. It is not cancelled after it has begun to remove them, because that would spare no member.
     pub async fn guard<T>(
         self,
-        read_on: watch::Receiver<ResumeTimes>,
+        resume_times: watch::Receiver<ResumeTimes>,
         stopping: impl Future<Output = Result<T, LinkerError>>,
     ) -> Result<T, LinkerError> {
         tokio::select! {
             biased;
-            error = Box::pin(self.before_removal(read_on)) => Err(error),
+            error = Box::pin(self.before_removal(resume_times)) => Err(error),
             stopped = stopping => stopped,
         }
     }
 
-    async fn before_removal(&self, read_on: watch::Receiver<ResumeTimes>) -> LinkerError {
+    async fn before_removal(&self, resume_times: watch::Receiver<ResumeTimes>) -> LinkerError {
         let began = self.env.elapsed();
         let error = self.first_stall().await;
         loop {
-            let times = *read_on.borrow();
+            let times = *resume_times.borrow();
             if times.removed_at.is_some_and(|at| at >= began) {
                 return std::future::pending().await;
             }

@@ -22,8 +22,8 @@ use towpath_wire::client::admin::{
 };
 use towpath_wire::client::{Client, ClientError, To};
 
+use crate::lost_marker::without_marker;
 use crate::memberless::{Commits, MemberlessCommits, Poll};
-use crate::note::without_note;
 use crate::positions::Committed;
 
 /// Groups in one request: the response has an offset for each partition of each group.
@@ -200,7 +200,7 @@ impl GroupSurvey {
         })
     }
 
-    pub fn has(&self, group: &str) -> bool {
+    pub fn contains(&self, group: &str) -> bool {
         self.latest.read().groups.contains_key(group)
     }
 
@@ -308,7 +308,7 @@ impl SurveyedGroup {
         poll: Poll,
     ) {
         let committed = match committed {
-            Ok(committed) => without_note(committed),
+            Ok(committed) => without_marker(committed),
             Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Committed::new(),
             Err(error) => {
                 self.error = Some(error);

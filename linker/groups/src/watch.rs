@@ -11,8 +11,8 @@ use towpath_wire::client::Client;
 use towpath_wire::client::admin::{CommitAs, offset_commit};
 
 use crate::fence::Membership;
+use crate::lost_marker::has_marker;
 use crate::members::Members;
-use crate::note::is_noted;
 use crate::positions::Committed;
 
 const JOINED: &str = "a consumer has joined the group, which had no holder";
@@ -26,7 +26,7 @@ pub(crate) async fn check(
 ) -> Result<Membership, LinkerError> {
     Ok(if !description.live.is_empty() {
         Membership::Gone(JOINED.into())
-    } else if is_noted(client, group, hold).await? {
+    } else if has_marker(client, group, hold).await? {
         Membership::Gone("another service has released the group".into())
     } else {
         Membership::Present

@@ -5,7 +5,7 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::Holder;
 use towpath_linker_groups::members::{self, Members};
-use towpath_linker_groups::seats::{Seats, is_of_seats};
+use towpath_linker_groups::seats::{Seats, is_seat_member};
 use towpath_plans::gates::{SeatsObserved, UnsupportedGroup, is_internal_topic};
 use towpath_plans::model::{FenceMode, Offsets, Security, StopMode};
 use towpath_plans::transition::Route;
@@ -27,9 +27,9 @@ impl Service {
             _ => (Side::Source, &running.link.source),
         };
         let mut members = members::describe_group(&cluster.client, side, group, &[]).await?;
-        members.live.retain(|member| !is_of_seats(member));
+        members.live.retain(|member| !is_seat_member(member));
         let mut seats = None;
-        if side == Side::Source && Seats::suit(&members) {
+        if side == Side::Source && Seats::are_required(&members) {
             let at_source = running.at_source(&record);
             seats = Some(at_source.seats.observe(&members, &at_source.partitions(&members).await?).await?);
         }
@@ -99,16 +99,16 @@ impl Service {
         let consumers = members.live.len() as u64;
         let seats =
             seats.unwrap_or(SeatsObserved { is_supported: true, consumers, ..SeatsObserved::default() });
-        let lacks_seats = Seats::suit(&members)
+        let lacks_seats = Seats::are_required(&members)
             && record
                 .fence
                 .as_ref()
                 .map_or_else(|| seats.obstacle(&planned).is_some(), |hold| !hold.admits_members());
         let must_leave = match &record.fence {
             Some(hold) => !hold.admits_members(),
-            None => !members.live.is_empty() && !Seats::suit(&members) && !Holder::can_hold(&members),
+            None => !members.live.is_empty() && !Seats::are_required(&members) && !Holder::can_hold(&members),
         };
-        let pause_max_ms = match Seats::suit(&members) {
+        let pause_max_ms = match Seats::are_required(&members) {
             true => seats.pause_max_ms(&planned),
             false if members.is_streams() => planned.application_pause_max_ms(),
             false => mover_of(running, group)?.pause_max_ms(),

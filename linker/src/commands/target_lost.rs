@@ -22,7 +22,7 @@ use towpath_plans::transition::{Event, GroupMove, GroupState, MoveKind, Repeated
 use towpath_wire::client::{Client, ClientConfig};
 
 use crate::family::Running;
-use crate::moves::{Lost, ReadsOn, SourceAlone};
+use crate::moves::{Lost, Resumed, SourceAlone};
 use crate::service::Service;
 
 /// A target that does not respond within this time counts as unreachable.
@@ -146,7 +146,7 @@ impl TargetLost<'_> {
         &self,
         record: &GroupMove,
         source: &Client,
-    ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
+    ) -> Result<(Lost, Option<Resumed>), LinkerError> {
         let Self { service, request, operation, .. } = *self;
         let at_source = KafkaGroup::new(source.clone(), service.env.clone(), &record.family, &record.group);
         let alone = SourceAlone {
@@ -160,7 +160,7 @@ impl TargetLost<'_> {
             return Ok((lost, None));
         }
         let step = |text| operation.step(Some(&record.group), text);
-        let resumed = alone.read_on(record, &lost.event, step).await?;
+        let resumed = alone.resume_group(record, &lost.event, step).await?;
         Ok((lost, Some(resumed)))
     }
 }
@@ -230,7 +230,7 @@ fn unchanged(record: &GroupMove, result: MoveResult) -> TargetLostGroup {
 fn report_group(
     record: &GroupMove,
     lost: &Lost,
-    resumed: Option<&ReadsOn>,
+    resumed: Option<&Resumed>,
     after: Duration,
     operation: &Operation,
 ) -> TargetLostGroup {

@@ -6,10 +6,10 @@ use kafka_protocol::ResponseError;
 use towpath_acl::Operation::Describe;
 use towpath_acl::WILDCARD;
 use towpath_linker_groups::fence;
+use towpath_linker_groups::lost_marker::without_marker;
 use towpath_linker_groups::members::PLACEHOLDER;
-use towpath_linker_groups::note::without_note;
 use towpath_linker_groups::positions::{Committed, to_positions};
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_plans::discovery::{GroupFacts, InventorySection, MemberFacts};
 use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::topics::is_state_topic;
@@ -81,7 +81,7 @@ impl Scan<'_> {
             self.pace.next("reading the offsets of empty groups", batch * GROUPS_MAX, empty.len()).await;
             let committed = offset_fetch_groups(self.client, some).await.unwrap_or_default();
             sums.extend(
-                committed.into_iter().filter_map(|(name, one)| Some((name, sum(&without_note(one.ok()?))))),
+                committed.into_iter().filter_map(|(name, one)| Some((name, sum(&without_marker(one.ok()?))))),
             );
         }
         sums
@@ -107,7 +107,7 @@ impl Scan<'_> {
                 let description = described.remove(name);
                 let code = description.as_ref().and_then(|outcome| outcome.as_ref().err()?.code());
                 let description = self.visible(name, description);
-                let committed = self.visible(name, committed.remove(name)).map(without_note);
+                let committed = self.visible(name, committed.remove(name)).map(without_marker);
                 let mut group = Group::new(listing, description.as_ref());
                 group.facts.has_hidden_topics = code == Some(ResponseError::TopicAuthorizationFailed);
                 group.add_topics(description.as_ref(), committed.as_ref(), topics);
@@ -242,7 +242,7 @@ impl Group {
 fn applications(description: &GroupDescription) -> impl Iterator<Item = &GroupMember> {
     let is_own = |id: &String| OWN_MEMBERS.iter().any(|own| id.starts_with(own));
     description.members.iter().filter(move |member| {
-        !is_own(member.instance_id.as_ref().unwrap_or(&member.client_id)) && !is_of_seats(member)
+        !is_own(member.instance_id.as_ref().unwrap_or(&member.client_id)) && !is_seat_member(member)
     })
 }
 

@@ -9,7 +9,7 @@ use towpath_linker_base::cluster::addresses::{Destination, ObservedAddresses};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::text::named;
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::discovery::printable;
@@ -251,7 +251,7 @@ fn members_on(side: Side, polled: &PolledMembers) -> Vec<ClientInstance> {
     let through_target = || polled.target.iter().chain(&polled.forwarded);
     let mut members: Vec<ClientInstance> = match side {
         Side::Source => (polled.source.live.iter())
-            .filter(|it| !is_of_seats(it) && through_target().all(|other| other.member_id != it.member_id))
+            .filter(|it| !is_seat_member(it) && through_target().all(|other| other.member_id != it.member_id))
             .map(|it| instance(&it.client_id, &it.client_host, &it.instance_id))
             .collect(),
         Side::Target => {

@@ -21,7 +21,7 @@ use super::duties::status::Published;
 use super::group::LinkedGroup;
 use super::group::retry::stopping;
 use super::owner::{Command, Inbox, LeaveTarget, Owner, Queued};
-use super::source_side::alone::{Lost, ReadsOn};
+use super::source_side::alone::{Lost, Resumed};
 use crate::producers::joint::Participant;
 
 /// Moves one group. Shared as `Arc<Mover>`.
@@ -141,20 +141,20 @@ impl Mover {
     /// The target is lost: drops any work in progress for the group, which resumes consuming on the source.
     ///
     /// # Errors
-    /// As [`super::SourceAlone::event`] and [`super::SourceAlone::read_on`], or the family stops.
+    /// As [`super::SourceAlone::event`] and [`super::SourceAlone::resume_group`], or the family stops.
     pub async fn leave_target(
         &self,
         request: &Request,
         operation: &Arc<Operation>,
-    ) -> Result<(Lost, Option<ReadsOn>), LinkerError> {
+    ) -> Result<(Lost, Option<Resumed>), LinkerError> {
         if request.dry_run {
             return Ok((self.group.if_target_lost(&self.record(), request).await?, None));
         }
         let (reply, left) = oneshot::channel();
         let leave = LeaveTarget { request: request.clone(), operation: operation.clone(), reply };
         self.leave_target.send(leave).await.map_err(|_| stopped_before_it_began())?;
-        let (lost, reads_on) = left.await.map_err(|_| self.dropped().into_error())??;
-        Ok((lost, Some(reads_on)))
+        let (lost, resumed) = left.await.map_err(|_| self.dropped().into_error())??;
+        Ok((lost, Some(resumed)))
     }
 
     /// Keeps other commands of the group from beginning until the result is dropped.

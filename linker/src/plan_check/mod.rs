@@ -27,7 +27,7 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Linked;
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_groups::note::without_note;
+use towpath_linker_groups::lost_marker::without_marker;
 use towpath_linker_groups::survey::Denied;
 use towpath_linker_mirror::maps::Maps;
 use towpath_linker_mirror::workers::Workers;
@@ -682,7 +682,7 @@ impl PlanChecker {
         let (mut problems, mut without_commits) = (Vec::new(), Vec::new());
         for group in &plan.groups {
             let committed = match offset_fetch_all(&source.client, &group.name, false).await {
-                Ok(committed) => without_note(committed),
+                Ok(committed) => without_marker(committed),
                 Err(error) if error.code() == Some(ResponseError::GroupAuthorizationFailed) => {
                     let resource = Resource::Group(group.name.clone());
                     let (message, fix) = lacking(

@@ -50,7 +50,7 @@ impl HeldRoute {
     /// `None` if the group has classic consumers.
     pub(crate) async fn observe_seats(&self) -> Result<Option<SeatsObserved>, LinkerError> {
         let description = self.group.describe_group().await?;
-        if !Seats::suit(&description) && !description.live.is_empty() {
+        if !Seats::are_required(&description) && !description.live.is_empty() {
             return Ok(None);
         }
         let mut partitions = self.group.partitions(&description).await?;
@@ -75,7 +75,7 @@ impl HeldRoute {
     ) -> Result<Option<BTreeSet<TopicPartition>>, LinkerError> {
         // Only seats can withhold a share.
         let is_required = self.share().is_some();
-        let suits = is_required || Seats::suit(description);
+        let suits = is_required || Seats::are_required(description);
         if !suits && (!description.live.is_empty() || description.fence.is_some()) {
             return Ok(None);
         }

@@ -71,7 +71,7 @@ impl Holder {
             });
             let is_alone = is_intact && self.remove_others(&frozen.live, removed).await?;
             if !is_alone {
-                self.leave_by_name("the group has changed").await?;
+                self.leave_by_instance_id("the group has changed").await?;
             }
             self.remove(vec![by_id(&unused.member_id)], "the rebalance may complete").await?;
             if !is_alone {

@@ -74,7 +74,7 @@ impl Holder {
     ///
     /// # Errors
     /// The coordinator is unavailable.
-    pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+    pub async fn check_membership(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if is_opaque(hold) {
             return Box::pin(self.heartbeat_opaque(hold)).await;
         }
@@ -273,7 +273,7 @@ impl Holder {
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
-    pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+    pub async fn refresh_hold(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
         if !std::mem::take(&mut self.local_state.lock().is_parked) && !self.must_reassign() {
             return Ok(Membership::Present);
         }
@@ -298,7 +298,7 @@ impl Holder {
     ///
     /// # Errors
     /// As [`Holder::leave`].
-    pub async fn leave_by_name(&self, reason: &str) -> Result<(), LinkerError> {
+    pub async fn leave_by_instance_id(&self, reason: &str) -> Result<(), LinkerError> {
         self.remove_placeholders().await?;
         let holder = MemberIdentity::default().with_group_instance_id(Some(text(&self.instance_id)));
         self.remove(vec![self.trigger(), holder], reason).await?;

@@ -25,7 +25,7 @@ use super::{
     HELD_REJOIN_TIMEOUT, Holder, HolderState, JOIN_TIMEOUT, PREPARING, Removed, STABLE, SYNCED_WITHIN, Stop,
     offered_assignors, opaque_obstacle,
 };
-use crate::fence::{JOIN_AGAIN, Membership};
+use crate::fence::{JOIN_RETRY_BACKOFF, Membership};
 use crate::members::Members;
 
 /// The last of such a holder's assignors, which marks its membership in the journal.
@@ -88,7 +88,7 @@ impl Holder {
         let earlier = description.fence.as_ref().filter(|ours| held_assignor(ours).is_some());
         if description.fence.is_some() && earlier.is_none() {
             // A static member that is replaced keeps its client ID.
-            self.leave_by_name("the group needs another kind of hold").await?;
+            self.leave_by_instance_id("the group needs another kind of hold").await?;
         }
         let mut hold = self.hold_of(&JoinGroupResponse::default(), &offered_opaque_assignors(assignor));
         hold.member_id = earlier.map(|ours| ours.member_id.clone()).unwrap_or_default();
@@ -109,7 +109,7 @@ impl Holder {
                 let joined = self.await_join_response(join, stop_timeout, &mut removed.late).await?;
                 if let Some(code) = ResponseError::try_from_code(joined.error_code) {
                     self.prepare_retry(code, "JoinGroup")?;
-                    self.env.sleep(JOIN_AGAIN).await;
+                    self.env.sleep(JOIN_RETRY_BACKOFF).await;
                     continue;
                 }
                 hold = self.hold_of(&joined, &hold.assignors);

@@ -19,7 +19,7 @@ use towpath_wire::consumer::{custom_user_data, is_cooperative};
 use super::eager::{has_revoked, is_eager};
 use super::vacate::Method;
 use super::{HELD_REJOIN_TIMEOUT, Holder, HolderState, STABLE, SYNCED_WITHIN, by_id, opaque_assignor};
-use crate::fence::JOIN_AGAIN;
+use crate::fence::JOIN_RETRY_BACKOFF;
 use crate::members::Members;
 
 /// How many rebalances may end with partitions for the members, before the stop fails. A Java leader on its
@@ -78,7 +78,7 @@ pub struct ResumeTimes {
 
 impl ResumeTimes {
     /// Must precede the request that removes late members.
-    pub(crate) fn note_removal(times: &watch::Sender<ResumeTimes>, now: Duration) {
+    pub(crate) fn record_removal(times: &watch::Sender<ResumeTimes>, now: Duration) {
         times.send_if_modified(|times| {
             times.removed_at = Some(now);
             false
@@ -204,8 +204,8 @@ impl Holder {
     }
 
     /// Reports when the members last resumed consuming during a stop.
-    pub fn read_on(&self) -> watch::Receiver<ResumeTimes> {
-        self.read_on.subscribe()
+    pub fn resume_times(&self) -> watch::Receiver<ResumeTimes> {
+        self.resume_times.subscribe()
     }
 
     /// Joins the group. If the holder leads, revokes the members' partitions; otherwise prepares the next
@@ -228,7 +228,7 @@ impl Holder {
                 Some(code) => self.prepare_retry(code, "JoinGroup")?,
                 None => break (joined, connection),
             }
-            self.env.sleep(JOIN_AGAIN).await;
+            self.env.sleep(JOIN_RETRY_BACKOFF).await;
         };
         stopping.member_id = joined.member_id.to_string();
         if joined.leader == joined.member_id {
@@ -329,12 +329,12 @@ impl Holder {
 
     /// Records that the members are still consuming, so their pause has not begun.
     pub(super) fn postpone_pause(&self) {
-        self.read_on.send_modify(|read_on| read_on.until = self.env.elapsed());
+        self.resume_times.send_modify(|times| times.until = self.env.elapsed());
     }
 
     /// Records that the pause has ended, because the members' own leader has assigned partitions.
     pub(super) fn end_pause(&self) {
         let now = self.env.elapsed();
-        self.read_on.send_modify(|read_on| (read_on.from, read_on.until) = (now, now));
+        self.resume_times.send_modify(|times| (times.from, times.until) = (now, now));
     }
 }

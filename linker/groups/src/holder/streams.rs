@@ -36,7 +36,7 @@ use towpath_wire::consumer::streams::{Task, passive_assignment};
 
 use super::stop::{ROUNDS_MIN, Removed, Stop};
 use super::{Holder, STABLE, SYNC_VERSION, SYNCED_WITHIN, static_member, text};
-use crate::fence::JOIN_AGAIN;
+use crate::fence::JOIN_RETRY_BACKOFF;
 use crate::members::Members;
 
 /// The time that threads get to fetch their assignment before the holder starts the next rebalance. The
@@ -127,7 +127,7 @@ impl Holder {
             let described = described.wait().await.ok();
             if let Some(code) = ResponseError::try_from_code(joined.error_code) {
                 self.prepare_retry(code, "JoinGroup")?;
-                self.env.sleep(JOIN_AGAIN).await;
+                self.env.sleep(JOIN_RETRY_BACKOFF).await;
                 continue;
             }
             member_id = joined.member_id.to_string();

@@ -56,7 +56,7 @@ impl Seats {
             + FIXED_MEMBERS;
         Ok(SeatsObserved {
             is_supported,
-            is_held: Seats::are_in(description),
+            is_held: Seats::are_present(description),
             consumers: description.live.len() as u64,
             added_members: added as u64,
             preceding_instance_id: instance_ids.find(|id| *id < last_name),

@@ -54,18 +54,18 @@ pub(super) fn anchor_id(family: &str) -> String {
 }
 
 /// Whether this is a seat, a spare, a voter or an anchor, of any family.
-pub fn is_of_seats(member: &GroupMember) -> bool {
+pub fn is_seat_member(member: &GroupMember) -> bool {
     name_of(member).starts_with(PREFIX)
 }
 
-/// Like [`is_of_seats`], but only for the family whose anchor has this instance ID.
+/// Like [`is_seat_member`], but only for the family whose anchor has this instance ID.
 pub fn belongs_to(anchor_id: &str, member: &GroupMember) -> bool {
-    is_of_seats(member) && Role::of(anchor_id, member).is_some()
+    is_seat_member(member) && Role::of(anchor_id, member).is_some()
 }
 
 /// Whether this is a spare of any family.
 pub fn is_spare(member: &GroupMember) -> bool {
-    is_of_seats(member) && name_of(member).split('/').nth(1) == Some("spare")
+    is_seat_member(member) && name_of(member).split('/').nth(1) == Some("spare")
 }
 
 fn name_of(member: &GroupMember) -> &str {

@@ -47,7 +47,7 @@ fn partitions_that_a_fast_leader_assigns_to_the_trigger_count_as_paused_and_are_
             schedule.pause_max = Duration::from_secs(5);
             *schedule.world.network.is_overloaded.lock() = true;
             schedule.stop(true).await.unwrap_err();
-            assert_eq!(!schedule.group.holder.read_on().borrow().from.is_zero(), has_pause_ended);
+            assert_eq!(!schedule.group.holder.resume_times().borrow().from.is_zero(), has_pause_ended);
             schedule.group.leave(None, "undone").await.unwrap();
             schedule.env.sleep(HEARTBEAT + SLACK).await;
             assert_eq!(schedule.world.owned(), schedule.world.partitions);
@@ -74,7 +74,11 @@ fn members_do_not_wait_in_their_join_until_they_time_out() {
             let began = env.elapsed();
             loop {
                 env.sleep(HEARTBEAT).await;
-                let kept = if is_paused { holder.stands(&hold).await } else { holder.heartbeat(&hold).await };
+                let kept = if is_paused {
+                    holder.check_membership(&hold).await
+                } else {
+                    holder.heartbeat(&hold).await
+                };
                 assert_eq!(kept.unwrap(), Membership::Present);
                 within(env.elapsed() - began, JOIN_WAIT_MAX, "the wait in JoinGroup")?;
                 if schedule.group.describe_group().await.unwrap().state == "Stable" {

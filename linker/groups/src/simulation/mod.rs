@@ -295,7 +295,7 @@ impl Schedule {
             self.env.sleep(Duration::from_secs(3)).await;
             // The move is past its pause.
             let kept = match self.below(2) {
-                0 => self.group.holder.hold_again(&hold).await,
+                0 => self.group.holder.refresh_hold(&hold).await,
                 _ => Ok(Membership::Present),
             };
             let kept = match kept {
@@ -442,7 +442,7 @@ impl Schedule {
             // The service's next periodic check.
             self.pass(5_000).await;
             let stays_away =
-                async { self.group.stay_away(&self.group.describe_group().await?).await.map(drop) };
+                async { self.group.ensure_left(&self.group.describe_group().await?).await.map(drop) };
             stays_away.await.map_err(|error| format!("the holder does not stay away: {error}"))?;
         }
         Ok(())

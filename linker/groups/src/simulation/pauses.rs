@@ -77,7 +77,7 @@ fn checking_the_hold_does_not_wait_for_members_that_come_back() {
         let hold = schedule.stop(true).await?;
         schedule.env.sleep(HEARTBEAT).await;
         let state = async || schedule.group.describe_group().await.unwrap().state;
-        assert_eq!(schedule.group.stands(&hold).await.unwrap(), Membership::Present);
+        assert_eq!(schedule.group.check_membership(&hold).await.unwrap(), Membership::Present);
         assert_eq!(state().await, "PreparingRebalance");
         assert_eq!(schedule.group.heartbeat(&hold).await.unwrap(), Membership::Present);
         assert_eq!(state().await, "Stable");
@@ -132,7 +132,7 @@ fn partitions_of_cooperative_members_rest_for_one_heartbeat_at_most() {
             start_members(&mut schedule, true, heartbeat).await;
             let began = stop_settled(&mut schedule).await?;
             within(schedule.env.elapsed() - began, heartbeat + SLACK, "the pause")?;
-            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.resume_times().borrow();
             assert_eq!(from, Duration::ZERO, "the rebalance that lets the holder in is no pause");
             assert!(reported <= began);
             within(schedule.env.elapsed() - reported, heartbeat + SLACK, "the reported pause")
@@ -205,7 +205,7 @@ fn partitions_that_a_leader_gives_to_the_holder_again_count_as_paused() {
             schedule.overlooks = usize::MAX;
             start_members(&mut schedule, true, Duration::from_millis(200)).await;
             let began = stop_settled(&mut schedule).await?;
-            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.read_on().borrow();
+            let ResumeTimes { from, until: reported, .. } = *schedule.group.holder.resume_times().borrow();
             assert_eq!(from, Duration::ZERO, "the pause has not ended");
             within(reported.saturating_sub(began), SLACK, "the part of the pause that is not reported")
         });
@@ -278,7 +278,7 @@ fn late_members_are_removed_only_if_no_broker_has_stalled_during_the_stop() {
             };
             let mut removed = Removed::default();
             let stopping = group.holder.stop(&before, limit.stop(true), &mut removed);
-            let (stopped, ()) = tokio::join!(watch.guard(group.holder.read_on(), stopping), freeze);
+            let (stopped, ()) = tokio::join!(watch.guard(group.holder.resume_times(), stopping), freeze);
             assert_eq!(
                 (stopped.is_ok(), removed.late.len()),
                 (removed_count > 0, removed_count),
@@ -302,7 +302,7 @@ fn a_stall_after_the_removal_of_late_members_does_not_fail_the_stop() {
         let before = group.describe_group().await.unwrap();
         let clusters = vec![(Side::Source, schedule.client.clone())];
         let watch = StallWatch { env: env.clone(), limit: limit.clone(), clusters };
-        let times = group.holder.read_on();
+        let times = group.holder.resume_times();
         let freeze = async {
             while times.borrow().removed_at.is_none() {
                 env.sleep(Duration::from_millis(1)).await;
@@ -311,7 +311,7 @@ fn a_stall_after_the_removal_of_late_members_does_not_fail_the_stop() {
         };
         let mut removed = Removed::default();
         let stopping = group.holder.stop(&before, limit.stop(true), &mut removed);
-        let (stopped, ()) = tokio::join!(watch.guard(group.holder.read_on(), stopping), freeze);
+        let (stopped, ()) = tokio::join!(watch.guard(group.holder.resume_times(), stopping), freeze);
         assert_eq!((stopped.is_ok(), removed.late.len()), (true, 3), "{stopped:?}");
         Ok(())
     });
@@ -346,13 +346,13 @@ fn the_default_pause_max_is_enough_with_a_share_a_newcomer_or_a_cooperative_assi
             let mut newcomer = schedule.consumer();
             newcomer.poll_max_ms = 20;
             schedule.start(newcomer, Duration::from_millis(schedule.below(6_000)));
-            let (env, mut read_on) = (schedule.env.clone(), schedule.group.holder.read_on());
+            let (env, mut resume_times) = (schedule.env.clone(), schedule.group.holder.resume_times());
             let mut stop = std::pin::pin!(schedule.stop(true));
             loop {
                 tokio::select! {
                     biased;
                     stopped = &mut stop => return stopped.map(drop),
-                    _ = read_on.changed() => {}
+                    _ = resume_times.changed() => {}
                     () = env.sleep(PAUSE_MAX) => return Err("the move would be undone".into()),
                 }
             }

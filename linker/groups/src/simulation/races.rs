@@ -61,7 +61,7 @@ fn members_that_miss_the_generation_of_a_new_leader_are_reported() {
                 .try_stop(Stop { in_order: true, stop_timeout: SETTLED, pause_max: SETTLED }, &mut removed)
                 .await
                 .unwrap();
-            let was_repeated = !schedule.group.holder.read_on().borrow().from.is_zero();
+            let was_repeated = !schedule.group.holder.resume_times().borrow().from.is_zero();
             assert!(removed.bypassed.is_empty() || was_repeated, "seed {seed}");
             reports += usize::from(!removed.bypassed.is_empty());
             Ok(())

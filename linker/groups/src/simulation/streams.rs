@@ -81,8 +81,8 @@ fn a_collision_with_the_leader_does_not_exhaust_pause_max() {
             *threads.world.coordinator.write_delay.lock() = Duration::from_millis(30);
             threads.world.ledger.lock().is_leader_fast = Some(true);
             let began = threads.env.elapsed();
-            let read_on = threads.group.holder.read_on();
-            let deadline = || read_on.borrow().until.max(began) + PAUSE_MAX;
+            let resume_times = threads.group.holder.resume_times();
+            let deadline = || resume_times.borrow().until.max(began) + PAUSE_MAX;
             let undone = async {
                 while threads.env.elapsed() < deadline() {
                     threads.env.sleep(Duration::from_secs(1)).await;

@@ -13,7 +13,7 @@ use towpath_linker_base::cluster::topics::ClusterTopics;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::held_assignor;
 use towpath_linker_groups::members;
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_plans::discovery::{principals, printable};
 use towpath_plans::gates::NeededState;
 use towpath_plans::model::GroupPlan;
@@ -76,7 +76,7 @@ impl Instances {
         )?;
         target.live.retain(|member| {
             member.client_id != link.target.config.client_id
-                && !is_of_seats(member)
+                && !is_seat_member(member)
                 && held_assignor(member).is_none()
         });
         Ok(Instances { on_source: source.live, on_target: target.live })
@@ -111,7 +111,7 @@ impl OtherTopics {
     /// Whether a request comes from the application of `group`.
     pub(super) fn sender(&self, group: &str, instances: &Instances, request: &TimedUse) -> Option<Sender> {
         let TopicUse { client_id, client_host, .. } = &request.what;
-        let named = group_named_by(client_id, |name| name == group || self.groups.has(name));
+        let named = group_named_by(client_id, |name| name == group || self.groups.contains(name));
         if named.map_or_else(|| is_same_application(client_id, instances.client_ids()), |name| name == group)
         {
             return Some(Sender::ByClientId);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::held_assignor;
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_plans::topics::is_same_application;
 use towpath_wire::client::admin::{GroupMember, describe_groups};
 use towpath_wire::private::TopicUse;
@@ -84,7 +84,7 @@ async fn describe(side: Side, link: &Link) -> Result<PlannedMembers, LinkerError
             Ok(mut description) => {
                 description.members.retain(|member| {
                     member.client_id != cluster.config.client_id
-                        && !is_of_seats(member)
+                        && !is_seat_member(member)
                         && held_assignor(member).is_none()
                 });
                 members.by_group.insert(group, description.members);

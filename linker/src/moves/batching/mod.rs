@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_linker_base::cluster::reachability::Reachability;
+use towpath_linker_groups::query_batcher::GroupQueryBatcher;
 use towpath_linker_groups::survey::GroupSurvey;
-use towpath_linker_groups::together::GroupsTogether;
 use towpath_linker_mirror::diff::Diff;
 use towpath_plans::Plan;
 
@@ -33,7 +33,7 @@ pub struct FamilyGroups {
     /// The survey of the source.
     pub(super) survey: Arc<GroupSurvey>,
     /// Describes groups on the source, for requests that can wait for a moment.
-    pub(super) at_source: GroupsTogether,
+    pub(super) at_source: GroupQueryBatcher,
     pub(super) observations: SharedObservations,
     /// The permissions of one group are checked with a copy of this.
     pub(super) plan_without_groups: Plan,
@@ -54,7 +54,7 @@ impl FamilyGroups {
         let linger = Duration::from_millis(link.plan.link.sync_interval_ms) / LINGER_DIVISOR;
         Arc::new(FamilyGroups {
             topics: Topics::new(link.clone(), diff, owning_links),
-            at_source: GroupsTogether::new(
+            at_source: GroupQueryBatcher::new(
                 link.source.client.clone(),
                 link.env.clone(),
                 linger.min(LINGER_MAX),

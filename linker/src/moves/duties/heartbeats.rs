@@ -82,11 +82,11 @@ impl<'a> Heartbeats<'a> {
                 continue;
             }
             if self.link.journal.may_be_superseded() {
-                self.target.keep_session().await;
+                self.target.renew_session().await;
                 continue;
             }
             let is_at_rest = self.journal.with_record(|record| record.state.is_at_rest());
-            if let Err(error) = Urgency::Periodic.scope(self.target.keep(is_at_rest)).await {
+            if let Err(error) = Urgency::Periodic.scope(self.target.renew_hold(is_at_rest)).await {
                 let error = error.one_line();
                 tracing::info!(
                     group = self.group.name,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_linker_mirror::padding::describe_writers;
 use towpath_plans::gates::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
 use towpath_plans::transition::MoveKind;
@@ -144,7 +144,7 @@ impl Observer<'_> {
         let has_instances = match side {
             Side::Source => {
                 let seen = self.source.describe_group().await.ok();
-                seen.is_none_or(|seen| !seen.live.iter().all(is_of_seats))
+                seen.is_none_or(|seen| !seen.live.iter().all(is_seat_member))
             }
             Side::Target => group.members.held > 0,
         };

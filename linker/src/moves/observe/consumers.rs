@@ -6,7 +6,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::memberless::{Commits, Poll, watch_time};
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::positions_of;
-use towpath_linker_groups::seats::is_of_seats;
+use towpath_linker_groups::seats::is_seat_member;
 use towpath_plans::gates::{MemberlessObserved, UnsupportedGroup};
 use towpath_plans::transition::{GroupMove, Position, Route};
 use towpath_wire::client::admin::list_groups;
@@ -53,7 +53,7 @@ impl Observer<'_> {
         loop {
             let requested = env.elapsed();
             let mut members = self.settled(Side::Target).await?;
-            members.live.retain(|member| !is_of_seats(member));
+            members.live.retain(|member| !is_seat_member(member));
             let state = self.target.describe().await?;
             self.record_target_poll(requested, record, &state);
             let positions = positions_of(&state);

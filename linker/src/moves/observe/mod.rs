@@ -384,7 +384,8 @@ impl Observer<'_> {
         if let Some(seats) = &seats {
             observed.cannot_stay = observed.live > 0 && seats.obstacle(self.group).is_some();
         }
-        let target_seats = if Seats::suit(&members) { self.target.observe_seats().await? } else { None };
+        let target_seats =
+            if Seats::are_required(&members) { self.target.observe_seats().await? } else { None };
         Ok(Seen {
             members: observed,
             seats,
@@ -509,7 +510,7 @@ impl Observer<'_> {
         let Consumers { members, mut positions, memberless_commits, .. } =
             self.consumers_at_target(record).await?;
         let mut seen = members_observed(&members, 0, &positions);
-        if Seats::suit(&members) {
+        if Seats::are_required(&members) {
             seen.cannot_stay = !Box::pin(self.target.can_hold()).await?;
         }
         let (unread, committed) = (unsubscribed(&members, &positions), positions.clone());
@@ -544,7 +545,7 @@ impl Observer<'_> {
                 }
             };
             if !seen.is_rebalancing() || self.link.env.elapsed() >= until {
-                if seen.is_streams() || Seats::suit(&seen) || opaque_assignor(&seen).is_some() {
+                if seen.is_streams() || Seats::are_required(&seen) || opaque_assignor(&seen).is_some() {
                     self.target.pause_limit.raise_to(self.group.application_pause_max_ms());
                 }
                 return Ok(seen);

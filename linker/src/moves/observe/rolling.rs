@@ -72,7 +72,7 @@ impl Observer<'_> {
 pub(crate) async fn not_forwardable(cluster: &Client, group: &str, seen: &Members) -> Option<&'static str> {
     if seen.is_streams() {
         Some("the broker does not forward Kafka Streams")
-    } else if !seen.live.is_empty() && !Holder::can_hold(seen) && !Seats::suit(seen) {
+    } else if !seen.live.is_empty() && !Holder::can_hold(seen) && !Seats::are_required(seen) {
         Some("the members are not ordinary consumers")
     } else if seen.live.iter().any(|member| member.has_regex) {
         Some("the broker does not forward subscriptions by a regular expression of KIP-848")

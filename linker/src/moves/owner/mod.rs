@@ -29,7 +29,7 @@ use super::duties::heartbeats::Heartbeats;
 use super::duties::round::Rounds;
 use super::duties::status::{Published, StatusPoller};
 use super::group::LinkedGroup;
-use super::source_side::alone::{Lost, ReadsOn};
+use super::source_side::alone::{Lost, Resumed};
 use crate::producers::joint::Participant;
 
 /// A command for the group, with the channel for its result.
@@ -65,7 +65,7 @@ pub struct Queued {
 pub struct LeaveTarget {
     pub request: Request,
     pub operation: Arc<Operation>,
-    pub reply: oneshot::Sender<Result<(Lost, ReadsOn), LinkerError>>,
+    pub reply: oneshot::Sender<Result<(Lost, Resumed), LinkerError>>,
 }
 
 /// The channels from a group's [`super::Mover`] to its owner.

@@ -12,7 +12,7 @@ use towpath_wire::client::TopicPartition;
 
 use crate::moves::duties::status::StatusPoller;
 use crate::moves::group::LinkedGroup;
-use crate::moves::source_side::alone::{Lost, ReadsOn};
+use crate::moves::source_side::alone::{Lost, Resumed};
 
 /// A lost target is polled often, because once it returns, its consumers can consume until the route is
 /// updated.
@@ -40,14 +40,14 @@ impl LinkedGroup {
         &self,
         request: &Request,
         operation: &Operation,
-    ) -> Result<(Lost, ReadsOn), LinkerError> {
+    ) -> Result<(Lost, Resumed), LinkerError> {
         let record = self.record();
         let lost = self.if_target_lost(&record, request).await?;
         let report = |text| operation.step(Some(&record.group), text);
-        let reads_on = self.source.alone().read_on(&record, &lost.event, report).await?;
+        let resumed = self.source.alone().resume_group(&record, &lost.event, report).await?;
         self.findings.begin_move();
         self.findings.forget_conditions();
-        Ok((lost, reads_on))
+        Ok((lost, resumed))
     }
 
     /// Waits until the target is reachable and its route is `source`, which holds the members there.

@@ -199,8 +199,8 @@ impl Run {
     }
 
     /// The members resumed consuming during the pause, which therefore starts again.
-    pub fn read_on(&mut self, read_on: ResumeTimes) {
-        if let Some(paused_ms) = self.pause.restart(read_on) {
+    pub fn restart_pause(&mut self, resume_times: ResumeTimes) {
+        if let Some(paused_ms) = self.pause.restart(resume_times) {
             self.step(format!(
                 "the members resumed consuming after a rebalance of {paused_ms} ms; stopping them with the next \
                  rebalance"

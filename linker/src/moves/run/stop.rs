@@ -40,12 +40,12 @@ impl StopReport<'_> {
     }
 }
 
-/// Waits for `stopping`, unless the run is interrupted. The `pause_max` timer restarts whenever `read_on`
+/// Waits for `stopping`, unless the run is interrupted. The `pause_max` timer restarts whenever `resume_times`
 /// reports that the members have resumed consuming.
 pub async fn await_stop<T>(
     run: &mut Run,
     state: GroupState,
-    mut read_on: watch::Receiver<ResumeTimes>,
+    mut resume_times: watch::Receiver<ResumeTimes>,
     stopping: impl Future<Output = T>,
 ) -> Result<T, Interrupt> {
     let mut stopping = std::pin::pin!(stopping);
@@ -54,7 +54,7 @@ pub async fn await_stop<T>(
         let interrupted = run.interrupted(state);
         tokio::select! {
             biased;
-            Ok(()) = read_on.changed() => run.read_on(*read_on.borrow()),
+            Ok(()) = resume_times.changed() => run.restart_pause(*resume_times.borrow()),
             stopped = &mut stopping => return Ok(stopped),
             interrupt = interrupted => return Err(interrupt),
         }

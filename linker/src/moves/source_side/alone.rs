@@ -13,7 +13,7 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::kafka_group::KafkaGroup;
-use towpath_linker_groups::note::note;
+use towpath_linker_groups::lost_marker::marker;
 use towpath_linker_groups::positions::{Committed, committed, ends, to_committed};
 use towpath_plans::topics::identity::{TopicChange, TopicChanges, TopicState};
 use towpath_plans::transition::{Event, FinalPosition, GroupMove, Position, Repeated, transition};
@@ -55,7 +55,7 @@ pub struct Lost {
 
 /// The result of releasing a group on the source after its target was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReadsOn {
+pub struct Resumed {
     /// The journaled record.
     pub record: GroupMove,
     /// The number of consumers that have partitions on the source again.
@@ -123,12 +123,12 @@ impl SourceAlone<'_> {
     ///
     /// # Errors
     /// The decision cannot be persisted. Nothing has changed.
-    pub async fn read_on(
+    pub async fn resume_group(
         &self,
         record: &GroupMove,
         event: &Event,
         report: impl Fn(String),
-    ) -> Result<ReadsOn, LinkerError> {
+    ) -> Result<Resumed, LinkerError> {
         let next = transition(record, event, self.env.now_ms());
         let next = next.map_err(|refused| LinkerError::Bug(refused.to_string()))?;
         self.journal.decide_without_store(next.record.clone())?;
@@ -137,7 +137,7 @@ impl SourceAlone<'_> {
             report(format!("cannot release the group on the source yet: {}", error.one_line()));
             self.env.sleep(delays.next_delay().unwrap_or(RETRY_BACKOFF.delay_max)).await;
         }
-        Ok(ReadsOn { record: next.record, members: self.await_readers().await })
+        Ok(Resumed { record: next.record, members: self.await_readers().await })
     }
 
     /// Commits missing offsets and the target-lost marker, and then removes Towpath's member, so that the
@@ -151,7 +151,7 @@ impl SourceAlone<'_> {
         }
         if let Some(hold) = &record.fence {
             for (what, offsets) in
-                [("committed offsets", self.missing(record).await?), ("target-lost marker", note(hold))]
+                [("committed offsets", self.missing(record).await?), ("target-lost marker", marker(hold))]
             {
                 match self.at_source.commit(hold, &offsets).await {
                     Ok(Membership::Present) => {}

@@ -55,7 +55,7 @@ impl SourceSide {
         // Check the fence before journaling new offsets. After an expiry, the source's offsets are compared
         // with those that were journaled while the fence was in place.
         if record.verb != Some(MoveKind::Rollback)
-            && let gone @ Membership::Gone(_) = self.hold_again(hold).await?
+            && let gone @ Membership::Gone(_) = self.refresh_hold(hold).await?
         {
             return Ok(gone);
         }

@@ -3,8 +3,8 @@
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::lost_marker::has_marker;
 use towpath_linker_groups::members::names;
-use towpath_linker_groups::note::is_noted;
 use towpath_linker_groups::positions::{committed_bounds, ends};
 use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
@@ -53,7 +53,7 @@ impl SourceSide {
             None => "the journal records no fence".to_owned(),
         };
         if let Some(hold) = &record.fence
-            && is_noted(&self.link.source.client, &self.group.name, hold).await?
+            && has_marker(&self.link.source.client, &self.group.name, hold).await?
         {
             run.step("a previous service released the group on the source; the group stays there");
             let lost = Event::TargetLost {
@@ -134,7 +134,7 @@ impl SourceSide {
         // prolong the pause with another request.
         let is_overdue =
             hold.session_timeout_ms.is_some_and(|timeout_ms| to_ms.abs_diff(from_ms) >= timeout_ms);
-        if !(is_gone || is_overdue) || self.stands(hold).await? == Membership::Present {
+        if !(is_gone || is_overdue) || self.check_membership(hold).await? == Membership::Present {
             return Ok(None);
         }
         let now = self.positions().await?;

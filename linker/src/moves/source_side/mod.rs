@@ -24,12 +24,12 @@ use towpath_api::outcome::FenceReleaseOutcome;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::failpoint;
 use towpath_linker_base::operation::{CommandResult, Operation};
-use towpath_linker_groups::fence::{JOIN_AGAIN, Joined, Membership};
+use towpath_linker_groups::fence::{JOIN_RETRY_BACKOFF, JoinOutcome, Membership};
 use towpath_linker_groups::holder::{Holder, Parking, Removed};
 use towpath_linker_groups::kafka_group::KafkaGroup;
 use towpath_linker_groups::members::{Members, names};
 use towpath_linker_groups::positions::{
-    Committed, committed, settled, settled_in, to_committed, to_positions,
+    Committed, await_stable, await_stable_in, committed, to_committed, to_positions,
 };
 use towpath_linker_groups::route::TargetGroup;
 use towpath_linker_groups::seats::{Seats, Withheld};
@@ -184,11 +184,11 @@ impl SourceSide {
     ) -> Result<Vec<Position>, LinkerError> {
         let (client, group) = (&self.link.source.client, &self.group.name);
         let Some(share) = record.share else {
-            return Ok(to_positions(&settled(client, group, may_commit_in).await?));
+            return Ok(to_positions(&await_stable(client, group, may_commit_in).await?));
         };
         // In a partial cutover, the members resume with the other partitions.
         let stopped: Vec<_> = may_commit_in.iter().filter(|id| id.partition < share).cloned().collect();
-        Ok(to_positions(&settled_in(client, group, &stopped).await?))
+        Ok(to_positions(&await_stable_in(client, group, &stopped).await?))
     }
 
     /// The holder, for an adoption. Every other stop goes through [`SourceSide::fence`].
@@ -235,7 +235,7 @@ impl SourceSide {
     ) -> Result<Fenced, StepError> {
         if let Some(stop) = self.group.held() {
             let seen = self.at_source.describe_group().await?;
-            if Seats::suit(&seen) {
+            if Seats::are_required(&seen) {
                 if let Some(fenced) = Box::pin(self.seat(run, record, stop, &seen)).await? {
                     return Ok(fenced);
                 }
@@ -261,7 +261,7 @@ impl SourceSide {
                 self.report_other_fence(run, other, "this service replaces it");
             }
             tried = true;
-            if Seats::are_in(&seen) {
+            if Seats::are_present(&seen) {
                 self.at_source.seats.leave(None, "replaced by the fence member").await?;
             }
             if !seen.live.is_empty() {
@@ -291,7 +291,7 @@ impl SourceSide {
                 interrupt = interrupted => return Err(interrupt.into()),
             };
             match joined {
-                Joined::Holds(hold) => {
+                JoinOutcome::Member(hold) => {
                     if mode == FenceMode::Evict
                         && self.group.overlap_wait_ms > 0
                         && !run.evictions.by_fence().is_empty()
@@ -300,8 +300,8 @@ impl SourceSide {
                     }
                     return Ok(Fenced { hold, held: Vec::new() });
                 }
-                Joined::Occupied => {}
-                Joined::Again => self.link.env.sleep(JOIN_AGAIN).await,
+                JoinOutcome::Occupied => {}
+                JoinOutcome::Retry => self.link.env.sleep(JOIN_RETRY_BACKOFF).await,
             }
         }
     }
@@ -334,8 +334,8 @@ impl SourceSide {
                 _ => holder.stop(seen, how, &mut report.removed).await,
             }
         };
-        let stopping = stalls.guard(holder.read_on(), Box::pin(stopping));
-        let hold = await_stop(report.run, record.state, holder.read_on(), stopping).await??;
+        let stopping = stalls.guard(holder.resume_times(), Box::pin(stopping));
+        let hold = await_stop(report.run, record.state, holder.resume_times(), stopping).await??;
         Ok(Fenced { hold, held: seen.live.clone() })
     }
 
@@ -366,8 +366,8 @@ impl SourceSide {
     ///
     /// # Errors
     /// The coordinator is unavailable.
-    pub async fn stands(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        let membership = self.at_source.stands(hold).await?;
+    pub async fn check_membership(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        let membership = self.at_source.check_membership(hold).await?;
         self.confirmed(&membership);
         Ok(membership)
     }
@@ -380,7 +380,7 @@ impl SourceSide {
     pub async fn keep_alive(&self, record: &GroupMove, hold: &FenceHold) -> Result<Membership, LinkerError> {
         let is_paused = matches!(record.state, GroupState::Draining | GroupState::FinalOffsets);
         if is_paused && record.left_at_source().is_none() {
-            self.stands(hold).await
+            self.check_membership(hold).await
         } else {
             self.heartbeat(hold).await
         }
@@ -426,8 +426,8 @@ impl SourceSide {
     ///
     /// # Errors
     /// The coordinator is unavailable, or rejects the request.
-    pub async fn hold_again(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
-        self.at_source.hold_again(hold).await
+    pub async fn refresh_hold(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        self.at_source.refresh_hold(hold).await
     }
 
     /// Removes Towpath's member. Another member with the same instance ID is reported, but not removed.
@@ -465,20 +465,20 @@ impl SourceSide {
         Ok(Body::FenceReleased { group: self.group.name.clone(), reason })
     }
 
-    /// Keeps Towpath's member out of a released group; see [`KafkaGroup::stay_away`].
+    /// Keeps Towpath's member out of a released group; see [`KafkaGroup::ensure_left`].
     ///
     /// # Errors
     /// The source is unavailable, or rejects the request.
-    pub async fn stay_away(&self, seen: &Members) -> Result<(), LinkerError> {
-        self.at_source.stay_away(seen).await.map(drop)
+    pub async fn ensure_left(&self, seen: &Members) -> Result<(), LinkerError> {
+        self.at_source.ensure_left(seen).await.map(drop)
     }
 
-    /// Like [`Self::stay_away`], for a group at rest. A holder that this process does not know raises an
+    /// Like [`Self::ensure_left`], for a group at rest. A holder that this process does not know raises an
     /// alarm.
     pub async fn watch_released(&self, record: &GroupMove, seen: &Members) {
         let (family, group) = (self.link.family(), &self.group.name);
         let stranger = match record.state {
-            GroupState::OnSource => self.at_source.stay_away(seen).await,
+            GroupState::OnSource => self.at_source.ensure_left(seen).await,
             _ => Ok(None),
         };
         match stranger {
@@ -593,7 +593,8 @@ impl SourceSide {
             Some(member) => {
                 self.journal.prove_ownership(&self.journal.record()).await?;
                 let reason = format!("requested by {}", request.actor.name);
-                let other = self.at_source.leave(Some(&self.at_source.seen(member)), &reason).await?;
+                let other =
+                    self.at_source.leave(Some(&self.at_source.hold_from_member(member)), &reason).await?;
                 let body = Body::FenceReleased { group: group.clone(), reason };
                 let actor = Some(request.actor.clone());
                 if self.link.ledger.record(actor.clone(), body.clone()).await.is_err() {

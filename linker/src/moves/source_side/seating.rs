@@ -19,7 +19,7 @@ impl SourceSide {
     /// Guards the mirrored topics on both clusters, because a held KIP-848 consumer could receive their
     /// records a second time.
     pub fn guard_topics(&self, seen: &Members) {
-        if !Seats::suit(seen) {
+        if !Seats::are_required(seen) {
             return;
         }
         let mut topics = BTreeMap::new();
@@ -35,7 +35,7 @@ impl SourceSide {
     /// # Errors
     /// The source is unavailable, or denies access to the group.
     pub async fn observe_seats(&self, seen: &Members) -> Result<Option<SeatsObserved>, LinkerError> {
-        if !Seats::suit(seen) || self.group.held().is_none() {
+        if !Seats::are_required(seen) || self.group.held().is_none() {
             return Ok(None);
         }
         self.guard_topics(seen);
@@ -83,8 +83,8 @@ impl SourceSide {
         let mut report = StopReport { run, side: Side::Source, mode: stop, removed: Removed::default() };
         let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
         let stopping = Box::pin(seats.stop(partitions, how, &mut report.removed));
-        let stopping = stalls.guard(seats.read_on(), stopping);
-        let hold = await_stop(report.run, record.state, seats.read_on(), stopping).await??;
+        let stopping = stalls.guard(seats.resume_times(), stopping);
+        let hold = await_stop(report.run, record.state, seats.resume_times(), stopping).await??;
         Ok(Some(Fenced { hold, held: seen.live.clone() }))
     }
 }

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_groups::positions::{ends, settled_in};
+use towpath_linker_groups::positions::{await_stable_in, ends};
 use towpath_linker_groups::route::{TargetGroup, positions_of};
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::diff::TailReport;
@@ -212,7 +212,7 @@ impl Drain<'_> {
                 .map(|at| (TopicPartition::new(at.topic, at.partition), at.offset))
                 .collect());
         }
-        let committed = settled_in(self.link.mirror.client(side), &self.group.name, partitions).await;
+        let committed = await_stable_in(self.link.mirror.client(side), &self.group.name, partitions).await;
         let committed =
             committed.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
         Ok(committed.into_iter().map(|(id, at)| (id, at.offset)).collect())

@@ -4,7 +4,7 @@
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
-use towpath_linker_groups::note;
+use towpath_linker_groups::lost_marker;
 use towpath_plans::evidence::Redelivery;
 use towpath_plans::transition::{
     Effect, Event, FenceHold, GroupMove, GroupState, MoveConclusion, MoveKind, PartitionBounds, Position,
@@ -206,7 +206,7 @@ impl Executor<'_> {
             // The members on the source get back the partitions that they had before this move.
             Effect::ShareSource => {
                 if let Some(hold) = &record.fence
-                    && let Membership::Gone(why) = group.source.hold_again(hold).await?
+                    && let Membership::Gone(why) = group.source.refresh_hold(hold).await?
                 {
                     run.step(format!("the fence on the source expired: {why}"));
                 }
@@ -221,7 +221,7 @@ impl Executor<'_> {
             Effect::ReclaimRoute => {
                 group.reclaim_route(record).await?;
                 group.journal.prove_ownership(record).await?;
-                note::forget(&group.link.source.client, group.name()).await;
+                lost_marker::delete(&group.link.source.client, group.name()).await;
             }
             Effect::ForgetRoute => drop(group.target.forget().await?),
             Effect::AlarmLapse => {

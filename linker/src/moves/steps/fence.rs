@@ -186,25 +186,26 @@ impl LinkedGroup {
         let withdrawing = async {
             loop {
                 match self.target.withdraw(&mut report.removed).await {
-                    Ok(Withdrawal::UnderWay) if self.link.env.elapsed() < until => {
+                    Ok(Withdrawal::InProgress) if self.link.env.elapsed() < until => {
                         self.link.env.sleep(WITHDRAWN_AGAIN).await
                     }
                     ended => return ended,
                 }
             }
         };
-        let withdrawing = stalls.guard(self.target.read_on(), Box::pin(withdrawing));
-        let withdrawal = await_stop(report.run, record.state, self.target.read_on(), withdrawing).await??;
+        let withdrawing = stalls.guard(self.target.resume_times(), Box::pin(withdrawing));
+        let withdrawal =
+            await_stop(report.run, record.state, self.target.resume_times(), withdrawing).await??;
         match withdrawal {
-            Withdrawal::UnderWay if self.group.is_streams() => {
+            Withdrawal::InProgress if self.group.is_streams() => {
                 let problem = "Kafka Streams instances on the target did not stop in time, and could not commit if they were removed";
                 let fix = format!("raise groups[{}].pause_max, or stop those instances", self.group.name);
                 return Err(LinkerError::refused(problem, fix).into());
             }
-            Withdrawal::UnderWay if self.target.pause_limit.spares_members() => {
+            Withdrawal::InProgress if self.target.pause_limit.spares_members() => {
                 return Err(Interrupt::PauseTooLong(self.target.pause_limit.duration()).into());
             }
-            Withdrawal::UnderWay => report.run.alarm(
+            Withdrawal::InProgress => report.run.alarm(
                 "members on the target did not stop in time: their uncommitted records are redelivered"
                     .into(),
             ),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
-use towpath_linker_groups::positions::{committed_bounds, settled, to_positions};
+use towpath_linker_groups::positions::{await_stable, committed_bounds, to_positions};
 use towpath_linker_groups::route::positions_of;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{
@@ -48,7 +48,7 @@ impl LinkedGroup {
             MoveKind::Cutover => {
                 let read = self.source.settled_positions(record, &self.topics.may_commit_in()).await?;
                 if let Some(hold) = &record.fence
-                    && let Membership::Gone(why) = self.source.stands(hold).await?
+                    && let Membership::Gone(why) = self.source.check_membership(hold).await?
                 {
                     run.step(format!("the fence on the source expired: {why}"));
                     let event = Event::FenceLapsed { hold: hold.clone(), moved: None };
@@ -58,7 +58,8 @@ impl LinkedGroup {
             }
             MoveKind::Rollback if !self.link.mirror.features.routes_groups => {
                 let read =
-                    settled(&self.link.target.client, &self.group.name, &self.topics.may_commit_in()).await;
+                    await_stable(&self.link.target.client, &self.group.name, &self.topics.may_commit_in())
+                        .await;
                 to_positions(&read.map_err(LinkerError::at_target)?)
                     .into_iter()
                     .filter(|at| at.offset >= 0)

@@ -22,7 +22,7 @@ impl LinkedGroup {
         may_adopt: bool,
     ) -> Result<Vec<Gate>, LinkerError> {
         let mut gates = Vec::new();
-        if seen.live.is_empty() || Seats::suit(seen) {
+        if seen.live.is_empty() || Seats::are_required(seen) {
             return Ok(gates);
         }
         if self.group.held() == Some(StopMode::InOrder) {

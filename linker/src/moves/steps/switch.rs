@@ -82,8 +82,10 @@ impl LinkedGroup {
     ) -> Result<Guarded, LinkerError> {
         let Some(hold) = &record.fence else { return Ok(Guarded::FenceGone) };
         let topics: BTreeSet<String> = record.finals.iter().map(|at| at.topic.clone()).collect();
-        let (membership, changes) =
-            tokio::join!(self.source.stands(hold), self.topics.observe_changes(&topics, BOTH_SIDES));
+        let (membership, changes) = tokio::join!(
+            self.source.check_membership(hold),
+            self.topics.observe_changes(&topics, BOTH_SIDES)
+        );
         if let Membership::Gone(why) = membership?
             && Safeguard::FenceConfirmed.is_on()
         {

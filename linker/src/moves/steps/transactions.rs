@@ -10,7 +10,7 @@ use std::time::Duration;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::members;
-use towpath_linker_groups::positions::{ends, settled};
+use towpath_linker_groups::positions::{await_stable, ends};
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_wire::client::admin::{GroupType, OffsetSpec, fence_producer, list_open_transactions};
 
@@ -46,7 +46,7 @@ impl<'a> Transactions<'a> {
             }
             // The bundled broker reports a held group's pending offsets when the final offsets are read.
             if side == Side::Source || !self.link.mirror.features.routes_groups {
-                let read = settled(client, &self.group.name, &self.topics.may_commit_in()).await;
+                let read = await_stable(client, &self.group.name, &self.topics.may_commit_in()).await;
                 read.map_err(|error| if side == Side::Target { error.at_target() } else { error })?;
             }
             Ok::<_, LinkerError>(())

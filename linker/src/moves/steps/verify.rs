@@ -160,7 +160,7 @@ impl LinkedGroup {
                 return Ok(());
             }
             let seen = self.source.describe_group().await?;
-            self.source.stay_away(&seen).await?;
+            self.source.ensure_left(&seen).await?;
             let joined = seen.state == "Stable" && seen.fence.is_none();
             if joined || advanced(&finals, &now) {
                 run.pause.delivered(if joined { PauseEnd::Members } else { PauseEnd::FirstCommit });
@@ -169,7 +169,7 @@ impl LinkedGroup {
             // The target's members may rejoin here. If neither side had members, there is no need to wait.
             let has_no_members = seen.live.is_empty() && stopped_at_target.is_empty();
             // KIP-848 members get their partitions with their next heartbeat.
-            let await_heartbeats = Seats::suit(&seen) && !seen.live.is_empty();
+            let await_heartbeats = Seats::are_required(&seen) && !seen.live.is_empty();
             let until = began + if await_heartbeats { RESUME_TIMEOUT } else { REJOIN_TIMEOUT };
             if has_no_members || self.link.env.elapsed() >= until {
                 if seen.live.is_empty() {

@@ -21,7 +21,7 @@ use towpath_api::{OperationView, Request, exit};
 use towpath_broker::Broker;
 use towpath_linker::service::Service;
 use towpath_linker_base::operation::Operation;
-use towpath_linker_groups::fence::{Fence, Joined};
+use towpath_linker_groups::fence::{Fence, JoinOutcome};
 use towpath_plans::gates::{DiffObserved, Verdict};
 use towpath_plans::transition::{FenceHold, GroupMove, MoveKind};
 use towpath_tests::estate::{open_service, service_config};
@@ -354,8 +354,8 @@ fn by_partition(committed: BTreeMap<TopicPartition, CommittedOffset>) -> BTreeMa
 /// Joins as the fence member.
 pub async fn hold(fence: &Fence) -> FenceHold {
     wait::until("the fence to stand", LIMIT, async || match fence.join(&[]).await? {
-        Joined::Holds(hold) => Ok(Some(hold)),
-        Joined::Occupied | Joined::Again => Ok(None),
+        JoinOutcome::Member(hold) => Ok(Some(hold)),
+        JoinOutcome::Occupied | JoinOutcome::Retry => Ok(None),
     })
     .await
     .unwrap()

@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::ApiKey;
 use towpath_api::exit;
-use towpath_linker_groups::positions::settled;
+use towpath_linker_groups::positions::await_stable;
 use towpath_plans::Side;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
@@ -38,7 +38,7 @@ async fn with_new_partition() -> Estate {
 
 async fn committed_in_new_partition(cluster: &Cluster) -> Option<i64> {
     let ids = [TopicPartition::new(TOPIC, 1)];
-    let committed = settled(&cluster.client, GROUP, &ids).await.unwrap();
+    let committed = await_stable(&cluster.client, GROUP, &ids).await.unwrap();
     committed.get(&ids[0]).map(|at| at.offset)
 }
 

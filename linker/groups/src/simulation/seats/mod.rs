@@ -58,9 +58,9 @@ fn a_downgrade_keeps_a_whole_group_held_and_ends_a_share_visibly() {
             assert!(it.model.lock().is_classic());
             it.arrive();
             it.base.env.sleep(2 * HEARTBEAT).await;
-            let stands = it.base.group.heartbeat(&hold).await.unwrap() == Membership::Present;
-            assert_eq!(stands, withheld == Withheld::All);
-            assert_eq!(stands, it.ledger.lock().violations.is_empty());
+            let is_present = it.base.group.heartbeat(&hold).await.unwrap() == Membership::Present;
+            assert_eq!(is_present, withheld == Withheld::All);
+            assert_eq!(is_present, it.ledger.lock().violations.is_empty());
             Ok(())
         });
     }
@@ -293,7 +293,7 @@ impl Seated {
     async fn end(mut self) -> Result<(), String> {
         self.arrive();
         self.base.env.sleep(HEARTBEAT).await;
-        self.base.group.stay_away(&self.base.group.describe_group().await.unwrap()).await.unwrap();
+        self.base.group.ensure_left(&self.base.group.describe_group().await.unwrap()).await.unwrap();
         self.base.env.sleep(3 * SESSION).await;
         let before = self.ledger.lock().next.clone();
         self.base.env.sleep(2 * HEARTBEAT).await;

@@ -13,14 +13,14 @@ use towpath_linker_base::error::LinkerError;
 use towpath_wire::client::admin::{Each, GroupDescription, describe_groups, offset_fetch_groups};
 use towpath_wire::client::{Client, ClientError};
 
-use crate::note::without_note;
+use crate::lost_marker::without_marker;
 use crate::positions::{Committed, offset_fetch_error};
 
 /// The limit on groups in one request, whose response has an offset for each partition of each group.
 const GROUPS_MAX: usize = 100;
 
 /// Batches the periodic queries about the groups of one source. The steps of a move send their own requests.
-pub struct GroupsTogether {
+pub struct GroupQueryBatcher {
     client: Client,
     env: Env,
     /// How long the first query of a batch waits for further queries.
@@ -29,9 +29,9 @@ pub struct GroupsTogether {
     committed: Batcher<Committed>,
 }
 
-impl GroupsTogether {
-    pub fn new(client: Client, env: Env, wait: Duration) -> GroupsTogether {
-        GroupsTogether { client, env, wait, described: Batcher::default(), committed: Batcher::default() }
+impl GroupQueryBatcher {
+    pub fn new(client: Client, env: Env, wait: Duration) -> GroupQueryBatcher {
+        GroupQueryBatcher { client, env, wait, described: Batcher::default(), committed: Batcher::default() }
     }
 
     /// As [`describe_groups`].
@@ -52,7 +52,7 @@ impl GroupsTogether {
             |groups: Vec<String>| async move { offset_fetch_groups(&self.client, &groups).await };
         match self.committed.query(group, self.env.sleep(self.wait), send_request).await {
             Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(Committed::new()),
-            read => read.map(without_note).map_err(|error| offset_fetch_error(group, error)),
+            read => read.map(without_marker).map_err(|error| offset_fetch_error(group, error)),
         }
     }
 }

@@ -21,7 +21,7 @@ const METADATA_PREFIX: &str = "towpath let the group read on here, its target wa
 const OFFSET: i64 = i64::MAX;
 
 /// What the group's fence member or holder commits before it leaves.
-pub fn note(hold: &FenceHold) -> Committed {
+pub fn marker(hold: &FenceHold) -> Committed {
     let metadata = Some(format!("{METADATA_PREFIX}{}", hold.member_id));
     Committed::from([(marker_partition(), CommittedOffset { offset: OFFSET, leader_epoch: -1, metadata })])
 }
@@ -30,7 +30,7 @@ pub fn note(hold: &FenceHold) -> Committed {
 ///
 /// # Errors
 /// The coordinator is unavailable, or rejects the request.
-pub async fn is_noted(client: &Client, group: &str, hold: &FenceHold) -> Result<bool, LinkerError> {
+pub async fn has_marker(client: &Client, group: &str, hold: &FenceHold) -> Result<bool, LinkerError> {
     match offset_fetch(client, group, &[marker_partition()], false).await {
         Err(error) if error.code() == Some(ResponseError::GroupIdNotFound) => Ok(false),
         // Such a source has also rejected the commit of the marker.
@@ -44,7 +44,7 @@ pub async fn is_noted(client: &Client, group: &str, hold: &FenceHold) -> Result<
 
 /// Deletes the marker, which is obsolete once the journal has the decision. A failure is only logged, because
 /// a leftover marker is harmless.
-pub async fn forget(client: &Client, group: &str) {
+pub async fn delete(client: &Client, group: &str) {
     let deletion = async {
         offset_delete(client, group, &[marker_partition()]).await?.into_values().collect::<Result<(), _>>()
     };
@@ -54,7 +54,7 @@ pub async fn forget(client: &Client, group: &str) {
 }
 
 /// Removes the marker from `committed`, because no consumer committed it.
-pub fn without_note(mut committed: Committed) -> Committed {
+pub fn without_marker(mut committed: Committed) -> Committed {
     if committed.get(&marker_partition()).and_then(member).is_some() {
         committed.remove(&marker_partition());
     }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_names_its_member_and_is_no_position() {
+    fn a_marker_names_its_member_and_is_not_a_consumer_offset() {
         let hold = FenceHold {
             member_id: "m-7".into(),
             instance_id: "towpath".into(),
@@ -92,12 +92,12 @@ mod tests {
             session_timeout_ms: None,
             assignors: Vec::new(),
         };
-        let mut committed = note(&hold);
+        let mut committed = marker(&hold);
         assert_eq!(committed.get(&marker_partition()).and_then(member), Some("m-7"));
         let position = CommittedOffset { offset: 5, leader_epoch: -1, metadata: None };
         committed.insert(TopicPartition::new("views", 0), position.clone());
-        assert_eq!(without_note(committed).len(), 1);
+        assert_eq!(without_marker(committed).len(), 1);
         // A real consumer of this topic keeps its committed offset.
-        assert_eq!(without_note(Committed::from([(marker_partition(), position)])).len(), 1);
+        assert_eq!(without_marker(Committed::from([(marker_partition(), position)])).len(), 1);
     }
 }
