@@ -431,7 +431,7 @@ impl HeldRoute {
             match self.group.fence.join(&description.live).await? {
                 JoinOutcome::Member(hold) => return Ok(hold),
                 JoinOutcome::Occupied | JoinOutcome::Retry => {
-                    self.client.env().sleep(JOIN_RETRY_BACKOFF).await
+                    self.client.env().sleep(JOIN_RETRY_BACKOFF).await;
                 }
             }
         }

@@ -38,8 +38,8 @@ pub async fn await_stable(
     until_stable(group, || stable(client, group, partitions)).await
 }
 
-/// Like [`await_stable`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka 4.0,
-/// their plain commits can keep the group as a whole unstable forever.
+/// Like [`await_stable`], but waits only for `partitions`. The others may be consumed meanwhile: before Kafka
+/// 4.0, their plain commits can keep the group as a whole unstable forever.
 ///
 /// # Errors
 /// As [`await_stable`].

@@ -233,8 +233,8 @@ impl Seats {
         self.renew_hold(hold, Progress { expected, ..Progress::default() }, false).await
     }
 
-    /// The same as [`Seats::check_membership`], and the work that a move does not wait for: spare seats, and the
-    /// periodic rejoin.
+    /// The same as [`Seats::check_membership`], and the work that a move does not wait for: spare seats, and
+    /// the periodic rejoin.
     ///
     /// # Errors
     /// As [`Seats::check_membership`].

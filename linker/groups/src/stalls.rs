@@ -37,7 +37,8 @@ pub struct StallWatch {
 }
 
 impl StallWatch {
-    /// Runs `stopping`, whose members get their time again whenever `resume_times` reports that they have resumed.
+    /// Runs `stopping`, whose members get their time again whenever `resume_times` reports that they have
+    /// resumed.
     ///
     /// # Errors
     /// `stopping` fails, or it is cancelled because a broker has stalled and the members have not stopped in

@@ -40,8 +40,8 @@ impl StopReport<'_> {
     }
 }
 
-/// Waits for `stopping`, unless the run is interrupted. The `pause_max` timer restarts whenever `resume_times`
-/// reports that the members have resumed consuming.
+/// Waits for `stopping`, unless the run is interrupted. The `pause_max` timer restarts whenever
+/// `resume_times` reports that the members have resumed consuming.
 pub async fn await_stop<T>(
     run: &mut Run,
     state: GroupState,
