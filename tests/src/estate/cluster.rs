@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures::future::{FutureExt, ready};
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -18,11 +19,11 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, BrokerId, CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest,
-    DescribeGroupsResponse, EndTxnResponse, FetchRequest, FetchResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest,
-    ListOffsetsResponse, MetadataResponse, ProduceRequest, ProduceResponse, ProducerId, ResponseHeader,
-    TopicName, WriteTxnMarkersRequest,
+    ApiKey, ApiVersionsResponse, BrokerId, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteRecordsRequest, DescribeGroupsResponse, EndTxnResponse, FetchRequest,
+    FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, JoinGroupRequest,
+    JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, ProduceRequest,
+    ProduceResponse, ProducerId, ResponseHeader, TopicName, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -60,6 +61,8 @@ pub struct Rules {
     pub forbidden: Vec<&'static str>,
     /// Configs that make a new topic fail with `INVALID_CONFIG`, which Kafka checks before its policy.
     pub invalid: Vec<&'static str>,
+    /// CreatePartitions requests fail with `POLICY_VIOLATION`.
+    pub rejects_new_partitions: bool,
     /// The topics of all CreateTopics requests.
     pub requested_topics: Vec<CreatableTopic>,
     /// The number of IncrementalAlterConfigs requests.
@@ -383,6 +386,13 @@ impl Relay {
             Ok(ApiKey::DeleteRecords) => {
                 rules.deletion_timeouts_ms.push(DeleteRecordsRequest::decode(&mut body, version)?.timeout_ms);
                 Ok(None)
+            }
+            Ok(ApiKey::CreatePartitions) if rules.rejects_new_partitions => {
+                let result = CreatePartitionsTopicResult::default()
+                    .with_name(TopicName(TOPIC.into()))
+                    .with_error_code(violation);
+                let response = CreatePartitionsResponse::default().with_results(vec![result]);
+                encoded(head.correlation_id, version, &response).map(Some)
             }
             Ok(ApiKey::EndTxn) if rules.denies_end_txn => {
                 let code = ResponseError::TransactionalIdAuthorizationFailed.code();

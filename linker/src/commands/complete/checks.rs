@@ -50,6 +50,8 @@ pub(crate) struct Findings {
     groups: Vec<Option<GroupCompletion>>,
     /// What does not block the command, for its steps and the evidence.
     pub notes: Vec<String>,
+    /// Why the mirror may lack a partition, if `--accept diff` has overridden that obstacle.
+    pub unmirrored: Option<LinkerError>,
 }
 
 impl Checks<'_> {
@@ -94,7 +96,9 @@ impl Checks<'_> {
                 gate.and_then(|gate| Some(format!("required domains of the scorecard: {}", gate.observed?))),
             ),
         }
-        if !self.request.allows(Risk::Diff) {
+        if self.request.allows(Risk::Diff) {
+            found.unmirrored = all_mirrored.err();
+        } else {
             found.add(self.running.producers.check_comparison_permissions().await);
             found.add(self.mirror_runs().and(all_mirrored));
             found.add(self.no_differences(&self.running.diff.report()));

@@ -36,13 +36,13 @@ impl Checks<'_> {
             }
             _ => return Ok(()),
         };
-        Err(not_verified(format!("the clusters cannot be compared up to their end offsets: {cause}"), &fix))
+        Err(not_comparable(&cause, &fix))
     }
 
     pub(super) async fn all_partitions_mirrored(&self) -> Result<(), LinkerError> {
         self.running.link.follow.check_new_partitions().await.map_err(|error| {
             let (cause, fix) = error.message_and_fix();
-            not_verified(format!("the clusters cannot be compared up to their end offsets: {cause}"), &fix)
+            not_comparable(&cause, &fix)
         })
     }
 
@@ -58,11 +58,11 @@ impl Checks<'_> {
 
     /// Compares both sides up to the target's current end offsets, and returns the entries for the evidence.
     /// Records that were produced to the target and are not written back do not block: the target has them,
-    /// and nothing returns to the source.
+    /// and nothing returns to the source. With `unmirrored`, the verdict cannot be a pass.
     ///
     /// # Errors
     /// The sides differ or the comparison did not reach the end, and the caller has not accepted that.
-    pub async fn compare(&self) -> Result<Vec<Body>, LinkerError> {
+    pub async fn compare(&self, unmirrored: Option<LinkerError>) -> Result<Vec<Body>, LinkerError> {
         let link = &self.running.link;
         let ids: Vec<TopicPartition> =
             link.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()).collect();
@@ -71,7 +71,12 @@ impl Checks<'_> {
         let written_back = self.written_back(&target_ends).await;
         let source_ends = link.translator.source_ends(written_back.clone());
         let mut evidence = Vec::new();
-        match self.compare_through(&source_ends, ends_ms).await {
+        let knows_all_partitions = unmirrored.is_none();
+        let compared = match unmirrored {
+            Some(error) => Err(error),
+            None => self.compare_through(&source_ends, ends_ms).await,
+        };
+        match compared {
             Ok(()) => {}
             Err(error) if self.request.allows(Risk::Diff) => {
                 self.running.diff.try_write_evidence().await;
@@ -88,11 +93,12 @@ impl Checks<'_> {
             Err(error @ LinkerError::Refused { .. }) => return Err(error),
             Err(error) => {
                 let (cause, fix) = error.message_and_fix();
-                return Err(not_verified(
-                    format!("the clusters cannot be compared up to their end offsets: {cause}"),
-                    &fix,
-                ));
+                return Err(not_comparable(&cause, &fix));
             }
+        }
+        // The report treats the ranges of `ComparisonEnded` as everything that was not compared.
+        if !knows_all_partitions {
+            return Ok(evidence);
         }
         let mut ranges = uncompared(&self.running.diff.report(), &source_ends);
         for ((id, from), to) in written_back.iter().zip(target_ends.values()) {
@@ -182,6 +188,10 @@ fn range(
         to: offsets.end,
         reason: reason.into(),
     })
+}
+
+fn not_comparable(cause: &str, fix: &str) -> LinkerError {
+    not_verified(format!("the clusters cannot be compared up to their end offsets: {cause}"), fix)
 }
 
 fn not_verified(problem: String, fix: &str) -> LinkerError {

@@ -78,7 +78,7 @@ impl Completion<'_> {
                 return Ok(blocked);
             }
             let began = service.env.elapsed();
-            evidence = match Box::pin(checks.compare()).await {
+            evidence = match Box::pin(checks.compare(found.unmirrored)).await {
                 Ok(evidence) => evidence,
                 Err(error) if operation.aborted().borrow().is_some() => return Err(error),
                 Err(error) => return Ok(CommandResult::blocked(&error)),

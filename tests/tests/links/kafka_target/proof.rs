@@ -27,7 +27,7 @@ async fn sums(estate: &Estate) -> OffsetSums {
 }
 
 /// A figure at the top of the report.
-async fn figure(estate: &Estate, label: &str) -> String {
+pub(super) async fn figure(estate: &Estate, label: &str) -> String {
     let bundle = estate.service.evidence_bundle(FAMILY).await.unwrap();
     let tiles = report_model(&bundle, &verify(&bundle, None).unwrap()).tiles;
     tiles.into_iter().find(|tile| tile.label == label).unwrap().value

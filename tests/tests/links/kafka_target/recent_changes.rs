@@ -4,7 +4,8 @@ use kafka_protocol::messages::ApiKey;
 use towpath_api::exit;
 use towpath_linker_groups::positions::await_stable;
 use towpath_plans::Side;
-use towpath_plans::gates::Risk;
+use towpath_plans::evidence::Body;
+use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
 use towpath_tests::mirroring::produce;
@@ -12,6 +13,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::create_partitions;
 
 use super::configs::set;
+use super::proof::figure;
 use super::{Estate, FAMILY, GROUP, TOPIC, assert_done, partition, request};
 
 const NEVER_MS: u64 = 3_600_000;
@@ -137,5 +139,30 @@ async fn direct_writes_to_a_new_partition_of_the_source_block_the_completion() {
     add_partition(&estate.source).await;
     let blocked = complete().await;
     assert_ne!(blocked.exit_code, Some(exit::DONE), "{blocked:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completion_that_accepts_an_unmirrored_partition_has_an_inconclusive_verdict() {
+    let estate = linked().await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    estate.target.rules.lock().rejects_new_partitions = true;
+    add_partition(&estate.source).await;
+    let accepting = request().allowing(Risk::NoStop).allowing(Risk::Diff);
+    assert_done(&estate.service.complete_family(FAMILY, &accepting).await.unwrap().ended().await);
+
+    let mut last_verdict = None;
+    let mut notes = String::new();
+    for line in estate.service.evidence_lines(FAMILY).await.unwrap() {
+        match line.entry().unwrap().body {
+            Body::DiffVerdict { verdict, .. } => last_verdict = Some(verdict),
+            Body::Noted { sentence } => notes.push_str(&sentence),
+            _ => {}
+        }
+    }
+    assert_eq!(last_verdict, Some(Verdict::Inconclusive));
+    assert!(notes.contains("views-1 of the source is not mirrored"), "{notes}");
+    assert_eq!(figure(&estate, "Not compared").await, "unknown");
     estate.stop().await;
 }
