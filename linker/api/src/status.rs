@@ -386,7 +386,7 @@ impl From<&ProducersMove> for ProducersSeen {
 /// A summary of a family's diff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiffSeen {
-    /// The worst verdict of any partition.
+    /// The worst verdict of any partition, but `inconclusive` instead of `pass` while a partition is halted.
     pub verdict: Verdict,
     /// Number of source records compared.
     pub records: u64,
