@@ -12,6 +12,7 @@ use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Placed;
 use towpath_plans::alarms::Alarm;
+use towpath_plans::evidence::Actor;
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::LinkState;
 
@@ -112,7 +113,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         link.since_ms = Some(ended.since_ms);
         link.reason = format!(
             "{} ended the migration: groups and producers are permanently on the target",
-            ended.actor
+            Actor::display_name(&ended.actor)
         );
     }
     FamilyStatus {

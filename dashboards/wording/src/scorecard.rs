@@ -4,6 +4,7 @@ use towpath_dashboards::quantity::At;
 use towpath_dashboards::report::Tone;
 use towpath_dashboards::scorecard::{CheckRow, DomainCard, ScorecardModel};
 use towpath_plans::Side;
+use towpath_plans::evidence::Actor;
 use towpath_plans::model::format_rounded;
 use towpath_plans::readiness::{CheckScore, DomainScore, Readiness, Scorecard};
 
@@ -68,7 +69,8 @@ fn tone(result: Readiness) -> Tone {
 /// The label of a domain that a person has attested.
 pub fn attested(domain: &DomainScore) -> Option<String> {
     let stated = domain.attestation.as_ref()?;
-    let (actor, age) = (&stated.actor, format_rounded(stated.age_ms));
+    let actor = Actor::display_name(&stated.actor);
+    let age = format_rounded(stated.age_ms);
     Some(format!(
         "{}: not measured; {actor} attested {age} ago (entry {}): {}",
         domain.domain, stated.entry, stated.statement

@@ -191,6 +191,7 @@ fn group(body: &Body) -> Option<String> {
             lapse(group, *from_ms, *to_ms, *moved, *repeated_max)
         }
         Body::TargetLost { group, actor, repeated, .. } => {
+            let actor = Actor::display_name(actor);
             let records: u64 = repeated.iter().map(Repeated::records).sum();
             let records = plural(records as i64, "record");
             format!(

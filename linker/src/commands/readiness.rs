@@ -6,6 +6,7 @@ use towpath_api::{CostBody, DrillBody, DrillKind, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_plans::cost::{CostError, DEFAULT_PRICES, Inputs, Prices, estimate};
+use towpath_plans::evidence::Actor;
 use towpath_plans::model::format_size;
 use towpath_plans::readiness::{Check, Domain, Measurement, Shortfall};
 
@@ -166,7 +167,8 @@ impl Service {
         let watched = operation.clone();
         self.runner.run(&operation, async move {
             if request.dry_run {
-                return dry(&watched, &format!("would record that {} attests {domain}", request.actor.name));
+                let actor = Actor::display_name(&request.actor.name);
+                return dry(&watched, &format!("would record that {actor} attests {domain}"));
             }
             CommandResult::of(family.conclude(&request, vec![stated], None).await)
         });

@@ -2,7 +2,7 @@
 
 use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::{Alarm, AlarmKind, Ending, Fix, FixAction, arrange};
-use towpath_plans::evidence::PseudonymKind;
+use towpath_plans::evidence::{Actor, PseudonymKind};
 
 use crate::family::Running;
 
@@ -66,6 +66,7 @@ impl Running {
 
     /// Ends the alarms about past events, and returns a sentence for each of them.
     pub(crate) fn acknowledge_alarms(&self, actor: &str) -> Vec<String> {
+        let actor = Actor::display_name(actor);
         let mut sentences = Vec::new();
         for (group, mover) in &self.movers {
             for alarm in mover.acknowledge_incidents() {

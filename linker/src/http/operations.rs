@@ -7,6 +7,7 @@ use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use towpath_api::{AbortBody, OperationState, OperationView, Operations, OperationsQuery};
 use towpath_linker_base::operation::Operation;
+use towpath_plans::evidence::Actor;
 
 use super::Shared;
 use super::body::Object;
@@ -53,9 +54,10 @@ pub async fn abort(
         return Ok(Json(view));
     }
     let request = caller.sign(&body.request);
+    let actor = Actor::display_name(&request.actor.name);
     let reason = match request.reason.as_str() {
-        "" => format!("aborted by {}", request.actor.name),
-        reason => format!("aborted by {}: {reason}", request.actor.name),
+        "" => format!("aborted by {actor}"),
+        reason => format!("aborted by {actor}: {reason}"),
     };
     operation.abort(reason);
     shared.service.migrations.disarm(&id).await?;

@@ -353,7 +353,7 @@ async fn an_abort_reaches_the_operation_with_the_callers_name() {
     let body = json!({ "request": { "actor": "bob", "reason": "wrong group" } });
     assert_eq!(api.ask("POST", &path, Some(body.clone())).await.0, 200);
     let reason = operation.aborted().borrow().clone();
-    assert_eq!(reason.as_deref(), Some("aborted by unauthenticated (bob): wrong group"));
+    assert_eq!(reason.as_deref(), Some("aborted by bob (unverified): wrong group"));
     operation.end(done());
     assert_eq!(api.ask("POST", &path, Some(body)).await.0, 409);
 }

@@ -7,7 +7,7 @@ use towpath_api::{MigrateBody, Request, WHEN_READY_MAX_MS};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{Operation, Scope};
 use towpath_linker_base::state::{Armed, Entry, Migration};
-use towpath_plans::evidence::Body;
+use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::shell_word;
 use towpath_plans::transition::MoveKind;
 
@@ -85,7 +85,7 @@ impl Migrations {
         let options = changed_options(before.clone(), body, request);
         let (actor, mut sentences) = (&request.actor.name, Vec::new());
         if options != before {
-            sentences.push(format!("{actor} changed {id}: {}", summary(&options)));
+            sentences.push(format!("{} changed {id}: {}", Actor::display_name(actor), summary(&options)));
             self.journal.append(Entry::Migration { id, options }).await?;
         }
         if body.paused == Some(false)
@@ -114,7 +114,7 @@ impl Migrations {
 }
 
 pub(crate) fn changed_options(before: Migration, body: &MigrateBody, request: &Request) -> Migration {
-    let by = format!("by {}: {}", request.actor.name, request.reason);
+    let by = format!("by {}: {}", Actor::display_name(&request.actor.name), request.reason);
     Migration {
         until: body.until.unwrap_or(before.until),
         window: body.window.or(before.window),

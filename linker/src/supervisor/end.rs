@@ -36,7 +36,7 @@ impl Supervisor {
         self.journal.append(Entry::Link(after.clone())).await?;
         let sentence = format!(
             "{} ended the migration: groups and producers are permanently on the target",
-            ended.actor
+            Actor::display_name(&ended.actor)
         );
         ledger
             .record_signed(actor, vec![watch::changed(before, &after, &event), Body::Noted { sentence }])

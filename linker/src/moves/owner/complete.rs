@@ -11,7 +11,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::members::names;
-use towpath_plans::evidence::Body;
+use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_plans::steps::complete_steps;
@@ -89,7 +89,7 @@ impl LinkedGroup {
                 }
                 Err(_) if request.allows(Risk::NoStop) => {
                     self.check_none_held_on_source(&record, STOP_HELD).await?;
-                    format!("none, as accepted by {}", request.actor.name)
+                    format!("none, as accepted by {}", Actor::display_name(&request.actor.name))
                 }
                 Err(open) => {
                     // Report held members now, because they would block a retry with `--accept no-stop`.

@@ -34,7 +34,7 @@ use towpath_linker_groups::positions::{
 use towpath_linker_groups::route::TargetGroup;
 use towpath_linker_groups::seats::{Seats, Withheld};
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
-use towpath_plans::evidence::{Body, MemberTrace, PseudonymKind};
+use towpath_plans::evidence::{Actor, Body, MemberTrace, PseudonymKind};
 use towpath_plans::gates::Resource;
 use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_count};
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, HoldKind, Position};
@@ -592,7 +592,7 @@ impl SourceSide {
             }
             Some(member) => {
                 self.journal.prove_ownership(&self.journal.record()).await?;
-                let reason = format!("requested by {}", request.actor.name);
+                let reason = format!("requested by {}", Actor::display_name(&request.actor.name));
                 let other =
                     self.at_source.leave(Some(&self.at_source.hold_from_member(member)), &reason).await?;
                 let body = Body::FenceReleased { group: group.clone(), reason };
