@@ -203,7 +203,7 @@ fn check_producer(
         return Ok(original);
     }
     let producer = ProducerEpoch { id: producer_id, epoch: batch.producer_epoch() };
-    let expected = if starts_at_zero && !has_written { 0 } else { state.expected_sequence(producer, found) };
+    let expected = state.expected_sequence(producer, found, starts_at_zero);
     if found != expected {
         return Err(Refusal::OutOfOrderSequence { producer_id, expected, found });
     }

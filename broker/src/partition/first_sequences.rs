@@ -30,12 +30,13 @@ impl FirstSequences {
 
 impl State {
     /// The base sequence that the producer's next transactional batch must have. An unknown producer may begin
-    /// with `found`, unless an earlier batch was rejected.
-    pub(super) fn expected_sequence(&self, producer: ProducerEpoch, found: i32) -> i32 {
+    /// with `found`, unless an earlier batch was rejected or each transaction starts at 0 (KIP-890).
+    pub(super) fn expected_sequence(&self, producer: ProducerEpoch, found: i32, starts_at_zero: bool) -> i32 {
         match self.log.producers.0.get(&producer.id) {
             // A known producer without a batch has just got a new epoch from a marker.
             Some(known) if known.epoch == producer.epoch => known.next_sequence().unwrap_or(0),
             Some(_) => 0,
+            None if starts_at_zero => 0,
             None => self.first_sequences.of(producer).map_or(found, |first| first.min(found)),
         }
     }
@@ -50,8 +51,8 @@ impl Partition {
     }
 
     /// Whether the partition expects an earlier batch of this producer.
-    pub fn is_behind_gap(&self, producer: ProducerEpoch, base_sequence: i32) -> bool {
-        base_sequence > self.state.lock().expected_sequence(producer, base_sequence)
+    pub fn is_behind_gap(&self, producer: ProducerEpoch, base_sequence: i32, starts_at_zero: bool) -> bool {
+        base_sequence > self.state.lock().expected_sequence(producer, base_sequence, starts_at_zero)
     }
 
     /// Notes that a transactional batch got a retriable error, so that no later batch of its producer

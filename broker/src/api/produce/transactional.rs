@@ -65,7 +65,8 @@ pub(super) async fn append(
         let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
         return Box::pin(forward_all(call, from, enlisting, timeout, batches)).await;
     }
-    let origin = Origin::Transaction { starts_at_zero: enlisting == Enlisting::Implicit };
+    let starts_at_zero = enlisting == Enlisting::Implicit;
+    let origin = Origin::Transaction { starts_at_zero };
     let destinations: Vec<_> =
         batches.iter().map(|batch| (Arc::clone(&batch.partition), batch.header)).collect();
     // Validation may decompress records, so it precedes the lock.
@@ -123,7 +124,7 @@ pub(super) async fn append(
         let is_retried =
             matches!(error, Some(ResponseError::NotEnoughReplicas | ResponseError::KafkaStorageError));
         // If a batch behind a gap extended the wait, its retries would hide a permanent gap until they time out.
-        if is_retried && !partition.is_behind_gap(header.producer, header.base_sequence) {
+        if is_retried && !partition.is_behind_gap(header.producer, header.base_sequence, starts_at_zero) {
             partition.expect_retry(header.producer, header.base_sequence);
         }
     }

@@ -219,3 +219,21 @@ async fn open_transactions_are_bounded_by_a_retriable_error() {
     let request = skipping.produce_request(&[0], "skipping");
     assert_eq!(skipping.produce(12, &request).await, Err(E::OutOfOrderSequenceNumber));
 }
+
+#[tokio::test(start_paused = true)]
+async fn retries_do_not_hide_a_gap_before_the_first_batch_of_a_producer() {
+    let cluster = Cluster::with("open_max: 1", "").await;
+    let mut first = cluster.producer("first", true).await;
+    let mut rejected = cluster.producer("rejected", true).await;
+    let mut skipping = cluster.producer("skipping", true).await;
+    first.send(&[0], "first").await.unwrap();
+    // The partition now waits for retries, as it does after a takeover.
+    assert_eq!(rejected.send(&[0], "rejected").await, Err(E::NotEnoughReplicas));
+    first.commit().await.unwrap();
+    skipping.sequences.insert(0, 5);
+    for _ in 0..2 {
+        assert_eq!(skipping.send(&[0], "skipping").await, Err(E::NotEnoughReplicas));
+        tokio::time::advance(Duration::from_secs(20)).await;
+    }
+    assert_eq!(skipping.send(&[0], "skipping").await, Err(E::OutOfOrderSequenceNumber));
+}
