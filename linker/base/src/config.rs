@@ -317,8 +317,8 @@ pub struct Limits {
     /// of memory.
     pub table_workers: u16,
     /// The bytes per second that the backlogs of all mirrors, diffs and tables together read from one source
-    /// broker; 0 means unlimited. Live writes do not count. Without this key, the budget is 100 MB, and a
-    /// plan or table with higher limits of its own reads at those.
+    /// broker; 0 means unlimited. Live writes do not count. Without this key, the budget is 100 MB, but a
+    /// plan or table that sets higher limits may exceed it.
     pub backlog_bytes_per_s_max: Option<u64>,
 }
 
