@@ -64,9 +64,9 @@ impl Drain<'_> {
         scope: DrainScope,
     ) -> Result<HighWatermarks, LinkerError> {
         let is_rollback = record.verb == Some(MoveKind::Rollback);
-        // A rollback proceeds without a partition that is not mirrored, so the wait must not use up `pause_max`.
+        // A rollback proceeds without a partition that is not mirrored.
         let wait_max = if is_rollback {
-            NEW_PARTITIONS_WAIT_MAX.min(Duration::from_millis(self.target.pause_limit.ms() / 4))
+            NEW_PARTITIONS_WAIT_MAX.min(self.optional_wait_max())
         } else {
             NEW_PARTITIONS_WAIT_MAX
         };
@@ -242,8 +242,19 @@ impl Drain<'_> {
                     link.env.sleep(POLL_INTERVAL).await;
                 }
             }
+            if side != link.mirror.origin() {
+                // Without this wait, the move redelivers records and reports that, so a failure is no error.
+                let _ =
+                    tokio::time::timeout(self.optional_wait_max(), map_copies(&link, side, &ends).boxed())
+                        .await;
+            }
         }
         Ok(())
+    }
+
+    /// Limits a wait without which the move can proceed, so that it does not use up `pause_max`.
+    fn optional_wait_max(&self) -> Duration {
+        Duration::from_millis(self.target.pause_limit.ms() / 4)
     }
 
     /// Waits for the mirror and the diff to reach `ends`, which were listed on the source after the fence.
@@ -330,6 +341,20 @@ impl Drain<'_> {
         }
         Ok(())
     }
+}
+
+/// Waits until the mirror has read past the copies of `side`'s direct writes. Until then, the offset map cannot
+/// exclude other records before the copies, and translates `ends` to earlier offsets.
+async fn map_copies(link: &Link, side: Side, ends: &Ends) -> Result<(), LinkerError> {
+    let inexact = ends.iter().filter(|(id, end)| link.translator.repeated(side, id, **end).is_some());
+    let inexact: Vec<TopicPartition> = inexact.map(|(id, _)| id.clone()).collect();
+    if inexact.is_empty() {
+        return Ok(());
+    }
+    let origin = side.other();
+    let stable =
+        offsets(link.mirror.client(origin), origin, &inexact, OffsetSpec::ReadCommittedLatest).await?;
+    link.mirror.reached(origin, &stable).await
 }
 
 /// Waits until the other side has all records of `side` before `ends`.
