@@ -335,6 +335,7 @@ mod tests {
             target_offset: 9,
             origin: towpath_plans::transition::Origin::Committed,
             metadata: None,
+            repeated_offsets: None,
         }];
         let positions = positions_left(verb, &finals, &[]);
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));

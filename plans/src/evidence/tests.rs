@@ -328,6 +328,7 @@ fn a_recorded_move_leaves_its_final_offsets_in_evidence() {
         target_offset: 70,
         origin: Origin::Committed,
         metadata: None,
+        repeated_offsets: None,
     };
     let after = transition(&before, &Event::FinalsRead { finals: vec![position] }, 5).unwrap().record;
     let bodies = Body::of_change(&before, &after);

@@ -101,6 +101,7 @@ pub fn final_positions(
                     target_offset,
                     origin,
                     metadata,
+                    repeated_offsets: None,
                 });
             }
             Err(reason) => failed.push(Untranslated { topic, partition, offset, reason }),

@@ -314,9 +314,21 @@ pub struct FinalPosition {
     /// The metadata committed with it.
     #[schema(required)]
     pub metadata: Option<String>,
+    /// How many offsets the group may consume again on its new cluster, so that it skips no direct write.
+    /// Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeated_offsets: Option<u64>,
 }
 
 impl FinalPosition {
+    /// The next offset to read on this side.
+    pub fn offset_on(&self, side: Side) -> i64 {
+        match side {
+            Side::Source => self.source_offset,
+            Side::Target => self.target_offset,
+        }
+    }
+
     /// The offset to commit on the source.
     pub fn at_source(&self) -> Position {
         Position {

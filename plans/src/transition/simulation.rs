@@ -227,6 +227,7 @@ impl Linker<'_> {
                 target_offset: source_offset + SHIFT,
                 origin: Origin::Committed,
                 metadata: None,
+                repeated_offsets: None,
             }
         };
         PARTITIONS.into_iter().filter(|partition| record.moves(*partition)).map(position).collect()

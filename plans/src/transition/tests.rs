@@ -262,6 +262,7 @@ fn a_cutover_whose_fence_lapsed_after_the_record_takes_up_the_positions_of_now()
         target_offset: 9,
         origin: Origin::Committed,
         metadata: None,
+        repeated_offsets: None,
     };
     let moved = Event::FenceLapsed { hold: hold(), moved: Some(vec![now.clone()]) };
     let next = transition(&record(GroupState::Recorded, Some(MoveKind::Cutover)), &moved, 0).unwrap();
@@ -279,6 +280,7 @@ fn what_a_cutover_gave_is_known_through_a_rollback_that_is_undone() {
         target_offset: 7,
         origin,
         metadata: None,
+        repeated_offsets: None,
     };
     let mut moved = record(GroupState::OnTarget, None);
     moved.finals = vec![at(0, Origin::Committed), at(1, Origin::Earliest), at(2, Origin::Latest)];
@@ -309,6 +311,7 @@ fn final_at(partition: i32) -> FinalPosition {
         target_offset: 5,
         origin: Origin::Committed,
         metadata: None,
+        repeated_offsets: None,
     }
 }
 
@@ -415,6 +418,7 @@ fn a_group_that_leaves_a_lost_target_reads_on_where_it_is_known_to_stand_at_the_
         target_offset: 1_007,
         origin: Origin::Latest,
         metadata: None,
+        repeated_offsets: None,
     };
     let after = |state, verb| {
         let before = GroupMove { finals: vec![at.clone()], ..record(state, verb) };
@@ -512,6 +516,7 @@ fn after_blocked_rollbacks_a_lost_target_still_returns_the_group_to_its_source_o
         source_offset: 10,
         target_offset: 90,
         metadata: None,
+        repeated_offsets: None,
         origin: Origin::Earliest,
     };
     let text = || "because".to_string();

@@ -279,10 +279,29 @@ impl Topics {
             let id = TopicPartition::new(topic, partition);
             self.translate(side, &id, offset).map_err(|error| error.reason)
         };
-        final_positions(verb, rule, bounds, committed, translate).map_err(|failed| {
+        // These are read first, because a later offset map can show fewer repeats than the translation has.
+        let mut repeated_ends = BTreeMap::new();
+        for at in committed {
+            let id = TopicPartition::new(at.topic.as_str(), at.partition);
+            if let Some((owning_link, _)) = self.owning_link_of(&id)
+                && let Some(repeated) = owning_link.link.translator.repeated(side, &id, at.offset)
+            {
+                repeated_ends.insert(id, repeated.end);
+            }
+        }
+        let mut finals = final_positions(verb, rule, bounds, committed, translate).map_err(|failed| {
             let failed: Vec<String> = failed.iter().map(ToString::to_string).collect();
             format!("cannot translate these committed offsets: {}", failed.join("; "))
-        })
+        })?;
+        for at in &mut finals {
+            let resumes_at = at.offset_on(side.other());
+            if let Some(&end) = repeated_ends.get(&TopicPartition::new(at.topic.as_str(), at.partition))
+                && end > resumes_at
+            {
+                at.repeated_offsets = Some(end.abs_diff(resumes_at));
+            }
+        }
+        Ok(finals)
     }
 
     /// Groups `ends` by owning link.

@@ -35,8 +35,6 @@ pub struct Run {
     pub evictions: Evictions,
     /// Whether the target's coordinator took over the members with their partitions.
     pub has_adopted: bool,
-    /// The offsets that direct writes made the final offsets repeat. A later offset map can show fewer.
-    pub repeated_offsets: u64,
     env: Env,
     group: String,
     operation: Option<Arc<Operation>>,
@@ -55,7 +53,6 @@ impl Run {
             pause: Pause::new(env, pause_max),
             evictions: Evictions::default(),
             has_adopted: false,
-            repeated_offsets: 0,
             env: env.clone(),
             group: group.into(),
             operation: None,

@@ -1,7 +1,6 @@
 //! The step that reads a stopped group's final offsets, and translates them for the other side.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
@@ -16,6 +15,7 @@ use towpath_plans::transition::{
 use towpath_wire::client::TopicPartition;
 
 use super::NO_POSITION;
+use super::redelivery::direct_write_alarm;
 use super::transactions::Transactions;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
@@ -91,8 +91,9 @@ impl LinkedGroup {
                         at.origin = Origin::Earliest;
                     }
                 }
-                let repeated = self.direct_write_alarms(verb, &committed);
-                if is_exactly_once && let Some(first) = repeated.first() {
+                if is_exactly_once
+                    && let Some(first) = finals.iter().find_map(|at| direct_write_alarm(verb, at))
+                {
                     return Err(LinkerError::refused(
                         format!(
                             "the application has state or transactions, and stopped at an offset without an exact translation: {first}"
@@ -100,9 +101,6 @@ impl LinkedGroup {
                         "repeat the command when all producers of its input write to one cluster and it has no lag, or pass --accept exactly-once",
                     ));
                 }
-                run.add_alarms(repeated);
-                let ranges = committed.iter().filter_map(|at| self.repeated_range(verb.leaving(), at));
-                run.repeated_offsets = ranges.map(|range| range.end.abs_diff(range.start)).sum();
                 run.add_alarms(self.checkpoint_warning(verb, &finals));
                 finals.extend(self.placeholder_offsets(&withheld).await?);
                 let positions = format_count(finals.len(), "final offset");
@@ -155,28 +153,6 @@ impl LinkedGroup {
             state = self.target.describe().await?;
         }
         Ok(positions_of(&state))
-    }
-
-    /// Returns alarms about redelivery due to direct writes. A direct write has a different place in each
-    /// log. A group that stopped between those places resumes early enough not to skip it, so other records
-    /// are redelivered.
-    pub(super) fn direct_write_alarms(&self, verb: MoveKind, committed: &[Position]) -> Vec<String> {
-        let side = if verb == MoveKind::Cutover { Side::Source } else { Side::Target };
-        let alarm = |at: &Position| {
-            let id = TopicPartition::new(at.topic.as_str(), at.partition);
-            let again = self.repeated_range(side, at)?;
-            let (from, to, there) = (again.start, again.end - 1, side.other());
-            Some(format!(
-                "{id}: records at offsets {from} to {to} of the {there} may be redelivered, so that no direct write \
-                 is skipped"
-            ))
-        };
-        committed.iter().filter_map(alarm).collect()
-    }
-
-    fn repeated_range(&self, side: Side, committed: &Position) -> Option<Range<i64>> {
-        let id = TopicPartition::new(committed.topic.as_str(), committed.partition);
-        self.topics.owning_link_of(&id)?.0.link.translator.repeated(side, &id, committed.offset)
     }
 
     /// The mirrored partitions that have a committed offset, but are not in `bounds`. A move may wait days
@@ -232,6 +208,7 @@ impl LinkedGroup {
             target_offset: at.offset,
             origin: Origin::Earliest,
             metadata: None,
+            repeated_offsets: None,
         };
         Ok(unread.iter().filter(stands).map(none).collect())
     }

@@ -11,14 +11,13 @@ use towpath_linker_groups::members::{Members, is_kafka_go};
 use towpath_linker_groups::positions::ends;
 use towpath_plans::evidence::{Redelivery, RedeliveryBasis};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin, Position};
+use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin};
 use towpath_wire::client::TopicPartition;
 
 use super::preflight::Preflight;
 use super::switch::StoppedAtTarget;
 use crate::link::Link;
 use crate::moves::group::LinkedGroup;
-use crate::moves::group::owning_links::Topics;
 use crate::moves::run::Run;
 
 /// The count neither fails a move nor delays it for long.
@@ -31,29 +30,19 @@ pub(super) type HighWatermarks = BTreeMap<TopicPartition, i64>;
 pub(super) struct RedeliveryCounter<'a> {
     link: &'a Link,
     group: &'a GroupPlan,
-    topics: &'a Topics,
     /// The partitions of each member that was seen to revoke them, if its client commits on revocation.
     revoked: &'a [Vec<TopicPartition>],
-    /// See [`Run::repeated_offsets`].
-    repeated_offsets: u64,
 }
 
 impl<'a> RedeliveryCounter<'a> {
     pub(super) fn of(group: &'a LinkedGroup) -> Self {
-        RedeliveryCounter {
-            link: &group.link,
-            group: &group.group,
-            topics: &group.topics,
-            revoked: &[],
-            repeated_offsets: 0,
-        }
+        RedeliveryCounter { link: &group.link, group: &group.group, revoked: &[] }
     }
 
     pub(super) fn after_stop(mut self, run: &Run, preflight: &'a Preflight) -> Self {
         if run.pause.is_held() {
             self.revoked = &preflight.committing_assignments;
         }
-        self.repeated_offsets = run.repeated_offsets;
         self
     }
 
@@ -83,22 +72,9 @@ impl<'a> RedeliveryCounter<'a> {
                 *committed_lag.get_or_insert(0) += lag;
             }
         }
-        let repeated = self.repeated_for_direct_writes(record).max(self.repeated_offsets);
+        let repeated: u64 = committed_finals(record).filter_map(|at| at.repeated_offsets).sum();
         let records_max = uncommitted.values().sum::<u64>() + repeated;
         Some(Redelivery { records_max, basis, committed_lag })
-    }
-
-    /// A direct write has another place in each log, so a group may resume before records that it has
-    /// consumed.
-    fn repeated_for_direct_writes(self, record: &GroupMove) -> u64 {
-        let side = leaving(record);
-        let repeated = |at: &FinalPosition| {
-            let id = TopicPartition::new(at.topic.as_str(), at.partition);
-            let (owning_link, _) = self.topics.owning_link_of(&id)?;
-            let again = owning_link.link.translator.repeated(side, &id, offset_on(side, at))?;
-            u64::try_from(again.end - offset_on(side.other(), at)).ok()
-        };
-        committed_finals(record).filter_map(repeated).sum()
     }
 
     /// The number of offsets after the final offset of each moving partition, on one side.
@@ -109,7 +85,7 @@ impl<'a> RedeliveryCounter<'a> {
         mut known: HighWatermarks,
     ) -> Option<BTreeMap<TopicPartition, u64>> {
         let on_side =
-            |at: &FinalPosition| (TopicPartition::new(at.topic.as_str(), at.partition), offset_on(side, at));
+            |at: &FinalPosition| (TopicPartition::new(at.topic.as_str(), at.partition), at.offset_on(side));
         let finals: BTreeMap<_, _> =
             record.finals.iter().filter(|at| record.moves(at.partition)).map(on_side).collect();
         let missing: Vec<_> = finals.keys().filter(|id| !known.contains_key(id)).cloned().collect();
@@ -173,17 +149,23 @@ fn advanced(record: &GroupMove) -> BTreeSet<TopicPartition> {
         .filter(|at| {
             before
                 .get(&(&at.topic, at.partition))
-                .is_none_or(|before| offset_on(leaving(record), at) > *before)
+                .is_none_or(|before| at.offset_on(leaving(record)) > *before)
         })
         .map(|at| TopicPartition::new(at.topic.as_str(), at.partition))
         .collect()
 }
 
-/// The final offsets that the members have committed on the cluster that they leave.
-pub(super) fn last_commits(record: &GroupMove) -> Vec<Position> {
-    let on_old_side =
-        |at: &FinalPosition| Position { offset: offset_on(leaving(record), at), ..at.at_source() };
-    committed_finals(record).map(on_old_side).collect()
+/// A direct write has a different place in each log. A group that stopped between those places resumes early
+/// enough not to skip it, so other records are redelivered.
+pub(super) fn direct_write_alarm(kind: MoveKind, at: &FinalPosition) -> Option<String> {
+    let side = kind.leaving().other();
+    let first = at.offset_on(side);
+    let last = first.saturating_add_unsigned(at.repeated_offsets?) - 1;
+    Some(format!(
+        "{}-{}: records at offsets {first} to {last} of the {side} may be redelivered, so that no direct write \
+         is skipped",
+        at.topic, at.partition
+    ))
 }
 
 fn committed_finals(record: &GroupMove) -> impl Iterator<Item = &FinalPosition> {
@@ -192,13 +174,6 @@ fn committed_finals(record: &GroupMove) -> impl Iterator<Item = &FinalPosition> 
             && at.origin == Origin::Committed
             && at.source_offset.min(at.target_offset) >= 0
     })
-}
-
-fn offset_on(side: Side, at: &FinalPosition) -> i64 {
-    match side {
-        Side::Source => at.source_offset,
-        Side::Target => at.target_offset,
-    }
 }
 
 fn leaving(record: &GroupMove) -> Side {

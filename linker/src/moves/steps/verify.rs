@@ -14,7 +14,7 @@ use towpath_wire::private::LinkGroupMember;
 
 use super::commit_back::CommitBack;
 use super::preflight::Preflight;
-use super::redelivery::{HighWatermarks, RedeliveryCounter, basis_of, last_commits};
+use super::redelivery::{HighWatermarks, RedeliveryCounter, basis_of, direct_write_alarm};
 use super::switch::StoppedAtTarget;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
@@ -39,13 +39,11 @@ impl LinkedGroup {
         stopped: &StoppedAtTarget,
         ends_at_stop: Option<HighWatermarks>,
     ) -> Result<Option<Redelivery>, StepError> {
-        // The run that read the final offsets was interrupted before it could record its alarms.
-        if ends_at_stop.is_none()
-            && let Some(verb) = record.verb
-        {
-            let mut alarms = self.direct_write_alarms(verb, &last_commits(record));
-            alarms.retain(|alarm| !run.alarms().contains(alarm));
-            run.add_alarms(alarms);
+        for at in record.finals.iter().filter(|at| record.moves(at.partition)) {
+            let alarm = record.verb.and_then(|kind| direct_write_alarm(kind, at));
+            // This step is repeated after an error.
+            let new_alarm = alarm.filter(|alarm| !run.alarms().contains(alarm));
+            run.add_alarms(new_alarm);
         }
         let stopped_at_target = &stopped.members[..];
         let basis =
