@@ -1,6 +1,6 @@
 //! Fits a round of the diff into the budget of one source broker.
 //!
-//! The diff reserves (*orders*) bytes in advance, and reads only what the budget has granted (*paid for*). A
+//! The diff reserves bytes in advance, and reads only what the budget has granted. A
 //! round that waited for the budget would occupy readers that all families share, and would delay the
 //! family's live partitions.
 
@@ -11,7 +11,7 @@ use crate::budget::Account;
 pub(super) struct Allowance {
     account: Account,
     /// The bytes that were charged and not read yet. Negative after a round has read more than its estimate.
-    ordered_bytes: i64,
+    reserved_bytes: i64,
 }
 
 /// A range that a round would compare without the budget.
@@ -22,59 +22,59 @@ pub(super) struct Candidate<'a> {
 
 impl Candidate<'_> {
     /// The offset up to which the live writes cover the range.
-    fn free_to(&self) -> i64 {
+    fn exempt_to(&self) -> i64 {
         self.range.from.saturating_add_unsigned(self.traffic.live.offsets()).min(self.range.to)
     }
 
     fn backlog_bytes(&self) -> i64 {
-        (self.range.to - self.free_to()).saturating_mul(self.traffic.assumed_bytes_per_offset() as i64)
+        (self.range.to - self.exempt_to()).saturating_mul(self.traffic.assumed_bytes_per_offset() as i64)
     }
 }
 
 impl Allowance {
     pub fn new(account: Account) -> Allowance {
-        Allowance { account, ordered_bytes: 0 }
+        Allowance { account, reserved_bytes: 0 }
     }
 
     pub fn spend(&mut self, bytes: u64) {
-        self.ordered_bytes = self.ordered_bytes.saturating_sub_unsigned(bytes);
+        self.reserved_bytes = self.reserved_bytes.saturating_sub_unsigned(bytes);
     }
 
-    /// Orders the candidates' backlog, and shortens their ranges to what is paid for, at multiples of
+    /// Reserves the candidates' backlog, and shortens their ranges to what is granted, at multiples of
     /// `width`. A range may become empty. Returns whether any was shortened.
     pub fn shorten(&mut self, candidates: Vec<Candidate<'_>>, width: i64) -> bool {
         let wanted = candidates.iter().map(Candidate::backlog_bytes).fold(0, i64::saturating_add);
-        let mut paid = self.order(wanted);
-        if wanted == 0 || paid >= wanted {
+        let mut granted = self.reserve(wanted);
+        if wanted == 0 || granted >= wanted {
             return false;
         }
-        let fraction = paid as f64 / wanted as f64;
+        let fraction = granted as f64 / wanted as f64;
         let mut is_shortened = false;
         for candidate in candidates.into_iter().filter(|candidate| candidate.backlog_bytes() > 0) {
-            let (free_to, wanted_to) = (candidate.free_to(), candidate.range.to);
-            let to = if paid > 0 {
-                let paid_to = free_to + ((wanted_to - free_to) as f64 * fraction) as i64;
-                (paid_to / width + 1).saturating_mul(width)
+            let (exempt_to, wanted_to) = (candidate.exempt_to(), candidate.range.to);
+            let to = if granted > 0 {
+                let granted_to = exempt_to + ((wanted_to - exempt_to) as f64 * fraction) as i64;
+                (granted_to / width + 1).saturating_mul(width)
             } else {
-                free_to / width * width
+                exempt_to / width * width
             };
             candidate.range.to = to.max(candidate.range.from).min(wanted_to);
-            paid = paid.saturating_sub(candidate.backlog_bytes());
+            granted = granted.saturating_sub(candidate.backlog_bytes());
             is_shortened |= to < wanted_to;
         }
         is_shortened
     }
 
-    /// Changes the order to `bytes`, and returns the bytes that are paid for.
-    fn order(&mut self, bytes: i64) -> i64 {
-        let change = bytes.abs_diff(self.ordered_bytes);
-        if bytes >= self.ordered_bytes {
+    /// Changes the reservation to `bytes`, and returns the bytes that are granted.
+    fn reserve(&mut self, bytes: i64) -> i64 {
+        let change = bytes.abs_diff(self.reserved_bytes);
+        if bytes >= self.reserved_bytes {
             self.account.charge(change);
-            self.ordered_bytes = bytes;
+            self.reserved_bytes = bytes;
         } else {
-            self.ordered_bytes -= self.account.cancel(change) as i64;
+            self.reserved_bytes -= self.account.cancel(change) as i64;
         }
-        self.ordered_bytes.saturating_sub_unsigned(self.account.debt_bytes())
+        self.reserved_bytes.saturating_sub_unsigned(self.account.debt_bytes())
     }
 }
 
@@ -90,7 +90,7 @@ mod tests {
     use crate::budget::Budgets;
 
     #[tokio::test(start_paused = true)]
-    async fn rounds_compare_all_live_writes_and_as_much_backlog_as_the_budget_pays_for() {
+    async fn rounds_compare_all_live_writes_and_as_much_backlog_as_the_budget_grants() {
         const OFFSET_BYTES: u64 = 5_000;
         let env = Env::seeded(1, 0);
         let budgets = Budgets::new(&env, &Limits::default());

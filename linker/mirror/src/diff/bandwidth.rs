@@ -18,7 +18,7 @@ const RATE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The average size of an offset covers about this many of the bytes that were compared last.
 const AVERAGED_BYTES: u64 = 16 << 20;
 /// The number of bytes that are read between two checks of the bandwidth limit.
-const BYTES_PER_PAYMENT: u64 = 64 << 10;
+const BYTES_PER_CHECK: u64 = 64 << 10;
 
 /// The plan's limit for one round.
 #[derive(Clone, Copy)]
@@ -115,22 +115,22 @@ pub(super) fn bytes_per_s<'a>(limit: Limit, partitions: impl Iterator<Item = &'a
 /// Keeps one job within its bandwidth.
 pub(super) struct Throttle {
     pace: Pace,
-    unpaid_bytes: u64,
+    unchecked_bytes: u64,
 }
 
 impl Throttle {
     /// 0 is no limit.
     pub(super) fn new(bytes_per_s: u64) -> Throttle {
-        Throttle { pace: Pace::new(bytes_per_s, Duration::MAX), unpaid_bytes: 0 }
+        Throttle { pace: Pace::new(bytes_per_s, Duration::MAX), unchecked_bytes: 0 }
     }
 
     /// How long to wait after reading `bytes`.
     pub(super) fn after(&mut self, bytes: u64, env: &Env) -> Duration {
-        self.unpaid_bytes += bytes;
-        if self.unpaid_bytes < BYTES_PER_PAYMENT {
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes < BYTES_PER_CHECK {
             return Duration::ZERO;
         }
-        self.pace.after(std::mem::take(&mut self.unpaid_bytes), None, env.elapsed())
+        self.pace.after(std::mem::take(&mut self.unchecked_bytes), None, env.elapsed())
     }
 }
 

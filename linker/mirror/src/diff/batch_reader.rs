@@ -59,7 +59,7 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Offsets to read from one partition.
-pub(super) struct Wanted<'a> {
+pub(super) struct FetchRange<'a> {
     /// Identifies the range to the visitor.
     pub(super) index: usize,
     pub(super) id: &'a TopicPartition,
@@ -72,7 +72,7 @@ pub(super) struct Wanted<'a> {
 }
 
 /// What the reader reports about the range with an index.
-pub(super) enum Read<'a> {
+pub(super) enum BatchEvent<'a> {
     Record(usize, RecordRef<'a>),
     /// All records of the range below this offset have been reported.
     Reached(usize, i64),
@@ -129,7 +129,7 @@ struct Leader {
     epoch: i32,
 }
 
-type Visit<'a> = dyn FnMut(Read<'_>) -> Result<(), ReadError> + 'a;
+type Visit<'a> = dyn FnMut(BatchEvent<'_>) -> Result<(), ReadError> + 'a;
 
 /// Why the reader does not continue with a partition.
 enum Interrupted {
@@ -163,7 +163,7 @@ pub(super) struct BatchReader {
     size: FetchSize,
     /// How long brokers have throttled the smallest fetches of [`BatchReader::fetch_stored`] since it last
     /// got a batch.
-    throttled_in_vain: Duration,
+    throttled_without_progress: Duration,
     /// The offsets at which each partition was seen to have an old format, including the offset that follows.
     old_formats: HashMap<TopicPartition, RangeInclusive<i64>>,
 }
@@ -185,7 +185,7 @@ impl BatchReader {
             timeout: TIMEOUT,
             paused_until: Duration::ZERO,
             size: INITIAL_SIZE,
-            throttled_in_vain: Duration::ZERO,
+            throttled_without_progress: Duration::ZERO,
             old_formats: HashMap::new(),
         }
     }
@@ -222,13 +222,13 @@ impl BatchReader {
     pub(super) fn read(
         &mut self,
         client: &Client,
-        wanted: Vec<Wanted<'_>>,
+        wanted: Vec<FetchRange<'_>>,
         stop: &CancellationToken,
         visit: &mut Visit<'_>,
     ) -> Result<(), ReadError> {
         let runtime = self.runtime.clone();
         let mut queues = self.by_leader(client, wanted, stop)?;
-        let (mut per_fetch, mut throttled_in_vain) = (PARTITIONS_PER_FETCH_MIN, Duration::ZERO);
+        let (mut per_fetch, mut throttled_without_progress) = (PARTITIONS_PER_FETCH_MIN, Duration::ZERO);
         while !queues.is_empty() {
             let fetches = queues.iter().take(CONCURRENT_FETCHES_MAX).map(|(&broker, queue)| {
                 let (request, this) = (self.request(queue.iter().take(per_fetch), self.size), &*self);
@@ -237,14 +237,14 @@ impl BatchReader {
             });
             let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))?
             else {
-                self.unless_failed::<()>(None);
+                self.handle_outcome::<()>(None);
                 return Ok(());
             };
             let (mut advanced_max, mut throttle_ms) = (0, 0);
             let mut bytes = 0;
             for (broker, fetched) in responses {
                 let Some(mut queue) = queues.remove(&broker) else { continue };
-                let Some((connection, response)) = self.unless_failed(Some(fetched)) else { continue };
+                let Some((connection, response)) = self.handle_outcome(Some(fetched)) else { continue };
                 self.connections.insert(broker, (connection, self.env.elapsed()));
                 let advanced = self.take(&response, &mut queue, per_fetch, visit)?;
                 // A broker that throttles the client responds without records (KIP-219).
@@ -260,12 +260,13 @@ impl BatchReader {
             }
             per_fetch = PARTITIONS_PER_FETCH_MIN.max(2 * advanced_max);
             let throttled = Duration::from_millis(throttle_ms as u64);
-            let is_in_vain = advanced_max == 0 && !self.size.can_shrink();
-            throttled_in_vain = if is_in_vain { throttled_in_vain + throttled } else { Duration::ZERO };
+            let is_stalled = advanced_max == 0 && !self.size.can_shrink();
+            throttled_without_progress =
+                if is_stalled { throttled_without_progress + throttled } else { Duration::ZERO };
             self.size.adapt_to_quota(bytes, !throttled.is_zero());
             // A batch that exceeds the quota's window is throttled forever. librdkafka reports that as an
             // error.
-            if throttled_in_vain > TIMEOUT {
+            if throttled_without_progress > TIMEOUT {
                 return Ok(());
             }
             if !throttled.is_zero() {
@@ -283,7 +284,7 @@ impl BatchReader {
     pub(super) fn fetch_stored(
         &mut self,
         client: &Client,
-        wanted: Vec<Wanted<'_>>,
+        wanted: Vec<FetchRange<'_>>,
         size: FetchSize,
         stop: &CancellationToken,
     ) -> Result<FetchedRanges, ReadError> {
@@ -300,12 +301,12 @@ impl BatchReader {
             self.fetch(client, *broker, self.request(queue.iter(), size), backlogs(queue.iter()))
         });
         let Some(responses) = within_timeout(&runtime, stop, self.fetch_timeout(), join_all(fetches))? else {
-            self.unless_failed::<()>(None);
+            self.handle_outcome::<()>(None);
             return Ok(FetchedRanges { ranges: fetched, is_throttled: false, has_timed_out: true });
         };
         let mut throttle_ms = 0;
         for ((broker, queue), response) in queues.into_iter().zip(responses) {
-            let Some((connection, response)) = self.unless_failed(Some(response)) else { continue };
+            let Some((connection, response)) = self.handle_outcome(Some(response)) else { continue };
             self.connections.insert(broker, (connection, self.env.elapsed()));
             throttle_ms = throttle_ms.max(response.throttle_time_ms);
             let (partitions, mut empty) = (partitions_of(&response), Vec::new());
@@ -322,14 +323,15 @@ impl BatchReader {
             }
             // The other partitions may have filled the response, and a broker that throttles responds without
             // records (KIP-219).
-            let is_throttled = response.throttle_time_ms > 0 && self.throttled_in_vain <= TIMEOUT;
+            let is_throttled = response.throttle_time_ms > 0 && self.throttled_without_progress <= TIMEOUT;
             if empty.len() < queue.len() || is_throttled {
                 empty.iter().for_each(|index| drop(fetched.remove(index)));
             }
         }
         let throttled = Duration::from_millis(throttle_ms as u64);
-        let is_in_vain = fetched.is_empty() && !size.can_shrink();
-        self.throttled_in_vain = if is_in_vain { self.throttled_in_vain + throttled } else { Duration::ZERO };
+        let is_stalled = fetched.is_empty() && !size.can_shrink();
+        self.throttled_without_progress =
+            if is_stalled { self.throttled_without_progress + throttled } else { Duration::ZERO };
         if !throttled.is_zero() {
             let wait = async { self.env.sleep(throttled).await };
             block_on(&runtime, stop.run_until_cancelled(wait)).ok_or(ReadError::Stopped)?;
@@ -341,16 +343,16 @@ impl BatchReader {
     fn by_leader<'w>(
         &mut self,
         client: &Client,
-        wanted: Vec<Wanted<'w>>,
+        wanted: Vec<FetchRange<'w>>,
         stop: &CancellationToken,
-    ) -> Result<BTreeMap<i32, VecDeque<Wanted<'w>>>, ReadError> {
-        let mut queues: BTreeMap<i32, VecDeque<Wanted<'w>>> = BTreeMap::new();
+    ) -> Result<BTreeMap<i32, VecDeque<FetchRange<'w>>>, ReadError> {
+        let mut queues: BTreeMap<i32, VecDeque<FetchRange<'w>>> = BTreeMap::new();
         if wanted.is_empty() || self.env.elapsed() < self.paused_until {
             return Ok(queues);
         }
         let runtime = self.runtime.clone();
         let looked_up = within_timeout(&runtime, stop, self.timeout, self.look_up_leaders(client, &wanted))?;
-        let Some(()) = self.unless_failed(looked_up) else { return Ok(queues) };
+        let Some(()) = self.handle_outcome(looked_up) else { return Ok(queues) };
         let now = self.env.elapsed();
         self.connections
             .retain(|_, (connection, used_at)| connection.main().is_usable() && now < *used_at + IDLE_MAX);
@@ -364,7 +366,7 @@ impl BatchReader {
     }
 
     /// After a failure, the next job looks up the leaders again. `None` is a timeout.
-    fn unless_failed<T>(&mut self, outcome: Option<Result<T, ClientError>>) -> Option<T> {
+    fn handle_outcome<T>(&mut self, outcome: Option<Result<T, ClientError>>) -> Option<T> {
         match outcome {
             Some(Ok(value)) => return Some(value),
             Some(Err(error)) => tracing::debug!(%error, "the diff's batch reader failed; using librdkafka"),
@@ -378,7 +380,11 @@ impl BatchReader {
         None
     }
 
-    async fn look_up_leaders(&mut self, client: &Client, wanted: &[Wanted<'_>]) -> Result<(), ClientError> {
+    async fn look_up_leaders(
+        &mut self,
+        client: &Client,
+        wanted: &[FetchRange<'_>],
+    ) -> Result<(), ClientError> {
         let topics = wanted.iter().map(|one| one.id.topic.as_str());
         let unknown: BTreeSet<&str> = topics.filter(|topic| !self.leaders.contains_key(*topic)).collect();
         if !unknown.is_empty() {
@@ -398,7 +404,7 @@ impl BatchReader {
 
     fn request<'w>(
         &self,
-        wanted: impl Iterator<Item = &'w Wanted<'w>> + Clone,
+        wanted: impl Iterator<Item = &'w FetchRange<'w>> + Clone,
         size: FetchSize,
     ) -> FetchRequest {
         // With equal shares, both sides return the same partitions, and few batches wait for their
@@ -459,7 +465,7 @@ impl BatchReader {
     fn take(
         &mut self,
         response: &FetchResponse,
-        queue: &mut VecDeque<Wanted<'_>>,
+        queue: &mut VecDeque<FetchRange<'_>>,
         listed: usize,
         visit: &mut Visit<'_>,
     ) -> Result<usize, ReadError> {
@@ -467,7 +473,7 @@ impl BatchReader {
         let (mut unfinished, mut advanced) = (Vec::new(), 0);
         for mut one in queue.drain(..listed.min(queue.len())) {
             let (id, before) = (one.id, one.offsets.start);
-            let taken = match partitions.get(&(id.topic.as_str(), id.partition)) {
+            let visited = match partitions.get(&(id.topic.as_str(), id.partition)) {
                 None => Ok(()),
                 Some(data) if data.error_code == 0 => {
                     self.visit_batches(data.records.as_deref().unwrap_or_default(), &mut one, visit)
@@ -477,8 +483,8 @@ impl BatchReader {
                     Err(Interrupted::LeftToLibrdkafka)
                 }
             };
-            advanced += usize::from(taken.is_err() || one.offsets.start > before);
-            match taken {
+            advanced += usize::from(visited.is_err() || one.offsets.start > before);
+            match visited {
                 Err(Interrupted::Visitor(error)) => return Err(error),
                 Ok(()) if !one.offsets.is_empty() => unfinished.push(one),
                 _ => {}
@@ -491,10 +497,10 @@ impl BatchReader {
     fn visit_batches(
         &mut self,
         batches: &[u8],
-        wanted: &mut Wanted<'_>,
+        wanted: &mut FetchRange<'_>,
         visit: &mut Visit<'_>,
     ) -> Result<(), Interrupted> {
-        let (mut input, Wanted { index, id, offsets, librdkafka_from, .. }) = (Input(batches), wanted);
+        let (mut input, FetchRange { index, id, offsets, librdkafka_from, .. }) = (Input(batches), wanted);
         while !offsets.is_empty() {
             let (from, is_old, unread) = (offsets.start, input.has_old_format(), input.0);
             let end = if is_old { offsets.end } else { *librdkafka_from };
@@ -503,7 +509,7 @@ impl BatchReader {
                     return Ok(());
                 }
                 offsets.start = record.offset + 1;
-                visit(Read::Record(*index, record)).map_err(Interrupted::Visitor)
+                visit(BatchEvent::Record(*index, record)).map_err(Interrupted::Visitor)
             };
             let next_offset = if is_old {
                 let Some(message) = input.message()? else { break };
@@ -519,7 +525,7 @@ impl BatchReader {
                 }
                 if from >= end || (self.committed && batch.header.is_transactional()) {
                     let size = bytes_per_record(batch, input);
-                    visit(Read::BytesPerRecord(*index, size)).map_err(Interrupted::Visitor)?;
+                    visit(BatchEvent::BytesPerRecord(*index, size)).map_err(Interrupted::Visitor)?;
                     return Err(Interrupted::LeftToLibrdkafka);
                 }
                 batch.visit(each)?;
@@ -527,8 +533,8 @@ impl BatchReader {
             };
             offsets.start = next_offset.clamp(offsets.start, end);
             let stored_bytes = (unread.len() - input.0.len()) as u64;
-            visit(Read::Stored(*index, stored_bytes)).map_err(Interrupted::Visitor)?;
-            visit(Read::Reached(*index, offsets.start)).map_err(Interrupted::Visitor)?;
+            visit(BatchEvent::Stored(*index, stored_bytes)).map_err(Interrupted::Visitor)?;
+            visit(BatchEvent::Reached(*index, offsets.start)).map_err(Interrupted::Visitor)?;
             if offsets.start == end {
                 offsets.end = end;
             }
@@ -537,7 +543,7 @@ impl BatchReader {
     }
 }
 
-fn backlogs<'w>(wanted: impl Iterator<Item = &'w Wanted<'w>>) -> usize {
+fn backlogs<'w>(wanted: impl Iterator<Item = &'w FetchRange<'w>>) -> usize {
     wanted.filter(|one| one.offsets.end - one.offsets.start >= BACKLOG_OFFSETS_MIN).count()
 }
 

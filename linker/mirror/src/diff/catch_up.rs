@@ -16,10 +16,10 @@ use crate::budget::delays::Delays;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLES_MAX: usize = 30;
 /// A reader has a backlog if it needs longer than this to reach an end offset.
-const BEHIND_AFTER: Duration = Duration::from_secs(3);
+const LAG_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// One partition at one time, in the source's offsets.
-struct Observed {
+struct PartitionOffsets {
     id: TopicPartition,
     end: i64,
     mirrored_to: i64,
@@ -29,27 +29,27 @@ struct Observed {
 
 /// How one reader follows the end of one partition.
 #[derive(Clone, Copy)]
-struct Pursuit {
+struct ReaderProgress {
     goal: i64,
     since: Duration,
     is_behind: bool,
 }
 
-impl Pursuit {
+impl ReaderProgress {
     fn advance(&mut self, offset: i64, end: i64, now: Duration) {
-        let is_late = now.saturating_sub(self.since) > BEHIND_AFTER && offset < end;
+        let is_late = now.saturating_sub(self.since) > LAG_THRESHOLD && offset < end;
         if offset >= self.goal.min(end) {
-            *self = Pursuit { goal: end, since: now, is_behind: is_late };
+            *self = ReaderProgress { goal: end, since: now, is_behind: is_late };
         } else {
             self.is_behind |= is_late;
         }
     }
 }
 
-struct Followed {
+struct PartitionBacklog {
     uncompared_offsets: i64,
-    mirror: Pursuit,
-    diff: Pursuit,
+    mirror: ReaderProgress,
+    diff: ReaderProgress,
 }
 
 /// What happened between two observations.
@@ -63,7 +63,7 @@ struct Sample {
 
 #[derive(Default)]
 struct Estimator {
-    partitions: HashMap<TopicPartition, Followed>,
+    partitions: HashMap<TopicPartition, PartitionBacklog>,
     samples: VecDeque<Sample>,
     observed_at: Option<Duration>,
     backlog_bytes: u64,
@@ -73,7 +73,7 @@ impl Estimator {
     /// Returns `None` unless the family has a backlog.
     fn observe(
         &mut self,
-        partitions: Vec<Observed>,
+        partitions: Vec<PartitionOffsets>,
         mirror: Delays,
         diff: Delays,
         now: Duration,
@@ -82,10 +82,10 @@ impl Estimator {
             Sample { began: self.observed_at.replace(now).unwrap_or(now), shrunk_bytes: 0.0, mirror, diff };
         let (mut is_mirror_behind, mut is_behind) = (false, false);
         let mut backlog_bytes = 0.0;
-        for Observed { id, end, mirrored_to, compared_to, bytes_per_offset } in partitions {
+        for PartitionOffsets { id, end, mirrored_to, compared_to, bytes_per_offset } in partitions {
             let uncompared_offsets = (end - compared_to).max(0);
-            let first = Pursuit { goal: end, since: now, is_behind: false };
-            let followed = self.partitions.entry(id).or_insert(Followed {
+            let first = ReaderProgress { goal: end, since: now, is_behind: false };
+            let tracked = self.partitions.entry(id).or_insert(PartitionBacklog {
                 uncompared_offsets,
                 mirror: first,
                 diff: first,
@@ -93,13 +93,13 @@ impl Estimator {
             // The difference is taken in offsets, so that a new estimate of their size does not look like
             // progress.
             sample.shrunk_bytes +=
-                (followed.uncompared_offsets - uncompared_offsets) as f64 * bytes_per_offset as f64;
+                (tracked.uncompared_offsets - uncompared_offsets) as f64 * bytes_per_offset as f64;
             backlog_bytes += uncompared_offsets as f64 * bytes_per_offset as f64;
-            followed.uncompared_offsets = uncompared_offsets;
-            followed.mirror.advance(mirrored_to, end, now);
-            followed.diff.advance(compared_to, end, now);
-            is_mirror_behind |= followed.mirror.is_behind;
-            is_behind |= followed.diff.is_behind;
+            tracked.uncompared_offsets = uncompared_offsets;
+            tracked.mirror.advance(mirrored_to, end, now);
+            tracked.diff.advance(compared_to, end, now);
+            is_mirror_behind |= tracked.mirror.is_behind;
+            is_behind |= tracked.diff.is_behind;
         }
         self.backlog_bytes = backlog_bytes as u64;
         if !is_behind {
@@ -139,9 +139,9 @@ impl Diff {
             if mirror.is_idle() {
                 estimator = Estimator::default();
             }
-            let of_mirror = std::mem::take(&mut *mirror.delays.lock());
-            let of_diff = std::mem::take(&mut *self.delays.lock());
-            let catch_up = estimator.observe(self.backlogs(), of_mirror, of_diff, env.elapsed());
+            let mirror_delays = std::mem::take(&mut *mirror.delays.lock());
+            let diff_delays = std::mem::take(&mut *self.delays.lock());
+            let catch_up = estimator.observe(self.backlogs(), mirror_delays, diff_delays, env.elapsed());
             if estimator.backlog_bytes > 0 {
                 mirror.share.set_rank(self.is_moving(), estimator.backlog_bytes);
             }
@@ -159,7 +159,7 @@ impl Diff {
     }
 
     /// The partitions that can make progress.
-    fn backlogs(&self) -> Vec<Observed> {
+    fn backlogs(&self) -> Vec<PartitionOffsets> {
         let mut observed = Vec::new();
         for placed in self.link.mirror.partitions() {
             let replicator = &placed.replicator;
@@ -171,8 +171,9 @@ impl Diff {
             let mirrored_to = positions.mirrored_to(Side::Source).max(positions.source_log_start);
             let partitions = self.partitions.lock();
             let partition = partitions.get(&replicator.id);
-            let compared_to = partition.map_or(mirrored_to, |partition| partition.note.progress.through);
-            observed.push(Observed {
+            let compared_to =
+                partition.map_or(mirrored_to, |partition| partition.checkpoint.progress.through);
+            observed.push(PartitionOffsets {
                 id: replicator.id.clone(),
                 end: positions.source_high_watermark,
                 mirrored_to,
@@ -216,7 +217,7 @@ mod tests {
         let (mut estimator, mut estimate) = (Estimator::default(), None);
         for second in (0..=100).step_by(2) {
             let end = backlog + 100 * second;
-            let partition = Observed {
+            let partition = PartitionOffsets {
                 id: TopicPartition::new("views", 0),
                 end,
                 mirrored_to: (mirrored_per_s * second).min(end - 1),

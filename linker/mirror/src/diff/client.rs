@@ -26,23 +26,23 @@ const FETCH_PARTITION_BYTES_MAX: usize = 1 << 20;
 const USUAL_SIZE: FetchSize = FetchSize::new(FETCH_BYTES_MAX, FETCH_BYTES_MAX);
 /// The bindings do not report throttling. After this long without a record or an error, a quota is assumed to
 /// discard the fetches.
-const DISCARDED_AFTER: Duration = Duration::from_secs(6);
+const THROTTLING_SUSPECTED_AFTER: Duration = Duration::from_secs(6);
 /// Each change of the size takes a new consumer, so the usual size returns in one step, after this time.
-const SHRUNK_FOR: Duration = Duration::from_secs(60);
+const REDUCED_SIZE_DURATION: Duration = Duration::from_secs(60);
 /// Bytes of records that librdkafka reads ahead for one side of one family, in KiB.
 const READ_AHEAD_KIB_MAX: usize = 16 << 10;
 /// `fetch.wait.max.ms`. A reader only requests offsets that exist, so an empty response means the end of a
 /// partition. A longer wait would delay the next job, and a move whose consumers are paused.
 const FETCH_WAIT_MS: u32 = 1;
 /// Minimum time between two log lines about errors of one reader.
-const LOG_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Leaders are looked up in advance only if a job has at most this many new topics.
 const LEADER_LOOKUPS_MAX: usize = 8;
 /// The expiry for an access token that states none, in ms since the epoch. The consumer is replaced when such
 /// a token changes.
 const NEVER_MS: i64 = 253_402_300_799_000;
 /// The timeout of one leader lookup.
-const LEADERS_WITHIN: Duration = Duration::from_secs(1);
+const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most events that are read to explain a failed login.
 const QUEUED_ERRORS_MAX: usize = 100;
 
@@ -54,17 +54,17 @@ pub(super) struct Consumer {
     config: ClientConfig,
     side: Side,
     pub(super) committed: bool,
-    current: RefCell<Current>,
-    shrunk: Cell<Option<Shrunk>>,
+    current: RefCell<ActiveConsumer>,
+    reduced: Cell<Option<ReducedFetchSize>>,
 }
 
 #[derive(Clone, Copy)]
-struct Shrunk {
+struct ReducedFetchSize {
     size: FetchSize,
     at: Duration,
 }
 
-struct Current {
+struct ActiveConsumer {
     consumer: Arc<BaseConsumer<LogContext>>,
     credentials: Secrets,
     size: FetchSize,
@@ -82,8 +82,8 @@ impl Consumer {
     /// A secret cannot be read, or librdkafka rejects the configuration.
     pub(super) fn open(cluster: &Cluster, side: Side, committed: bool) -> Result<Consumer, LinkerError> {
         let (name, config) = (cluster.name.clone(), cluster.config.clone());
-        let current = RefCell::new(Current::open(&name, &config, side, committed, USUAL_SIZE)?);
-        Ok(Consumer { cluster: name, config, side, committed, current, shrunk: Cell::default() })
+        let current = RefCell::new(ActiveConsumer::open(&name, &config, side, committed, USUAL_SIZE)?);
+        Ok(Consumer { cluster: name, config, side, committed, current, reduced: Cell::default() })
     }
 
     /// The current consumer. It stays usable after [`Consumer::renew`] has replaced it.
@@ -109,7 +109,7 @@ impl Consumer {
         // Each topic takes one request. For many topics, librdkafka's own lookup after a second is faster.
         if new.len() <= LEADER_LOOKUPS_MAX {
             for &topic in &new {
-                if let Err(error) = current.consumer.fetch_metadata(Some(topic), LEADERS_WITHIN) {
+                if let Err(error) = current.consumer.fetch_metadata(Some(topic), LEADER_LOOKUP_TIMEOUT) {
                     tracing::debug!(cluster = self.cluster, topic, %error, "cannot look up leaders; librdkafka retries");
                     break;
                 }
@@ -126,27 +126,28 @@ impl Consumer {
     }
 
     fn size(&self) -> FetchSize {
-        self.shrunk.get().map_or(USUAL_SIZE, |shrunk| shrunk.size)
+        self.reduced.get().map_or(USUAL_SIZE, |reduced| reduced.size)
     }
 
     /// Call this while no record arrives. Returns whether the next [`Consumer::renew`] shrinks the fetches.
     pub(super) fn shrink_fetches(&self, silence: Duration, now: Duration) -> bool {
         let mut size = self.size();
-        let was_tried = self.shrunk.get().is_none_or(|shrunk| now >= shrunk.at + DISCARDED_AFTER);
+        let was_tried =
+            self.reduced.get().is_none_or(|reduced| now >= reduced.at + THROTTLING_SUSPECTED_AFTER);
         let has_error = self.get().context().last.lock().is_some();
-        if silence < DISCARDED_AFTER || !was_tried || has_error || !size.can_shrink() {
+        if silence < THROTTLING_SUSPECTED_AFTER || !was_tried || has_error || !size.can_shrink() {
             return false;
         }
         // Two steps at once, because each attempt takes seconds.
         size.shrink();
         size.shrink();
-        self.shrunk.set(Some(Shrunk { size, at: now }));
+        self.reduced.set(Some(ReducedFetchSize { size, at: now }));
         true
     }
 
     /// Call this before a job.
     pub(super) fn restore_fetches(&self, now: Duration) {
-        self.shrunk.set(self.shrunk.get().filter(|shrunk| now < shrunk.at + SHRUNK_FOR));
+        self.reduced.set(self.reduced.get().filter(|reduced| now < reduced.at + REDUCED_SIZE_DURATION));
     }
 
     /// Replaces the consumer if the credentials or the fetch size have changed or it has stalled, and returns
@@ -164,7 +165,7 @@ impl Consumer {
         } else {
             return false;
         };
-        match Current::open(&self.cluster, &self.config, self.side, self.committed, self.size()) {
+        match ActiveConsumer::open(&self.cluster, &self.config, self.side, self.committed, self.size()) {
             Ok(renewed) => {
                 tracing::info!(cluster = self.cluster, "reconnecting the diff consumer because {reason}");
                 *self.current.borrow_mut() = renewed;
@@ -179,14 +180,14 @@ impl Consumer {
     }
 }
 
-impl Current {
+impl ActiveConsumer {
     fn open(
         cluster: &str,
         config: &ClientConfig,
         side: Side,
         committed: bool,
         size: FetchSize,
-    ) -> Result<Current, LinkerError> {
+    ) -> Result<ActiveConsumer, LinkerError> {
         // The secrets are read before the consumer reads them, so that the next check detects a change in
         // between.
         let credentials = Secrets::read(config);
@@ -223,7 +224,7 @@ impl Current {
             // Without an assignment, this poll only requests an access token, which every connection needs.
             let _ = consumer.poll(Duration::ZERO);
         }
-        Ok(Current {
+        Ok(ActiveConsumer {
             consumer: Arc::new(consumer),
             credentials,
             size,
@@ -236,7 +237,7 @@ impl Current {
 
 /// Whether a consumer can log in to the cluster. Blocks.
 pub fn check_login(cluster: &str, config: &ClientConfig) -> Result<(), Problem> {
-    let consumer = Current::open(cluster, config, Side::Source, false, USUAL_SIZE)
+    let consumer = ActiveConsumer::open(cluster, config, Side::Source, false, USUAL_SIZE)
         .map_err(|error| {
             let (message, fix) = error.message_and_fix();
             Problem::new(message, fix)
@@ -330,7 +331,7 @@ impl LogContext {
             bootstrap,
             redactor,
             last: Mutex::default(),
-            log_limit: RateLimit::every(LOG_EVERY),
+            log_limit: RateLimit::every(LOG_INTERVAL),
         }
     }
 
@@ -434,14 +435,14 @@ mod tests {
             Security { protocol: Protocol::SaslSsl, sasl: Some(sasl), tls: Some(tls) },
         );
         let current =
-            RefCell::new(Current::open("legacy", &config, Side::Source, false, USUAL_SIZE).unwrap());
+            RefCell::new(ActiveConsumer::open("legacy", &config, Side::Source, false, USUAL_SIZE).unwrap());
         let consumer = Consumer {
             cluster: "legacy".into(),
             config,
             side: Side::Source,
             committed: false,
             current,
-            shrunk: Cell::default(),
+            reduced: Cell::default(),
         };
         let first = consumer.get();
         assert!(!consumer.renew());
@@ -460,30 +461,31 @@ mod tests {
     fn a_silent_consumer_is_replaced_by_one_with_smaller_fetches_for_a_while() {
         let mock = rdkafka::mocking::MockCluster::new(1).unwrap();
         let config = ClientConfig::plaintext(&mock.bootstrap_servers());
-        let current = RefCell::new(Current::open("legacy", &config, Side::Source, true, USUAL_SIZE).unwrap());
+        let current =
+            RefCell::new(ActiveConsumer::open("legacy", &config, Side::Source, true, USUAL_SIZE).unwrap());
         let consumer = Consumer {
             cluster: "legacy".into(),
             config,
             side: Side::Source,
             committed: true,
             current,
-            shrunk: Cell::default(),
+            reduced: Cell::default(),
         };
         assert!(!consumer.shrink_fetches(Duration::ZERO, Duration::ZERO));
         let mut now = Duration::ZERO;
-        while consumer.shrink_fetches(DISCARDED_AFTER, now) {
-            assert!(!consumer.shrink_fetches(DISCARDED_AFTER, now));
-            now += DISCARDED_AFTER;
+        while consumer.shrink_fetches(THROTTLING_SUSPECTED_AFTER, now) {
+            assert!(!consumer.shrink_fetches(THROTTLING_SUSPECTED_AFTER, now));
+            now += THROTTLING_SUSPECTED_AFTER;
         }
         assert!(consumer.renew() && !consumer.current.borrow().size.can_shrink());
         consumer.restore_fetches(now);
         assert!(!consumer.renew());
-        consumer.restore_fetches(now + SHRUNK_FOR);
+        consumer.restore_fetches(now + REDUCED_SIZE_DURATION);
         assert!(consumer.renew() && consumer.current.borrow().size == USUAL_SIZE);
     }
 
     #[test]
-    fn librdkafka_asks_for_the_next_token_and_only_one_without_an_expiry_replaces_the_consumer() {
+    fn only_a_changed_token_without_an_expiry_replaces_the_consumer() {
         let token = tempfile::NamedTempFile::new().unwrap();
         let password = Secret::File(token.path().to_owned());
         let sasl = Sasl::new(Mechanism::OauthBearer, "", password);
@@ -522,7 +524,7 @@ mod tests {
 
         let mut without_ca = security;
         without_ca.tls.as_mut().unwrap().ca = None;
-        let refused = settings(&config(without_ca), Side::Target).unwrap_err().to_string();
-        assert!(refused.contains("tls.ca") && !refused.contains("hunter2"), "{refused}");
+        let rejection = settings(&config(without_ca), Side::Target).unwrap_err().to_string();
+        assert!(rejection.contains("tls.ca") && !rejection.contains("hunter2"), "{rejection}");
     }
 }

@@ -26,15 +26,15 @@ use super::metrics::DiffMetrics;
 use super::numbering::Numbering;
 use super::reader::{PartitionRange, ReadError, Reader, Readers};
 use super::session::{ReadOptions, Session};
-use super::stored::{Distance, Exceptions, Remainder};
-use super::transactions::Unconfirmed;
+use super::stored::{NetworkHints, PartitionHints, Remainder};
+use super::transactions::UnconfirmedOutcomes;
 
 /// Digests that may wait to be paired.
 const DIGESTS_QUEUED_MAX: usize = 1_024;
 /// Unequal ranges after which reading stops, to inspect them.
 const UNEQUAL_RANGES_MAX: usize = 256;
 /// Ranges after an unequal one that may wait for it.
-const RANGES_HELD_MAX: usize = 1 << 16;
+const BUFFERED_RANGES_MAX: usize = 1 << 16;
 
 /// The parameters of [`Comparison::open`].
 #[derive(Clone)]
@@ -117,8 +117,8 @@ pub struct Comparison {
     pub(super) reads_committed: bool,
     pub(super) source: Reader,
     pub(super) target: Reader,
-    pub(super) exceptions: Arc<Mutex<Exceptions>>,
-    pub(super) distance: Arc<Mutex<Distance>>,
+    pub(super) partition_hints: Arc<Mutex<PartitionHints>>,
+    pub(super) distance: Arc<Mutex<NetworkHints>>,
     /// The partitions with unequal ranges and a partial offset map. An inspection may read the whole log, so it
     /// needs the whole map.
     pub(super) uninspected: Arc<Mutex<BTreeSet<TopicPartition>>>,
@@ -151,7 +151,7 @@ impl Comparison {
             reads_committed,
             source,
             target,
-            exceptions: Arc::default(),
+            partition_hints: Arc::default(),
             distance: Arc::default(),
             uninspected: Arc::default(),
         })
@@ -168,7 +168,7 @@ impl Comparison {
     pub async fn compare(
         &self,
         partition_ranges: &[PartitionRange],
-        terms: &Terms,
+        limits: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let written_back = partition_ranges.iter().enumerate().filter_map(|(index, range)| {
@@ -177,24 +177,24 @@ impl Comparison {
         });
         let (indexes, written_back): (Vec<usize>, Vec<PartitionRange>) = written_back.unzip();
         if self.reads_committed || written_back.is_empty() {
-            return Box::pin(self.compare_ranges(partition_ranges, terms, report)).await;
+            return Box::pin(self.compare_ranges(partition_ranges, limits, report)).await;
         }
         let mut committed = Comparison::with_isolation(self.spec.clone(), self.numbering.clone(), true)?;
-        committed.exceptions = self.exceptions.clone();
+        committed.partition_hints = self.partition_hints.clone();
         committed.uninspected = self.uninspected.clone();
         committed.distance = self.distance.clone();
         let mut report = |at: usize, outcome: Compared| report(indexes[at], outcome);
-        Box::pin(committed.compare_ranges(&written_back, terms, &mut report)).await
+        Box::pin(committed.compare_ranges(&written_back, limits, &mut report)).await
     }
 
     async fn compare_ranges(
         &self,
         partition_ranges: &[PartitionRange],
-        terms: &Terms,
+        limits: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let Remainder { ranges, sampled, corrupt } =
-            match self.compare_stored(partition_ranges, terms, report).await {
+            match self.compare_stored(partition_ranges, limits, report).await {
                 Ok(remainder) => remainder,
                 Err((_, ReadError::Stopped)) => return Ok(()),
                 Err((side, error)) => return Err(error.into_error(side)),
@@ -210,44 +210,47 @@ impl Comparison {
             if self.reads_committed || sampled.contains(&index) {
                 return report(index, outcome);
             }
-            unconfirmed.entry(index).or_insert_with(|| Unconfirmed::new(index, &ranges[at])).push(outcome);
+            unconfirmed
+                .entry(index)
+                .or_insert_with(|| UnconfirmedOutcomes::new(index, &ranges[at]))
+                .push(outcome);
         };
-        let decoded = self.compare_decoded(&ranges, terms, &mut report_or_keep).await;
+        let decoded = self.compare_decoded(&ranges, limits, &mut report_or_keep).await;
         let unconfirmed = unconfirmed.into_values().collect();
-        let confirmed = Box::pin(self.confirm_transactions(unconfirmed, terms, report)).await;
+        let confirmed = Box::pin(self.confirm_transactions(unconfirmed, limits, report)).await;
         decoded.and(confirmed).and(corrupt.map_or(Ok(()), Err))
     }
 
     async fn compare_decoded(
         &self,
         partition_ranges: &[PartitionRange],
-        terms: &Terms,
+        limits: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let partition_ranges: Arc<[PartitionRange]> = partition_ranges.into();
-        let mut pairing = DigestPairing::new(&partition_ranges);
-        let enough = terms.stop.child_token();
-        let read = self.read(&partition_ranges, terms, &enough, &mut pairing, report).await;
+        let mut matcher = DigestMatcher::new(&partition_ranges);
+        let stop_reading = limits.stop.child_token();
+        let read = self.read(&partition_ranges, limits, &stop_reading, &mut matcher, report).await;
         match read {
             Ok(()) => {}
-            Err((_, ReadError::Stopped)) if terms.stop.is_cancelled() => return Ok(()),
+            Err((_, ReadError::Stopped)) if limits.stop.is_cancelled() => return Ok(()),
             Err((_, ReadError::Stopped)) => {}
             Err((side, ReadError::OutOfRange)) => {
-                return self.expire(side, &partition_ranges, &pairing, report).await;
+                return self.expire(side, &partition_ranges, &matcher, report).await;
             }
             Err((side, error)) => return Err(error.into_error(side)),
         }
         let options = ReadOptions {
             numbering: self.numbering.clone(),
-            bytes_per_s: terms.bytes_per_s,
+            bytes_per_s: limits.bytes_per_s,
             fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
-            stop: terms.stop.clone(),
+            stop: limits.stop.clone(),
             // Only librdkafka's reading can confirm a difference.
             batch_reader_records: None,
         };
         let inspector = Inspector { comparison: self, options };
-        for (index, partition_digests) in pairing.by_partition.into_iter().enumerate() {
-            if partition_digests.held.is_empty() {
+        for (index, partition_digests) in matcher.by_partition.into_iter().enumerate() {
+            if partition_digests.buffered.is_empty() {
                 continue;
             }
             let id = &partition_ranges[index].id;
@@ -255,7 +258,10 @@ impl Comparison {
                 self.uninspected.lock().insert(id.clone());
                 continue;
             }
-            match inspector.inspect(&partition_ranges[index], &joined(partition_digests.held)).await {
+            match inspector
+                .inspect(&partition_ranges[index], &merge_unequal(partition_digests.buffered))
+                .await
+            {
                 Ok(outcomes) => outcomes.into_iter().for_each(|outcome| report(index, outcome)),
                 Err((_, ReadError::Stopped)) => return Ok(()),
                 Err((side, error)) => return Err(error.into_error(side)),
@@ -268,23 +274,23 @@ impl Comparison {
     async fn read(
         &self,
         partition_ranges: &Arc<[PartitionRange]>,
-        terms: &Terms,
-        enough: &CancellationToken,
-        pairing: &mut DigestPairing,
+        limits: &Terms,
+        stop_reading: &CancellationToken,
+        matcher: &mut DigestMatcher,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), (Side, ReadError)> {
         let options = ReadOptions {
             numbering: self.numbering.clone(),
-            bytes_per_s: terms.bytes_per_s,
+            bytes_per_s: limits.bytes_per_s,
             fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
-            stop: enough.clone(),
+            stop: stop_reading.clone(),
             batch_reader_records: Some(self.spec.metrics.batch_reader_records.clone()),
         };
         let range_offsets = self.spec.range_offsets;
         let (source_done, mut source_digests) =
-            digesting(&self.source, partition_ranges, range_offsets, &options);
+            digest_side(&self.source, partition_ranges, range_offsets, &options);
         let (target_done, mut target_digests) =
-            digesting(&self.target, partition_ranges, range_offsets, &options);
+            digest_side(&self.target, partition_ranges, range_offsets, &options);
         let metrics = &self.spec.metrics;
         let pair = async {
             loop {
@@ -294,9 +300,9 @@ impl Comparison {
                     else => return,
                 };
                 metrics.read(side, digested.range.records, digested.stored_bytes);
-                pairing.take(side, digested, report);
-                if pairing.unequal >= UNEQUAL_RANGES_MAX || pairing.held >= RANGES_HELD_MAX {
-                    enough.cancel();
+                matcher.take(side, digested, report);
+                if matcher.unequal >= UNEQUAL_RANGES_MAX || matcher.buffered >= BUFFERED_RANGES_MAX {
+                    stop_reading.cancel();
                 }
             }
         };
@@ -313,14 +319,14 @@ impl Comparison {
         &self,
         side: Side,
         partition_ranges: &[PartitionRange],
-        pairing: &DigestPairing,
+        matcher: &DigestMatcher,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let ids: Vec<_> = partition_ranges.iter().map(|partition_range| partition_range.id.clone()).collect();
         let starts = bounds::starts(self, &ids).await?;
         let mut any = false;
         for (index, partition_range) in partition_ranges.iter().enumerate() {
-            let from = pairing.by_partition[index].reported;
+            let from = matcher.by_partition[index].reported;
             let start = starts.get(&partition_range.id).copied().unwrap_or(from).min(partition_range.to);
             if start > from {
                 any = true;
@@ -339,13 +345,13 @@ impl Comparison {
 }
 
 /// Digests one side; a failure stops the other one.
-fn digesting(
+fn digest_side(
     reader: &Reader,
     partition_ranges: &Arc<[PartitionRange]>,
     range_offsets: u64,
     options: &ReadOptions,
 ) -> (impl Future<Output = Result<(), (Side, ReadError)>>, mpsc::Receiver<DigestedRange>) {
-    let (digests, coming) = mpsc::channel(DIGESTS_QUEUED_MAX);
+    let (digests, receiver) = mpsc::channel(DIGESTS_QUEUED_MAX);
     let (partition_ranges, options) = (partition_ranges.clone(), options.clone());
     let stop = options.stop.clone();
     let done = async move {
@@ -358,17 +364,17 @@ fn digesting(
         }
         job.map_err(|error| (reader.side, error))
     };
-    (done, coming)
+    (done, receiver)
 }
 
 /// The same range of both sides.
 #[derive(Debug)]
-pub(super) struct Pair {
+pub(super) struct DigestPair {
     pub(super) source: DigestedRange,
     pub(super) target: DigestedRange,
 }
 
-impl Pair {
+impl DigestPair {
     fn is_equal(&self) -> bool {
         self.source.range == self.target.range
     }
@@ -399,29 +405,29 @@ impl Pair {
 struct PartitionDigests {
     source: VecDeque<DigestedRange>,
     target: VecDeque<DigestedRange>,
-    held: Vec<Pair>,
+    buffered: Vec<DigestPair>,
     /// The offset up to which outcomes were reported.
     reported: i64,
 }
 
-struct DigestPairing {
+struct DigestMatcher {
     by_partition: Vec<PartitionDigests>,
     unequal: usize,
-    held: usize,
+    buffered: usize,
 }
 
-impl DigestPairing {
-    fn new(partition_ranges: &[PartitionRange]) -> DigestPairing {
+impl DigestMatcher {
+    fn new(partition_ranges: &[PartitionRange]) -> DigestMatcher {
         let partition_digests = |partition_range: &PartitionRange| PartitionDigests {
             source: VecDeque::new(),
             target: VecDeque::new(),
-            held: Vec::new(),
+            buffered: Vec::new(),
             reported: partition_range.from,
         };
-        DigestPairing {
+        DigestMatcher {
             by_partition: partition_ranges.iter().map(partition_digests).collect(),
             unequal: 0,
-            held: 0,
+            buffered: 0,
         }
     }
 
@@ -443,16 +449,16 @@ impl DigestPairing {
             else {
                 break;
             };
-            let pair = Pair { source, target };
+            let pair = DigestPair { source, target };
             let equal = pair.is_equal();
-            if equal && partition_digests.held.is_empty() {
+            if equal && partition_digests.buffered.is_empty() {
                 partition_digests.reported = pair.source.range.to;
                 report(index, pair.outcome());
                 continue;
             }
             self.unequal += usize::from(!equal);
-            self.held += 1;
-            partition_digests.held.push(pair);
+            self.buffered += 1;
+            partition_digests.buffered.push(pair);
         }
     }
 }
@@ -460,13 +466,13 @@ impl DigestPairing {
 /// Ranges that wait for inspection, in order.
 pub(super) enum ComparedRun {
     /// An equal range after an unequal one.
-    Equal(Pair),
+    Equal(DigestPair),
     /// Adjacent unequal ranges.
-    Unequal(Vec<Pair>),
+    Unequal(Vec<DigestPair>),
 }
 
 impl ComparedRun {
-    pub(super) fn unequal(&self) -> Option<&[Pair]> {
+    pub(super) fn unequal(&self) -> Option<&[DigestPair]> {
         match self {
             ComparedRun::Equal(_) => None,
             ComparedRun::Unequal(pairs) => Some(pairs),
@@ -475,14 +481,14 @@ impl ComparedRun {
 }
 
 /// Merges adjacent unequal ranges, so that a record that moved between them is detected as reordered.
-fn joined(pairs: Vec<Pair>) -> Vec<ComparedRun> {
-    let mut joined = Vec::new();
+fn merge_unequal(pairs: Vec<DigestPair>) -> Vec<ComparedRun> {
+    let mut runs = Vec::new();
     for pair in pairs {
-        match (pair.is_equal(), joined.last_mut()) {
-            (true, _) => joined.push(ComparedRun::Equal(pair)),
+        match (pair.is_equal(), runs.last_mut()) {
+            (true, _) => runs.push(ComparedRun::Equal(pair)),
             (false, Some(ComparedRun::Unequal(run))) => run.push(pair),
-            (false, _) => joined.push(ComparedRun::Unequal(vec![pair])),
+            (false, _) => runs.push(ComparedRun::Unequal(vec![pair])),
         }
     }
-    joined
+    runs
 }

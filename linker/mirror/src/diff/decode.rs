@@ -17,7 +17,7 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 const SEQUENCE_BYTES: usize = 4;
-/// Stands for the type of a control record that cannot be decoded.
+/// Represents the type of a control record that cannot be decoded.
 const UNKNOWN_MARKER: i16 = -1;
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
@@ -210,9 +210,9 @@ impl Header {
         self.record_count > 0 && i64::from(self.record_count) == self.next_offset - self.base_offset
     }
 
-    /// Everything except the base offset that decoding depends on. Batches with the same meaning and the same
+    /// Everything except the base offset that decoding depends on. Batches with the same fields and the same
     /// stored records have the same records at the same distances from their base offsets.
-    pub(super) fn meaning(&self) -> [[u8; 8]; 5] {
+    pub(super) fn decoding_fields(&self) -> [[u8; 8]; 5] {
         // Every field is named, so that a new one cannot be left out.
         let Header {
             base_offset,

@@ -59,7 +59,7 @@ impl Diff {
     pub(super) fn unsettled(&self, ends: &BothEnds) -> Vec<TopicPartition> {
         let partitions = self.partitions.lock();
         let unsettled = ends.iter().filter(|(id, ends)| {
-            partitions.get(id).is_some_and(|partition| !partition.note.tally.has_reached(**ends))
+            partitions.get(id).is_some_and(|partition| !partition.checkpoint.tally.has_reached(**ends))
         });
         unsettled.map(|(id, _)| id.clone()).collect()
     }

@@ -15,17 +15,17 @@ use super::state::Partition;
 
 const RANGES_PER_ENTRY_MAX: usize = 256;
 /// Limits the writes of a family in which every round finds differences.
-const WRITES_APART_MIN: Duration = Duration::from_secs(10);
+const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The timeout of [`Diff::try_write_evidence`]. It is shorter than the grace period of a family's tasks.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Diff {
     /// Writes the ranges that are due, until `stop` is cancelled. Without unwritten ranges it has no timer.
-    pub(super) async fn keep_evidence(&self, stop: &CancellationToken) {
+    pub(super) async fn run_evidence_writer(&self, stop: &CancellationToken) {
         let env = &self.link.env;
         let mut written_at = env.elapsed();
         loop {
-            let is_waiting = self.partitions.lock().values().any(|it| !it.note.unwritten.is_empty());
+            let is_waiting = self.partitions.lock().values().any(|it| !it.checkpoint.unwritten.is_empty());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -41,7 +41,7 @@ impl Diff {
                 self.log_unwritten(&error.one_line());
             }
             drop(writing);
-            stop.run_until_cancelled(env.sleep(WRITES_APART_MIN)).await;
+            stop.run_until_cancelled(env.sleep(WRITE_INTERVAL_MIN)).await;
         }
     }
 
@@ -70,9 +70,9 @@ impl Diff {
     }
 
     /// Writes the ranges of the partitions that have at least this urgency.
-    async fn write_from(&self, least: Urgency, _writing: &mut ()) -> Result<(), LinkerError> {
+    async fn write_from(&self, urgency_min: Urgency, _writing: &mut ()) -> Result<(), LinkerError> {
         let began_ms = self.link.env.now_ms();
-        for ranges in self.begin_write(least, began_ms).chunks(RANGES_PER_ENTRY_MAX) {
+        for ranges in self.begin_write(urgency_min, began_ms).chunks(RANGES_PER_ENTRY_MAX) {
             let body = Body::RangesCompared { ranges: ranges.to_vec(), workers: self.workers_of(ranges) };
             self.link.ledger.record(None, body).await?;
             for range in ranges {
@@ -87,10 +87,10 @@ impl Diff {
         Ok(())
     }
 
-    fn begin_write(&self, least: Urgency, now_ms: i64) -> Vec<RangeCompared> {
+    fn begin_write(&self, urgency_min: Urgency, now_ms: i64) -> Vec<RangeCompared> {
         let mut ranges = Vec::new();
         for (id, partition) in self.partitions.lock().iter_mut() {
-            if self.urgency(id, partition, now_ms) >= least {
+            if self.urgency(id, partition, now_ms) >= urgency_min {
                 ranges.extend(partition.begin_write());
             }
         }
@@ -104,7 +104,7 @@ impl Diff {
         for range in ranges {
             let id = TopicPartition::new(range.topic.as_str(), range.partition);
             let Some(partition) = partitions.get(&id) else { continue };
-            for contribution in &partition.note.workers {
+            for contribution in &partition.checkpoint.workers {
                 if contribution.ranges_to.is_some_and(|to| to > range.from) {
                     workers.insert(contribution.worker.clone());
                 }
@@ -121,7 +121,7 @@ impl Diff {
     }
 
     fn urgency(&self, id: &TopicPartition, partition: &Partition, now_ms: i64) -> Urgency {
-        if partition.note.unwritten.is_empty() {
+        if partition.checkpoint.unwritten.is_empty() {
             return Urgency::Later;
         }
         let log_start = match self.link.mirror.partition(id) {
@@ -133,7 +133,7 @@ impl Diff {
             _ => i64::MAX,
         };
         let retention = Retention { log_start, time_ms: partition.settings.retention_ms };
-        partition.note.unwritten.urgency(retention, now_ms)
+        partition.checkpoint.unwritten.urgency(retention, now_ms)
     }
 
     fn log_unwritten(&self, error: &str) {

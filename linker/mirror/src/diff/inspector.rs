@@ -12,23 +12,23 @@ use towpath_plans::diff::{
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::comparison::{Compared, ComparedRun, Comparison, Contents, Found, Pair};
+use super::comparison::{Compared, ComparedRun, Comparison, Contents, DigestPair, Found};
 use super::latest::LatestRecords;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{ReadOptions, Session};
 use super::{bounds, jobs, topics};
 use crate::maps::Both;
 
-/// Bytes of keys and values of both sides that are held in memory to be compared record by record.
+/// Bytes of keys and values of both sides that are buffered to be compared record by record.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
 /// The limit on keys of a compacted topic in one scan; each takes about 200 bytes. More keys take several
 /// scans.
 const KEYS_MAX: usize = 1 << 20;
 /// How long another writer's open transaction is waited for.
-const DECIDED_WITHIN: Duration = Duration::from_secs(2);
+const OPEN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) type Failed = (Side, ReadError);
+pub(super) type SideError = (Side, ReadError);
 
 /// Inspects unequal ranges for a comparison.
 pub(super) struct Inspector<'a> {
@@ -56,12 +56,14 @@ impl Inspector<'_> {
         &self,
         partition_range: &PartitionRange,
         ranges: &[ComparedRun],
-    ) -> Result<Vec<Compared>, Failed> {
+    ) -> Result<Vec<Compared>, SideError> {
         let id = &partition_range.id;
         let compacted = self.is_compacted(&id.topic).await?;
         // This is checked first, because a reader that stopped at an open transaction has missed the later
         // records.
-        if let Some(ComparedRun::Unequal(last)) = ranges.iter().rfind(|held| held.unequal().is_some()) {
+        if let Some(ComparedRun::Unequal(last)) =
+            ranges.iter().rfind(|compared_run| compared_run.unequal().is_some())
+        {
             self.check_both_reach(id, range_of(last)?.to).await?;
         }
         let mut findings = Vec::new();
@@ -73,8 +75,8 @@ impl Inspector<'_> {
         let start = self.start(id).await?;
         let mut findings = findings.into_iter();
         let mut outcomes = Vec::new();
-        for held in ranges {
-            match held {
+        for compared_run in ranges {
+            match compared_run {
                 ComparedRun::Equal(pair) => outcomes.push(pair.outcome()),
                 ComparedRun::Unequal(pairs) => {
                     let Some(finding) = findings.next() else { continue };
@@ -89,15 +91,15 @@ impl Inspector<'_> {
     async fn compare_records(
         &self,
         id: &TopicPartition,
-        pairs: &[Pair],
+        pairs: &[DigestPair],
         compacted: bool,
-    ) -> Result<Finding, Failed> {
+    ) -> Result<Finding, SideError> {
         let range = range_of(pairs)?;
         let bytes: u64 = pairs.iter().map(|pair| pair.source.bytes + pair.target.bytes).sum();
         let samples_max = self.comparison.spec.samples_max as usize;
         let mut finding = Finding::new(range);
         for window in self.windows(id, range, bytes).await? {
-            let (source, target) = self.both(id, window, jobs::records).await?;
+            let (source, target) = self.run_on_both_sides(id, window, jobs::records).await?;
             finding.take(&source, &target, compacted).map_err(unsorted_error)?;
             finding.keep_samples(samples_max, &source, &target);
         }
@@ -110,9 +112,9 @@ impl Inspector<'_> {
         id: &TopicPartition,
         compacted: bool,
         start: i64,
-        pairs: &[Pair],
+        pairs: &[DigestPair],
         mut finding: Finding,
-    ) -> Result<Vec<Compared>, Failed> {
+    ) -> Result<Vec<Compared>, SideError> {
         let range = finding.range;
         let from = start.clamp(range.from, range.to);
         let mut outcomes = Vec::new();
@@ -128,13 +130,13 @@ impl Inspector<'_> {
             true => combined(pairs)?,
             // The digests are computed again, because they include expired records, or because no difference
             // explains them.
-            false => self.both(id, rest, jobs::digest_whole).await?,
+            false => self.run_on_both_sides(id, rest, jobs::digest_whole).await?,
         };
         if !compacted && source != target && finding.differences.is_empty() {
-            return Err(changing(id, rest));
+            return Err(changed_during_read_error(id, rest));
         }
         // A source record that the map omits is among the differences.
-        let has_unmapped = !finding.differences.is_empty() || pairs.iter().any(Pair::has_unmapped);
+        let has_unmapped = !finding.differences.is_empty() || pairs.iter().any(DigestPair::has_unmapped);
         let equal = if compacted {
             // A cleaner may have removed records since the digests were computed.
             let on_source = source.records.saturating_sub(finding.unequal.source);
@@ -148,7 +150,7 @@ impl Inspector<'_> {
             let record = finding.sampled.remove(&difference.offset);
             Found { difference, record }
         });
-        let bytes = pairs.iter().map(Pair::stored_bytes).sum();
+        let bytes = pairs.iter().map(DigestPair::stored_bytes).sum();
         outcomes.push(Compared::Range { source, target, found: found.collect(), bytes, equal, has_unmapped });
         Ok(outcomes)
     }
@@ -159,14 +161,14 @@ impl Inspector<'_> {
         id: &TopicPartition,
         range: OffsetRange,
         bytes: u64,
-    ) -> Result<Vec<OffsetRange>, Failed> {
+    ) -> Result<Vec<OffsetRange>, SideError> {
         if bytes <= WINDOW_BYTES_MAX {
             return Ok(vec![range]);
         }
         let offsets_max = (range.offsets().saturating_mul(WINDOW_BYTES_MAX) / bytes).max(1);
         let mut bisection = Bisection::new(&[range], offsets_max);
         while let Some(half) = bisection.next() {
-            let (source, target) = self.both(id, half, jobs::digest_whole).await?;
+            let (source, target) = self.run_on_both_sides(id, half, jobs::digest_whole).await?;
             bisection.answer(source == target);
         }
         Ok(bisection.small())
@@ -178,7 +180,7 @@ impl Inspector<'_> {
         id: &TopicPartition,
         range: OffsetRange,
         job: fn(&Session, &PartitionRange, &ReadOptions) -> Result<T, ReadError>,
-    ) -> Result<(T, T), Failed> {
+    ) -> Result<(T, T), SideError> {
         let one = async |reader: &Reader| {
             let partition_range = PartitionRange { id: id.clone(), from: range.from, to: range.to };
             let options = self.options.clone();
@@ -194,7 +196,7 @@ impl Inspector<'_> {
         &self,
         id: &TopicPartition,
         findings: &mut [Finding],
-    ) -> Result<(), Failed> {
+    ) -> Result<(), SideError> {
         let one_sided: HashSet<[u8; 32]> =
             findings.iter_mut().flat_map(|one| one.one_sided.drain()).collect();
         let Some(last) = findings.iter().filter_map(|one| one.last_one_sided).max() else { return Ok(()) };
@@ -205,10 +207,10 @@ impl Inspector<'_> {
         for keys in one_sided.chunks(KEYS_MAX) {
             let keys = Arc::new(keys.iter().copied().collect());
             // A difference in another range is reported when that range is inspected.
-            let is_here = |difference: &Difference| findings.iter().any(|finding| finding.holds(difference));
+            let is_here = |difference: &Difference| findings.iter().any(|finding| finding.covers(difference));
             let differences = latest.differences(keys, start, is_here).await?;
             for difference in differences {
-                if let Some(finding) = findings.iter_mut().find(|finding| finding.holds(&difference)) {
+                if let Some(finding) = findings.iter_mut().find(|finding| finding.covers(&difference)) {
                     finding.differences.push(difference);
                 }
             }
@@ -216,24 +218,24 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    async fn is_compacted(&self, topic: &str) -> Result<bool, Failed> {
+    async fn is_compacted(&self, topic: &str) -> Result<bool, SideError> {
         let settings = topics::settings(&self.comparison.spec, &[topic]).await;
         let settings = settings.map_err(|error| (Side::Source, error.into()))?;
         Ok(settings.get(topic).is_some_and(|settings| settings.is_compacted))
     }
 
     /// The later of the two log starts.
-    async fn start(&self, id: &TopicPartition) -> Result<i64, Failed> {
+    async fn start(&self, id: &TopicPartition) -> Result<i64, SideError> {
         let starts = bounds::starts(self.comparison, std::slice::from_ref(id)).await;
         let starts = starts.map_err(|error| (Side::Source, error.into()))?;
         Ok(starts.get(id).copied().unwrap_or(0))
     }
 
     /// Fails unless both sides have reached offset `to`. A shorter log is lagging, which is not a difference.
-    async fn check_both_reach(&self, id: &TopicPartition, to: i64) -> Result<(), Failed> {
+    async fn check_both_reach(&self, id: &TopicPartition, to: i64) -> Result<(), SideError> {
         let env = &self.comparison.spec.env;
         let (end, wait) = match self.comparison.reads_committed {
-            true => (OffsetSpec::ReadCommittedLatest, DECIDED_WITHIN),
+            true => (OffsetSpec::ReadCommittedLatest, OPEN_TRANSACTION_TIMEOUT),
             false => (OffsetSpec::Latest, Duration::ZERO),
         };
         let until = env.elapsed() + wait;
@@ -269,7 +271,7 @@ impl Finding {
         }
     }
 
-    fn holds(&self, difference: &Difference) -> bool {
+    fn covers(&self, difference: &Difference) -> bool {
         (self.range.from..self.range.to).contains(&difference.offset)
     }
 
@@ -305,9 +307,9 @@ impl Finding {
         }
         if !self.one_sided.is_empty() {
             // Records that only one side has may turn out to be differences later.
-            let ours: BTreeSet<i64> = source.iter().map(|record| record.offset).collect();
-            let theirs: BTreeSet<i64> = target.iter().map(|record| record.offset).collect();
-            wanted.extend(ours.symmetric_difference(&theirs).take(samples_max));
+            let source_offsets: BTreeSet<i64> = source.iter().map(|record| record.offset).collect();
+            let target_offsets: BTreeSet<i64> = target.iter().map(|record| record.offset).collect();
+            wanted.extend(source_offsets.symmetric_difference(&target_offsets).take(samples_max));
         }
         for record in source.iter().chain(target).filter(|record| wanted.contains(&record.offset)) {
             let contents = || Contents { key: record.key.clone(), value: record.value.clone() };
@@ -316,7 +318,7 @@ impl Finding {
     }
 }
 
-fn range_of(pairs: &[Pair]) -> Result<OffsetRange, Failed> {
+fn range_of(pairs: &[DigestPair]) -> Result<OffsetRange, SideError> {
     match (pairs.first(), pairs.last()) {
         (Some(first), Some(last)) => {
             Ok(OffsetRange { from: first.source.range.from, to: last.source.range.to })
@@ -325,7 +327,7 @@ fn range_of(pairs: &[Pair]) -> Result<OffsetRange, Failed> {
     }
 }
 
-fn combined(pairs: &[Pair]) -> Result<(RangeDigest, RangeDigest), Failed> {
+fn combined(pairs: &[DigestPair]) -> Result<(RangeDigest, RangeDigest), SideError> {
     let source: Vec<RangeDigest> = pairs.iter().map(|pair| pair.source.range).collect();
     let target: Vec<RangeDigest> = pairs.iter().map(|pair| pair.target.range).collect();
     match (RangeDigest::combine(&source), RangeDigest::combine(&target)) {
@@ -337,13 +339,13 @@ fn combined(pairs: &[Pair]) -> Result<(RangeDigest, RangeDigest), Failed> {
     }
 }
 
-fn unsorted_error(error: Unsorted) -> Failed {
+fn unsorted_error(error: Unsorted) -> SideError {
     (Side::Source, LinkerError::Bug(format!("librdkafka: {error}")).into())
 }
 
 /// The error for unequal digests without a differing record. Without compaction, that means that a side
 /// changed between the reads.
-fn changing(id: &TopicPartition, range: OffsetRange) -> Failed {
+fn changed_during_read_error(id: &TopicPartition, range: OffsetRange) -> SideError {
     let error = LinkerError::Answer {
         side: Side::Target,
         problem: format!("{id} changed between offsets {} and {} while it was read", range.from, range.to),

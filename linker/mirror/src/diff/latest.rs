@@ -13,7 +13,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
 use super::comparison::Comparison;
-use super::inspector::Failed;
+use super::inspector::SideError;
 use super::reader::{PartitionRange, Reader};
 use super::session::{ReadOptions, Session};
 use super::{bounds, jobs};
@@ -35,7 +35,7 @@ impl<'a> LatestRecords<'a> {
         comparison: &'a Comparison,
         options: &'a ReadOptions,
         id: &'a TopicPartition,
-    ) -> Result<LatestRecords<'a>, Failed> {
+    ) -> Result<LatestRecords<'a>, SideError> {
         let spec = &comparison.spec;
         let open = |cluster, side| {
             Reader::open(&spec.readers, cluster, side, true, &spec.env).map_err(|error| (side, error.into()))
@@ -46,7 +46,7 @@ impl<'a> LatestRecords<'a> {
 
     /// Fails if an open transaction hides `offset` on either side: its record can be neither explained nor
     /// reported yet.
-    pub(super) async fn check_stable(&self, offset: i64) -> Result<(), Failed> {
+    pub(super) async fn check_stable(&self, offset: i64) -> Result<(), SideError> {
         let (source, target) = self.last_stable_offsets().await?;
         let (side, stable) = if source < target { (Side::Source, source) } else { (Side::Target, target) };
         if offset < stable {
@@ -68,7 +68,7 @@ impl<'a> LatestRecords<'a> {
         keys: Keys,
         start: i64,
         is_wanted: impl Fn(&Difference) -> bool,
-    ) -> Result<Vec<Difference>, Failed> {
+    ) -> Result<Vec<Difference>, SideError> {
         let mut found = self.scan(&keys, start, &is_wanted).await?;
         if !found.is_empty() {
             // A reader may have seen a value, and then missed the tombstone that its cleaner removed together
@@ -87,7 +87,7 @@ impl<'a> LatestRecords<'a> {
         keys: &Keys,
         start: i64,
         is_wanted: impl Fn(&Difference) -> bool,
-    ) -> Result<Vec<Difference>, Failed> {
+    ) -> Result<Vec<Difference>, SideError> {
         let (mut latest, mut found) = (CompactedDiff::default(), Vec::new());
         let (mut source_from, mut target_from) = (start, start);
         for _ in 0..2 {
@@ -115,14 +115,14 @@ impl<'a> LatestRecords<'a> {
         reader: &Reader,
         offsets: std::ops::Range<i64>,
         keys: &Keys,
-    ) -> Result<CompactedDiff, Failed> {
+    ) -> Result<CompactedDiff, SideError> {
         let range = PartitionRange { id: self.id.clone(), from: offsets.start, to: offsets.end };
         let (keys, options) = (keys.clone(), self.options.clone());
         let job = move |session: &mut Session| jobs::latest(session, &range, &keys, &options);
         reader.run(&self.options.stop, job).await.map_err(|error| (reader.side, error))
     }
 
-    async fn last_stable_offsets(&self) -> Result<(i64, i64), Failed> {
+    async fn last_stable_offsets(&self) -> Result<(i64, i64), SideError> {
         let ends = bounds::ends(self.comparison, self.id, OffsetSpec::ReadCommittedLatest).await;
         ends.map_err(|error| (Side::Source, error.into()))
     }

@@ -1,4 +1,4 @@
-//! A cluster's security as the settings of librdkafka, and the credentials that it asks for later.
+//! A cluster's security as the settings of librdkafka, and the credentials that it requests later.
 
 use std::io::{PipeReader, Write};
 use std::os::fd::AsRawFd;
@@ -30,8 +30,8 @@ impl Secrets {
     }
 }
 
-/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka asks
-/// for the next one.
+/// The secret that a consumer keeps for as long as it lives. Before an access token expires, librdkafka
+/// requests the next one.
 fn lasting_secret(sasl: &Sasl) -> Option<String> {
     match &sasl.credentials {
         Credentials::Token(secret) => {
@@ -86,7 +86,7 @@ fn configure_sasl(settings: &mut Settings, sasl: &Sasl) -> Result<(), ClientErro
         return configure_extensions(settings, sasl);
     }
     match &sasl.credentials {
-        // librdkafka asks the consumer's context for the token. Now it is only checked.
+        // librdkafka requests the token from the consumer's context. Now it is only checked.
         Credentials::Token(secret) => drop(AccessToken::read(secret)?),
         // Amazon MSK limits the rate of new IAM connections.
         Credentials::Aws(_) => {

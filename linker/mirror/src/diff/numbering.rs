@@ -58,7 +58,7 @@ pub(super) enum Extent {
 }
 
 /// Translates the offsets of one partition.
-pub(super) struct Numbers(pub(super) Option<SharedOffsetMapping>);
+pub(super) struct PartitionNumbering(pub(super) Option<SharedOffsetMapping>);
 
 impl Numbering {
     /// Whether the link writes to the target as a producer. The target then has only committed records, with
@@ -82,8 +82,8 @@ impl Numbering {
         }
     }
 
-    pub(super) fn of(&self, id: &TopicPartition) -> Numbers {
-        Numbers(match self {
+    pub(super) fn of(&self, id: &TopicPartition) -> PartitionNumbering {
+        PartitionNumbering(match self {
             Numbering::Identical => None,
             Numbering::Live(mirror) => {
                 let replicator = mirror.partition(id).map(|placed| placed.replicator);
@@ -130,7 +130,7 @@ impl Numbering {
     }
 }
 
-impl Numbers {
+impl PartitionNumbering {
     /// Translates a range of source offsets into the offsets of `side`.
     pub(super) fn range_on(&self, side: Side, range: &PartitionRange) -> PartitionRange {
         let Some(mapping) = self.0.as_ref().filter(|_| side == Side::Target) else { return range.clone() };

@@ -33,7 +33,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a job waits for an idle reader before it makes another: most jobs take milliseconds, and so does
 /// connecting.
-const WORTH_WAITING: Duration = Duration::from_millis(30);
+const IDLE_READER_TIMEOUT: Duration = Duration::from_millis(30);
 /// Open files that additional readers leave free for families that are yet to be linked.
 const SPARE_FILES: u64 = 64;
 /// The limit per cluster. On a busy machine every job waits, and more threads would only prolong that.
@@ -93,7 +93,7 @@ struct Shared {
 #[derive(Default)]
 struct Pool {
     /// Ordered by when they became idle.
-    idle: Vec<Idle>,
+    idle: Vec<IdleReader>,
     /// Every cluster that was ever read.
     clusters: Vec<Arc<PooledCluster>>,
 }
@@ -110,7 +110,7 @@ struct PooledCluster {
 
 /// One reader. Its thread ends when this is dropped.
 struct Thread {
-    of: Arc<PooledCluster>,
+    pooled_cluster: Arc<PooledCluster>,
     jobs: JobQueue,
 }
 
@@ -131,7 +131,7 @@ impl JobQueue {
     }
 }
 
-struct Idle {
+struct IdleReader {
     thread: Thread,
     /// On the environment's clock.
     since: Duration,
@@ -165,29 +165,31 @@ impl Shared {
     }
 
     /// The reader that became idle last: it is the most likely to know the topics.
-    fn take_idle(&self, of: &Arc<PooledCluster>) -> Option<Thread> {
+    fn take_idle(&self, pooled_cluster: &Arc<PooledCluster>) -> Option<Thread> {
         let mut pool = self.pool.lock();
-        let at = pool.idle.iter().rposition(|idle| Arc::ptr_eq(&idle.thread.of, of))?;
+        let at =
+            pool.idle.iter().rposition(|idle| Arc::ptr_eq(&idle.thread.pooled_cluster, pooled_cluster))?;
         Some(pool.idle.remove(at).thread)
     }
 
-    fn give_back(&self, thread: Thread, now: Duration) {
-        self.pool.lock().idle.push(Idle { thread, since: now });
+    fn return_to_pool(&self, thread: Thread, now: Duration) {
+        self.pool.lock().idle.push(IdleReader { thread, since: now });
         self.freed.notify_waiters();
     }
 
     /// Ends readers that were idle for longer than [`IDLE_MAX`], except the last one of each cluster.
-    fn retire(&self, now: Duration) {
+    fn close_idle(&self, now: Duration) {
         let pool = &mut *self.pool.lock();
         pool.idle.retain(|idle| {
-            now.saturating_sub(idle.since) <= IDLE_MAX || idle.thread.of.readers.load(Ordering::Relaxed) == 1
+            now.saturating_sub(idle.since) <= IDLE_MAX
+                || idle.thread.pooled_cluster.readers.load(Ordering::Relaxed) == 1
         });
     }
 }
 
 impl Drop for Thread {
     fn drop(&mut self) {
-        self.of.readers.fetch_sub(1, Ordering::Relaxed);
+        self.pooled_cluster.readers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -196,7 +198,7 @@ pub(super) struct Reader {
     pub(super) side: Side,
     cluster: Cluster,
     env: Env,
-    of: Arc<PooledCluster>,
+    pooled_cluster: Arc<PooledCluster>,
     shared: Arc<Shared>,
 }
 
@@ -214,11 +216,11 @@ impl Reader {
         env: &Env,
     ) -> Result<Reader, LinkerError> {
         let shared = readers.shared.clone();
-        let of = shared.cluster(&cluster.name, side, committed);
-        let reader = Reader { side, cluster: cluster.clone(), env: env.clone(), of, shared };
-        if reader.of.readers.load(Ordering::Relaxed) == 0 {
-            let thread = reader.begin(reader.shared.files.reserve_anyway(reader.files()))?;
-            reader.shared.give_back(thread, env.elapsed());
+        let pooled_cluster = shared.cluster(&cluster.name, side, committed);
+        let reader = Reader { side, cluster: cluster.clone(), env: env.clone(), pooled_cluster, shared };
+        if reader.pooled_cluster.readers.load(Ordering::Relaxed) == 0 {
+            let thread = reader.start_thread(reader.shared.files.reserve_anyway(reader.files()))?;
+            reader.shared.return_to_pool(thread, env.elapsed());
         }
         Ok(reader)
     }
@@ -237,7 +239,7 @@ impl Reader {
             thread = self.thread() => thread?,
             () = stop.cancelled() => return Err(ReadError::Stopped),
         };
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let (side, client, shared) = (self.side, self.cluster.client.clone(), self.shared.clone());
         let jobs = thread.jobs.clone();
         let guarded = move |session: &mut Session| {
@@ -257,36 +259,36 @@ impl Reader {
             session.client = None;
             // The reader is returned before the result is sent, because the caller may start another job
             // immediately. That job runs after `release`.
-            shared.give_back(thread, session.env.elapsed());
+            shared.return_to_pool(thread, session.env.elapsed());
             // An error means that the caller has stopped waiting.
-            let _ = answer.send(result);
+            let _ = sender.send(result);
             session.release();
         };
         let gone = || ReadError::Failed(LinkerError::Bug(format!("the diff's {side} consumer has stopped")));
         jobs.send(Box::new(guarded)).ok_or_else(gone)?;
-        answered.await.map_err(|_| gone())?
+        receiver.await.map_err(|_| gone())?
     }
 
-    /// An idle reader, or a new one when none becomes idle within [`WORTH_WAITING`]. With too few open files
+    /// An idle reader, or a new one when none becomes idle within [`IDLE_READER_TIMEOUT`]. With too few open files
     /// left, it waits for the next idle one.
     async fn thread(&self) -> Result<Thread, LinkerError> {
-        let until = self.env.elapsed() + WORTH_WAITING;
+        let until = self.env.elapsed() + IDLE_READER_TIMEOUT;
         loop {
             let mut freed = std::pin::pin!(self.shared.freed.notified());
             // Registered before the pool is checked: no reader that becomes idle in between is missed.
             freed.as_mut().enable();
-            if let Some(idle) = self.shared.take_idle(&self.of) {
+            if let Some(idle) = self.shared.take_idle(&self.pooled_cluster) {
                 return Ok(idle);
             }
-            if self.of.readers.load(Ordering::Relaxed) == 0 {
-                return self.begin(self.shared.files.reserve_anyway(self.files()));
+            if self.pooled_cluster.readers.load(Ordering::Relaxed) == 0 {
+                return self.start_thread(self.shared.files.reserve_anyway(self.files()));
             }
             let wait = until.saturating_sub(self.env.elapsed());
             if wait.is_zero()
-                && self.of.readers.load(Ordering::Relaxed) < READERS_MAX
+                && self.pooled_cluster.readers.load(Ordering::Relaxed) < READERS_MAX
                 && let Some(files) = self.shared.files.reserve(self.files(), SPARE_FILES)
             {
-                return self.begin(files);
+                return self.start_thread(files);
             }
             tokio::select! {
                 () = freed => {}
@@ -304,15 +306,19 @@ impl Reader {
         3 * (brokers + 2) + 2 + brokers + followers
     }
 
-    fn begin(&self, files: ReservedFiles) -> Result<Thread, LinkerError> {
+    fn start_thread(&self, files: ReservedFiles) -> Result<Thread, LinkerError> {
         let side = self.side;
         let mut session = Session {
             side,
             env: self.env.clone(),
             runtime: tokio::runtime::Handle::current(),
             client: None,
-            consumer: Consumer::open(&self.cluster, side, self.of.committed)?,
-            batch_reader: RefCell::new(BatchReader::new(&self.cluster.config, self.of.committed, &self.env)),
+            consumer: Consumer::open(&self.cluster, side, self.pooled_cluster.committed)?,
+            batch_reader: RefCell::new(BatchReader::new(
+                &self.cluster.config,
+                self.pooled_cluster.committed,
+                &self.env,
+            )),
         };
         if let Some(simulator) = simulation::simulator() {
             let (jobs, mut queue) = tokio::sync::mpsc::unbounded_channel::<Job>();
@@ -321,8 +327,11 @@ impl Reader {
                     job(&mut session);
                 }
             }));
-            self.of.readers.fetch_add(1, Ordering::Relaxed);
-            return Ok(Thread { of: self.of.clone(), jobs: JobQueue::Simulated(jobs) });
+            self.pooled_cluster.readers.fetch_add(1, Ordering::Relaxed);
+            return Ok(Thread {
+                pooled_cluster: self.pooled_cluster.clone(),
+                jobs: JobQueue::Simulated(jobs),
+            });
         }
         let (jobs, queue) = mpsc::channel::<Job>();
         let shared = Arc::downgrade(&self.shared);
@@ -334,7 +343,7 @@ impl Reader {
                     Err(mpsc::RecvTimeoutError::Timeout) => {
                         session.poll_events();
                         if let Some(shared) = shared.upgrade() {
-                            shared.retire(session.env.elapsed());
+                            shared.close_idle(session.env.elapsed());
                         }
                     }
                     Err(mpsc::RecvTimeoutError::Disconnected) => return,
@@ -344,8 +353,8 @@ impl Reader {
         std::thread::Builder::new().name(format!("diff-{side}")).spawn(work).map_err(|error| {
             LinkerError::Bug(format!("cannot start a thread for the diff's {side} consumer: {error}"))
         })?;
-        self.of.readers.fetch_add(1, Ordering::Relaxed);
-        Ok(Thread { of: self.of.clone(), jobs: JobQueue::Thread(jobs) })
+        self.pooled_cluster.readers.fetch_add(1, Ordering::Relaxed);
+        Ok(Thread { pooled_cluster: self.pooled_cluster.clone(), jobs: JobQueue::Thread(jobs) })
     }
 }
 

@@ -17,8 +17,8 @@ use super::allowance::{Allowance, Candidate};
 use super::bandwidth::{self, Limit};
 use super::comparison::{Compared, Found, Terms};
 use super::reader::PartitionRange;
-use super::run::{Diff, ROUND_SPACING};
-use super::state::{Note, Partition, Showing};
+use super::run::{Diff, ROUND_INTERVAL};
+use super::state::{Checkpoint, Partition, SampleOptions};
 use super::tally::Tally;
 use super::topics;
 use crate::maps::{Both, SharedOffsetMapping};
@@ -33,16 +33,16 @@ const UNMAPPED_TAIL_MAX: Duration = Duration::from_millis(250);
 const AT_LIMIT: f64 = 0.7;
 
 /// While this guard exists, rounds yield `Diff::comparing` to a caller that must not wait long.
-pub(super) struct Urgent<'a>(&'a AtomicUsize);
+pub(super) struct UrgentGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Urgent<'a> {
-    pub(super) fn begin(waiting: &'a AtomicUsize) -> Urgent<'a> {
+impl<'a> UrgentGuard<'a> {
+    pub(super) fn begin(waiting: &'a AtomicUsize) -> UrgentGuard<'a> {
         waiting.fetch_add(1, Ordering::SeqCst);
-        Urgent(waiting)
+        UrgentGuard(waiting)
     }
 }
 
-impl Drop for Urgent<'_> {
+impl Drop for UrgentGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -60,8 +60,8 @@ struct RoundTiming {
 
 impl RoundTiming {
     fn bottleneck(self) -> Bottleneck {
-        // The budget pays for the next round meanwhile. If it is the limit, rounds therefore become short.
-        if self.is_deferred && self.took < 2 * ROUND_SPACING {
+        // The budget grants the next round meanwhile. If it is the limit, rounds therefore become short.
+        if self.is_deferred && self.took < 2 * ROUND_INTERVAL {
             Bottleneck::Budget
         } else if self.is_at_limit {
             Bottleneck::DiffBandwidth
@@ -82,59 +82,59 @@ impl Diff {
         stop: &CancellationToken,
     ) -> Result<bool, LinkerError> {
         let comparing = self.comparing.lock().await;
-        let held = self.held(only);
+        let comparable = self.comparable_partitions(only);
         let cancel_round = stop.child_token();
         *self.current_round.lock() = cancel_round.clone();
         if self.is_urgent() {
             return Ok(true);
         }
-        self.load_partitions(&held).await?;
+        self.load_partitions(&comparable).await?;
         let began_ms = self.link.env.now_ms();
         let began = self.link.env.elapsed();
         let brokers =
             BTreeSet::from_iter(self.link.mirror.partitions().iter().map(|placed| placed.source_broker));
         let limit = Limit::of(&self.link.plan, brokers.len());
-        let terms = Terms { bytes_per_s: self.bytes_per_s(&held, limit), stop: cancel_round.clone() };
-        let (mut partition_ranges, whole) = self.partition_ranges(&held, limit);
+        let limits = Terms { bytes_per_s: self.bytes_per_s(&comparable, limit), stop: cancel_round.clone() };
+        let (mut partition_ranges, is_complete) = self.partition_ranges(&comparable, limit);
         if !partition_ranges.is_empty() {
             self.has_records.notify_one();
         }
         let is_deferred = self.fit_into_budget(&mut partition_ranges);
         if !partition_ranges.is_empty() {
-            let compared = self.compare(&partition_ranges, &terms).await;
+            let compared = self.compare(&partition_ranges, &limits).await;
             let bytes = self.spend(&partition_ranges);
             let took = self.link.env.elapsed() - began;
             let timing = RoundTiming {
                 took,
                 is_deferred,
-                is_at_limit: bytes as f64 > AT_LIMIT * terms.bytes_per_s as f64 * took.as_secs_f64(),
+                is_at_limit: bytes as f64 > AT_LIMIT * limits.bytes_per_s as f64 * took.as_secs_f64(),
                 round_trip: self.comparison.distance.lock().source_round_trip,
             };
             self.delays.lock().add(timing.bottleneck(), took);
             self.save()?;
             compared?;
         }
-        self.mark_reached(&held, began_ms);
-        let has_more = self.compare_unmapped(held.into_keys().collect(), &terms).await;
+        self.mark_reached(&comparable, began_ms);
+        let has_more = self.compare_unmapped(comparable.into_keys().collect(), &limits).await;
         self.save()?;
         drop(comparing);
         if is_deferred {
             let env = &self.link.env;
-            let wait = (began + ROUND_SPACING).saturating_sub(env.elapsed());
+            let wait = (began + ROUND_INTERVAL).saturating_sub(env.elapsed());
             stop.run_until_cancelled(env.sleep(wait)).await;
             self.delays.lock().add(Bottleneck::Budget, wait);
         }
-        Ok(has_more? || !whole || is_deferred || cancel_round.is_cancelled())
+        Ok(has_more? || !is_complete || is_deferred || cancel_round.is_cancelled())
     }
 
-    /// Shortens the ranges to what the source brokers' budgets have paid for. Returns whether anything is
+    /// Shortens the ranges to what the source brokers' budgets have granted. Returns whether anything is
     /// deferred.
     fn fit_into_budget(&self, ranges: &mut Vec<PartitionRange>) -> bool {
         let mirror = &self.link.mirror;
         let width = i64::try_from(self.link.plan.diff.range_offsets).unwrap_or(i64::MAX).max(1);
         let partitions = self.partitions.lock();
         let mut allowances = self.allowances.lock();
-        // A broker without candidates is included, so that its order is cancelled.
+        // A broker without candidates is included, so that its reservation is cancelled.
         let mut by_broker = BTreeMap::from_iter(allowances.keys().map(|broker| (*broker, Vec::new())));
         for range in ranges.iter_mut() {
             if let (Some(placed), Some(partition)) = (mirror.partition(&range.id), partitions.get(&range.id))
@@ -162,13 +162,13 @@ impl Diff {
         let mut allowances = self.allowances.lock();
         let mut bytes = 0_u64;
         for range in ranges {
-            let Some(Partition { note, traffic, .. }) = partitions.get_mut(&range.id) else { continue };
+            let Some(Partition { checkpoint, traffic, .. }) = partitions.get_mut(&range.id) else { continue };
             if let Some(placed) = self.link.mirror.partition(&range.id)
                 && let Some(allowance) = allowances.get_mut(&placed.source_broker)
             {
                 allowance.spend(traffic.take_backlog_bytes());
             }
-            let offsets = note.progress.through.abs_diff(range.from);
+            let offsets = checkpoint.progress.through.abs_diff(range.from);
             bytes = bytes.saturating_add(offsets.saturating_mul(traffic.assumed_bytes_per_offset()));
         }
         bytes
@@ -177,13 +177,13 @@ impl Diff {
     /// Compares the tail up to `ends`, under the lock.
     pub(super) async fn compare_tail(&self, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), LinkerError> {
         let _comparing = self.comparing.lock().await;
-        self.load_partitions(&self.held(Some(ends))).await?;
-        let terms = Terms { bytes_per_s: 0, stop: CancellationToken::new() };
+        self.load_partitions(&self.comparable_partitions(Some(ends))).await?;
+        let limits = Terms { bytes_per_s: 0, stop: CancellationToken::new() };
         for _ in 0..TAIL_ATTEMPTS_MAX {
             let tail = self.tail(ends);
             if tail.is_empty() {
-                let _stop_readers = terms.stop.clone().drop_guard();
-                let unmapped = self.compare_unmapped(ends.keys().cloned().collect(), &terms);
+                let _stop_readers = limits.stop.clone().drop_guard();
+                let unmapped = self.compare_unmapped(ends.keys().cloned().collect(), &limits);
                 if let Ok(compared) = tokio::time::timeout(UNMAPPED_TAIL_MAX, unmapped).await {
                     compared?;
                 }
@@ -195,7 +195,7 @@ impl Diff {
                     format!("check `towpath status {}`", self.link.family()),
                 ));
             }
-            self.compare(&tail, &terms).await?;
+            self.compare(&tail, &limits).await?;
             if self.tail(ends) == tail {
                 break;
             }
@@ -215,18 +215,18 @@ impl Diff {
     pub(super) fn tail(&self, ends: &BTreeMap<TopicPartition, i64>) -> Vec<PartitionRange> {
         let partitions = self.partitions.lock();
         let partition_range = |(id, end): (&TopicPartition, &i64)| {
-            let from = partitions.get(id).map_or(0, |partition| partition.note.progress.through);
+            let from = partitions.get(id).map_or(0, |partition| partition.checkpoint.progress.through);
             (from < *end).then(|| PartitionRange { id: id.clone(), from, to: *end })
         };
         ends.iter().filter_map(partition_range).collect()
     }
 
     /// What is left to compare up to `ends`, and empty partitions that are not loaded yet.
-    pub(super) fn left(&self, ends: &BTreeMap<TopicPartition, i64>) -> Vec<PartitionRange> {
-        let mut left = self.tail(ends);
+    pub(super) fn uncompared_ranges(&self, ends: &BTreeMap<TopicPartition, i64>) -> Vec<PartitionRange> {
+        let mut uncompared = self.tail(ends);
         let unknown = ends.iter().filter(|(id, end)| **end == 0 && !self.is_loaded(id));
-        left.extend(unknown.map(|(id, _)| PartitionRange { id: id.clone(), from: 0, to: 0 }));
-        left
+        uncompared.extend(unknown.map(|(id, _)| PartitionRange { id: id.clone(), from: 0, to: 0 }));
+        uncompared
     }
 
     /// The number of differences found so far. Unlike [`Diff::report`], it includes those from before a restart
@@ -235,10 +235,10 @@ impl Diff {
     /// # Errors
     /// The target does not respond.
     pub async fn known_differences(&self) -> Result<u64, LinkerError> {
-        let held = self.held(None);
-        if !held.keys().all(|id| self.is_loaded(id)) {
+        let comparable = self.comparable_partitions(None);
+        if !comparable.keys().all(|id| self.is_loaded(id)) {
             let _comparing = self.comparing.lock().await;
-            self.load_partitions(&held).await?;
+            self.load_partitions(&comparable).await?;
         }
         Ok(self.report().differences)
     }
@@ -253,12 +253,12 @@ impl Diff {
     }
 
     /// Mirror positions of the partitions that can be compared.
-    fn held(
+    fn comparable_partitions(
         &self,
         only: Option<&BTreeMap<TopicPartition, i64>>,
     ) -> BTreeMap<TopicPartition, (Uuid, Positions)> {
         let placed = self.link.mirror.partitions().into_iter();
-        let held = placed.filter_map(|placed| {
+        let comparable = placed.filter_map(|placed| {
             let replicator = &placed.replicator;
             let positions = replicator.positions_as_source();
             // The origin's offsets are unknown until its first response. The start of the comparison is
@@ -268,15 +268,15 @@ impl Diff {
             let wanted = only.is_none_or(|only| only.contains_key(&replicator.id));
             (known && wanted).then(|| (replicator.id.clone(), (replicator.source_topic_id(), positions)))
         });
-        held.collect()
+        comparable.collect()
     }
 
     /// Loads partitions that were not seen before: from the cache, or from the beginning.
     async fn load_partitions(
         &self,
-        held: &BTreeMap<TopicPartition, (Uuid, Positions)>,
+        comparable: &BTreeMap<TopicPartition, (Uuid, Positions)>,
     ) -> Result<(), LinkerError> {
-        let new: Vec<&TopicPartition> = held.keys().filter(|id| !self.is_loaded(id)).collect();
+        let new: Vec<&TopicPartition> = comparable.keys().filter(|id| !self.is_loaded(id)).collect();
         if new.is_empty() {
             return Ok(());
         }
@@ -289,23 +289,31 @@ impl Diff {
         let settings = topics::settings(&self.comparison.spec, &topics).await.unwrap_or_default();
         for id in new {
             let Some(topic) = target.topics.get(&id.topic) else { continue };
-            let Some(note) = self.load_note(id, (held[id].0, topic.topic_id))? else { continue };
+            let Some(checkpoint) = self.load_checkpoint(id, (comparable[id].0, topic.topic_id))? else {
+                continue;
+            };
             let settings = settings.get(&id.topic).copied().unwrap_or_default();
-            self.partitions.lock().entry(id.clone()).or_insert_with(|| Partition::new(note, settings));
+            self.partitions.lock().entry(id.clone()).or_insert_with(|| Partition::new(checkpoint, settings));
         }
         Ok(())
     }
 
     /// `None` if the partition is no longer mirrored.
-    fn load_note(&self, id: &TopicPartition, topic_ids: (Uuid, Uuid)) -> Result<Option<Note>, LinkerError> {
-        let kept: Option<Note<Option<Tally>>> = self.cache.note(&Note::key(self.link.family(), id))?;
+    fn load_checkpoint(
+        &self,
+        id: &TopicPartition,
+        topic_ids: (Uuid, Uuid),
+    ) -> Result<Option<Checkpoint>, LinkerError> {
+        let cached: Option<Checkpoint<Option<Tally>>> =
+            self.cache.note(&Checkpoint::key(self.link.family(), id))?;
         // The source may have given the topic an id since.
-        let kept = kept.filter(|note| [topic_ids, (Uuid::nil(), topic_ids.1)].contains(&note.topic_ids));
+        let cached = cached
+            .filter(|checkpoint| [topic_ids, (Uuid::nil(), topic_ids.1)].contains(&checkpoint.topic_ids));
         let Some(placed) = self.link.mirror.partition(id) else { return Ok(None) };
         let positions = placed.replicator.positions();
         let mapping = placed.replicator.mapping().map(|mapping| mapping.lock());
-        if let Some(note) = kept.and_then(|note| note.upgraded(mapping.as_deref())) {
-            return Ok(Some(Note { topic_ids, ..note }));
+        if let Some(checkpoint) = cached.and_then(|checkpoint| checkpoint.upgraded(mapping.as_deref())) {
+            return Ok(Some(Checkpoint { topic_ids, ..checkpoint }));
         }
         // The offsets before the plan's start have not expired. The evidence lists them separately.
         let source = positions.source_log_start.max(placed.replicator.start);
@@ -313,7 +321,7 @@ impl Diff {
         let target = positions.target_log_start.max(mapping.as_ref().map_or(0, |it| it.start().target));
         let log_start = Both { source, target };
         let tally = Tally::new(log_start, mapping.as_deref());
-        Ok(Some(Note::new(id, topic_ids, tally, self.link.plan.diff.samples_max)))
+        Ok(Some(Checkpoint::new(id, topic_ids, tally, self.link.plan.diff.samples_max)))
     }
 
     pub(super) fn mapping(&self, id: &TopicPartition) -> Option<SharedOffsetMapping> {
@@ -321,48 +329,48 @@ impl Diff {
     }
 
     /// Measures the write rates, and returns the bandwidth of this round.
-    fn bytes_per_s(&self, held: &BTreeMap<TopicPartition, (Uuid, Positions)>, limit: Limit) -> u64 {
+    fn bytes_per_s(&self, comparable: &BTreeMap<TopicPartition, (Uuid, Positions)>, limit: Limit) -> u64 {
         let now = self.link.env.elapsed();
         let mut partitions = self.partitions.lock();
-        for (id, (_, positions)) in held {
+        for (id, (_, positions)) in comparable {
             if let Some(partition) = partitions.get_mut(id) {
                 partition.traffic.observe_end(positions.origin().end, now);
             }
         }
-        let traffic = held.keys().filter_map(|id| Some(&partitions.get(id)?.traffic));
+        let traffic = comparable.keys().filter_map(|id| Some(&partitions.get(id)?.traffic));
         bandwidth::bytes_per_s(limit, traffic)
     }
 
     /// What to compare in this round, and whether that is everything.
     fn partition_ranges(
         &self,
-        held: &BTreeMap<TopicPartition, (Uuid, Positions)>,
+        comparable: &BTreeMap<TopicPartition, (Uuid, Positions)>,
         limit: Limit,
     ) -> (Vec<PartitionRange>, bool) {
         let now_ms = self.link.env.now_ms();
         let options = &self.link.plan.diff;
         let is_produced = self.link.mirror.produces();
         let mut partitions = self.partitions.lock();
-        let (mut partition_ranges, mut whole) = (Vec::new(), true);
-        let lagging = held.iter().filter(|(id, (_, positions))| {
-            partitions.get(id).is_some_and(|partition| partition.note.progress.through < end(positions))
+        let (mut partition_ranges, mut is_complete) = (Vec::new(), true);
+        let lagging = comparable.iter().filter(|(id, (_, positions))| {
+            partitions.get(id).is_some_and(|partition| partition.checkpoint.progress.through < end(positions))
         });
         let lagging = lagging.count();
-        for (id, (_, positions)) in held {
+        for (id, (_, positions)) in comparable {
             let Some(partition) = partitions.get_mut(id) else { continue };
             let mut start = positions.source_log_start.max(positions.target_log_start);
             if is_produced {
                 // Only the offset map shows which of the deleted offsets have a counterpart.
                 start = start.min(end(positions));
             }
-            let through = partition.note.progress.through;
+            let through = partition.checkpoint.progress.through;
             if through < start {
                 let expired = OffsetRange { from: through, to: start };
                 tracing::info!(partition = %id, from = through, to = start, "records expired before they were compared");
                 let mapping = self.mapping(id);
                 partition.expire(expired, mapping.as_ref().map(|mapping| mapping.lock()).as_deref(), now_ms);
             }
-            let from = partition.note.progress.through;
+            let from = partition.checkpoint.progress.through;
             if from >= end(positions) {
                 continue;
             }
@@ -375,22 +383,22 @@ impl Diff {
                 .saturating_add(i64::try_from(ranges).unwrap_or(i64::MAX) - 1)
                 .saturating_mul(width);
             let to = end(positions).min(cut);
-            whole &= to == end(positions);
+            is_complete &= to == end(positions);
             partition_ranges.push(PartitionRange { id: id.clone(), from, to });
         }
-        (partition_ranges, whole)
+        (partition_ranges, is_complete)
     }
 
     pub(super) async fn compare_locally(
         &self,
         ranges: &[PartitionRange],
-        terms: &Terms,
+        limits: &Terms,
     ) -> Result<(), LinkerError> {
         let target_ends = self.target_ends(ranges);
         let mut report = |index: usize, compared: Compared| {
             self.record_outcome(&ranges[index].id, target_ends[index], compared, None);
         };
-        self.comparison.compare(ranges, terms, &mut report).await
+        self.comparison.compare(ranges, limits, &mut report).await
     }
 
     /// Call this before the read, because the map can only extend what the target's reader covers.
@@ -421,13 +429,15 @@ impl Diff {
         if let Some(worker) = worker {
             partition.note_worker(worker, Some(compared.offsets().to));
         }
-        self.showing(|showing| partition.take(compared, mapping.as_deref(), showing, self.link.env.now_ms()));
+        self.with_sample_options(|sample_options| {
+            partition.take(compared, mapping.as_deref(), sample_options, self.link.env.now_ms())
+        });
     }
 
-    pub(super) fn showing(&self, with: impl FnOnce(&Showing<'_>)) {
+    pub(super) fn with_sample_options(&self, with: impl FnOnce(&SampleOptions<'_>)) {
         let key_name = |key: &[u8]| self.link.ledger.pseudonym(PseudonymKind::Key, key);
         let contents = self.link.plan.evidence.contents == RecordContents::Samples;
-        with(&Showing { key_name: &key_name, contents });
+        with(&SampleOptions { key_name: &key_name, contents });
     }
 
     pub(super) fn log_differences(&self, id: &TopicPartition, found: &[Found]) {
@@ -441,9 +451,9 @@ impl Diff {
     }
 
     /// Records which partitions are compared up to an end offset that the source had at a known time.
-    fn mark_reached(&self, held: &BTreeMap<TopicPartition, (Uuid, Positions)>, began_ms: i64) {
+    fn mark_reached(&self, comparable: &BTreeMap<TopicPartition, (Uuid, Positions)>, began_ms: i64) {
         let mut partitions = self.partitions.lock();
-        for (id, (_, positions)) in held {
+        for (id, (_, positions)) in comparable {
             if let Some(partition) = partitions.get_mut(id) {
                 partition.set_goal(positions.origin().end, began_ms);
             }
@@ -453,9 +463,9 @@ impl Diff {
     /// Writes what changed into the cache.
     pub(super) fn save(&self) -> Result<(), LinkerError> {
         for (id, partition) in self.partitions.lock().iter_mut().filter(|(_, partition)| partition.changed) {
-            self.cache.set_note(&Note::key(self.link.family(), id), &partition.note)?;
+            self.cache.set_note(&Checkpoint::key(self.link.family(), id), &partition.checkpoint)?;
             partition.changed = false;
-            if !partition.note.unwritten.is_empty() {
+            if !partition.checkpoint.unwritten.is_empty() {
                 self.has_unwritten.notify_one();
             }
         }
@@ -482,7 +492,7 @@ mod tests {
         };
         assert_eq!(distant.bottleneck(), Bottleneck::SourceOrNetwork);
         assert_eq!(RoundTiming { round_trip: Duration::ZERO, ..distant }.bottleneck(), Bottleneck::Diff);
-        assert_eq!(RoundTiming { took: ROUND_SPACING, ..distant }.bottleneck(), Bottleneck::Budget);
+        assert_eq!(RoundTiming { took: ROUND_INTERVAL, ..distant }.bottleneck(), Bottleneck::Budget);
     }
 
     #[tokio::test]
@@ -490,7 +500,7 @@ mod tests {
         let (waiting, comparing) = (AtomicUsize::new(0), tokio::sync::Mutex::new(()));
         let _taken = comparing.lock().await;
         let mut closing = Box::pin(async {
-            let _urgent = Urgent::begin(&waiting);
+            let _urgent = UrgentGuard::begin(&waiting);
             let _comparing = comparing.lock().await;
         });
         assert!(futures::poll!(&mut closing).is_pending());

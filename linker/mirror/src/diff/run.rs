@@ -31,7 +31,7 @@ use super::comparison::{Comparison, ComparisonSpec};
 use super::ends::BothEnds;
 use super::metrics::DiffMetrics;
 use super::numbering::Numbering;
-use super::round::Urgent;
+use super::round::UrgentGuard;
 use super::state::Partition;
 use super::{Readers, verify};
 use crate::Mirror;
@@ -39,7 +39,7 @@ use crate::budget::delays::Delays;
 use crate::translate::Translator;
 
 /// The time between the starts of two rounds. Records that arrive meanwhile are read together.
-pub(super) const ROUND_SPACING: Duration = Duration::from_millis(500);
+pub(super) const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// How often an idle diff runs a round even if the mirror reports no progress.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -146,7 +146,7 @@ impl Diff {
                     () = self.measure_backlog() => {}
                 }
             };
-            tokio::join!(comparing, self.keep_evidence(&stop));
+            tokio::join!(comparing, self.run_evidence_writer(&stop));
             self.try_write_evidence().await;
         })
     }
@@ -157,7 +157,7 @@ impl Diff {
         let mut delays = RetryPolicy::FOREVER.delays(env);
         while !stop.is_cancelled() {
             progress.mark_unchanged();
-            let next_round_at = env.elapsed() + ROUND_SPACING;
+            let next_round_at = env.elapsed() + ROUND_INTERVAL;
             let wait = match self.round(None, &stop).await {
                 Ok(more) => {
                     delays.reset();
@@ -179,7 +179,7 @@ impl Diff {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep(if self.has_loaded_all() { IDLE_POLL_INTERVAL } else { ROUND_SPACING }) => {}
+                () = env.sleep(if self.has_loaded_all() { IDLE_POLL_INTERVAL } else { ROUND_INTERVAL }) => {}
                 // The mirror lives as long as the link.
                 _ = progress.changed() => {}
             }
@@ -227,7 +227,9 @@ impl Diff {
         let partitions = self.partitions.lock();
         let ends = self.link.mirror.partitions().into_iter().map(|placed| {
             let end = match partitions.get(&placed.replicator.id) {
-                Some(partition) if partition.note.reached_ms.is_some() => partition.note.progress.through,
+                Some(partition) if partition.checkpoint.reached_ms.is_some() => {
+                    partition.checkpoint.progress.through
+                }
                 _ => placed.replicator.positions_as_source().origin().end,
             };
             (placed.replicator.id.clone(), end)
@@ -237,8 +239,12 @@ impl Diff {
 
     /// The alarm while the diff has found differences.
     pub fn alarm(&self) -> Option<Alarm> {
-        let differences: u64 =
-            self.partitions.lock().values().map(|partition| partition.note.progress.counts.total()).sum();
+        let differences: u64 = self
+            .partitions
+            .lock()
+            .values()
+            .map(|partition| partition.checkpoint.progress.counts.total())
+            .sum();
         if differences == 0 {
             return None;
         }
@@ -252,7 +258,7 @@ impl Diff {
     /// Whether direct writes or halted partitions make the sides differ although the report has no
     /// difference.
     pub fn has_doubts(&self) -> bool {
-        !verify::doubts(self).is_empty()
+        !verify::inconclusive_reasons(self).is_empty()
     }
 
     /// Runs `towpath diff`: compares up to the current high watermarks of the side that is written first.
@@ -299,13 +305,13 @@ impl Diff {
             let started = self.link.env.elapsed();
             let before = self.records(ends.keys());
             if !self.tail(ends).is_empty() || !self.unsettled(&self.on_both_sides(ends)).is_empty() {
-                let _urgent = Urgent::begin(&self.urgent);
+                let _urgent = UrgentGuard::begin(&self.urgent);
                 self.current_round.lock().cancel();
                 self.compare_tail(ends).await?;
             }
             let partitions = self.partitions.lock();
             let differing = ends.keys().filter_map(|id| {
-                let differences = partitions.get(id)?.note.progress.counts.total();
+                let differences = partitions.get(id)?.checkpoint.progress.counts.total();
                 (differences > 0).then(|| (id.clone(), differences))
             });
             let differing = differing.collect();
@@ -319,7 +325,7 @@ impl Diff {
 
     fn records<'a>(&self, ids: impl Iterator<Item = &'a TopicPartition>) -> u64 {
         let partitions = self.partitions.lock();
-        ids.filter_map(|id| Some(partitions.get(id)?.note.progress.records)).sum()
+        ids.filter_map(|id| Some(partitions.get(id)?.checkpoint.progress.records)).sum()
     }
 
     /// Brings the gauges up to date.
@@ -345,9 +351,10 @@ pub(super) fn report_of(
     let all: Vec<(PartitionProgress, i64)> = ends
         .iter()
         .map(|(id, end)| match partitions.get(id) {
-            Some(Partition { note, .. }) => {
-                let account = note.tally.account(both_ends.get(id).copied().unwrap_or(note.tally.settled));
-                (PartitionProgress { offsets: Some(account), ..note.progress.clone() }, *end)
+            Some(Partition { checkpoint, .. }) => {
+                let account =
+                    checkpoint.tally.account(both_ends.get(id).copied().unwrap_or(checkpoint.tally.settled));
+                (PartitionProgress { offsets: Some(account), ..checkpoint.progress.clone() }, *end)
             }
             None => (PartitionProgress::new(&id.topic, id.partition, 0, 0), *end),
         })

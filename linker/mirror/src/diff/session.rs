@@ -29,15 +29,15 @@ use towpath_wire::client::admin::{OffsetSpec, empty_tails};
 use towpath_wire::private::MIRROR_APPEND;
 
 use super::bandwidth::Throttle;
-use super::batch_reader::{BatchReader, Read, Wanted};
+use super::batch_reader::{BatchEvent, BatchReader, FetchRange};
 use super::client::Consumer;
-use super::numbering::{Numbering, Numbers};
+use super::numbering::{Numbering, PartitionNumbering};
 use super::range_index::RangeIndex;
 use super::reader::{PartitionRange, ReadError};
 use super::record;
 
 /// The poll timeout, which bounds how long a job takes to notice its cancellation.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_TIMEOUT: Duration = Duration::from_millis(5);
 /// The number of records between two checks for cancellation.
 const RECORDS_PER_CHECK: u32 = 64;
 /// After this time without records, the reader checks whether a range ends in a gap that librdkafka does not
@@ -103,8 +103,8 @@ impl Session {
     /// Handles librdkafka's events while nothing is read.
     pub(super) fn poll_events(&self) {
         let consumer = self.consumer.get();
-        while let Some(heard) = consumer.poll(Duration::ZERO) {
-            if let Err(error) = heard {
+        while let Some(polled) = consumer.poll(Duration::ZERO) {
+            if let Err(error) = polled {
                 tracing::debug!(side = %self.side, %error, "error on an idle diff consumer");
             }
         }
@@ -147,21 +147,23 @@ impl Session {
         options: &ReadOptions,
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        let numbers: Vec<Numbers> =
+        let partition_numbering: Vec<PartitionNumbering> =
             partition_ranges.iter().map(|range| options.numbering.of(&range.id)).collect();
-        let here =
-            numbers.iter().zip(partition_ranges).map(|(numbers, range)| numbers.range_on(self.side, range));
-        let partition_ranges = &here.collect::<Vec<_>>();
-        let mut reading = Reading {
-            numbers,
+        let side_ranges = partition_numbering
+            .iter()
+            .zip(partition_ranges)
+            .map(|(partition_numbering, range)| partition_numbering.range_on(self.side, range));
+        let partition_ranges = &side_ranges.collect::<Vec<_>>();
+        let mut reading = RangeRead {
+            partition_numbering,
             session: self,
             partition_ranges,
             options,
             throttle: Throttle::new(options.bytes_per_s),
             bytes_per_record: vec![None; partition_ranges.len()],
-            at: partition_ranges.iter().map(|partition_range| partition_range.from).collect(),
+            next_offsets: partition_ranges.iter().map(|partition_range| partition_range.from).collect(),
             open: vec![false; partition_ranges.len()],
-            left: 0,
+            unfinished: 0,
             closed: Vec::new(),
             next_gap_check: Duration::ZERO,
             silent_since: None,
@@ -178,12 +180,12 @@ impl Session {
             }
         }
         reading.read_batches(&all, visit)?;
-        all.retain(|&index| reading.at[index] < partition_ranges[index].to);
+        all.retain(|&index| reading.next_offsets[index] < partition_ranges[index].to);
         reading.end_old_formats(&mut all, visit)?;
         if simulation::is_active() {
             return all.into_iter().try_for_each(|index| reading.read_simulated(index, visit));
         }
-        if reading.pass(&all, visit)? {
+        if reading.read_with_consumer(&all, visit)? {
             return Ok(());
         }
         // A partition EOF event has a partition number but no topic. The ranges for which that was ambiguous
@@ -193,7 +195,7 @@ impl Session {
             by_topic.entry(&partition_ranges[index].id.topic).or_default().push(index);
         }
         for indexes in by_topic.into_values() {
-            reading.pass(&indexes, visit)?;
+            reading.read_with_consumer(&indexes, visit)?;
         }
         Ok(())
     }
@@ -204,30 +206,30 @@ impl Session {
 }
 
 /// Why the poll loop ended.
-enum End {
+enum PollOutcome {
     /// Every range was read to its end.
     Complete,
     /// A partition EOF event could belong to several topics.
-    Undecided,
+    AmbiguousEof,
     /// The credentials or the fetch size have changed: another consumer continues.
     Renewed,
 }
 
 /// One job in progress.
-struct Reading<'a> {
+struct RangeRead<'a> {
     session: &'a Session,
     /// In this side's offsets.
     partition_ranges: &'a [PartitionRange],
-    numbers: Vec<Numbers>,
+    partition_numbering: Vec<PartitionNumbering>,
     options: &'a ReadOptions,
     throttle: Throttle,
     /// By range: the estimated stored size of a record that librdkafka reads.
     bytes_per_record: Vec<Option<u64>>,
     /// By range: the next offset to read.
-    at: Vec<i64>,
+    next_offsets: Vec<i64>,
     /// By range: whether it is assigned and not yet read to its end.
     open: Vec<bool>,
-    left: usize,
+    unfinished: usize,
     /// The finished ranges whose partitions librdkafka still prefetches.
     closed: Vec<usize>,
     next_gap_check: Duration,
@@ -235,7 +237,7 @@ struct Reading<'a> {
     silent_since: Option<Duration>,
 }
 
-impl Reading<'_> {
+impl RangeRead<'_> {
     /// Reads as much of these ranges as the batch reader can.
     fn read_batches(
         &mut self,
@@ -253,7 +255,7 @@ impl Reading<'_> {
                 Some(_) if place == 0 => to - SAMPLE_OFFSETS,
                 Some(_) => *to,
             };
-            Wanted {
+            FetchRange {
                 index,
                 id,
                 offsets: *from..if may_be_old { *to } else { librdkafka_from },
@@ -265,20 +267,20 @@ impl Reading<'_> {
         let mut records = 0;
         session.batch_reader.borrow_mut().set_background(counter.is_some() && options.bytes_per_s > 0);
         session.batch_reader.borrow_mut().read(client, wanted, &options.stop, &mut |read| match read {
-            Read::Record(index, record) => {
+            BatchEvent::Record(index, record) => {
                 records += 1;
                 self.visit_record(index, record, visit)
             }
-            Read::Stored(index, bytes) => self.throttle_read(index, bytes, visit),
-            Read::BytesPerRecord(index, bytes) => {
+            BatchEvent::Stored(index, bytes) => self.throttle_read(index, bytes, visit),
+            BatchEvent::BytesPerRecord(index, bytes) => {
                 self.bytes_per_record[index] = Some(bytes);
                 Ok(())
             }
-            Read::Reached(index, offset) => {
+            BatchEvent::Reached(index, offset) => {
                 if let Some(counter) = counter {
                     counter.inc_by(std::mem::take(&mut records));
                 }
-                self.at[index] = offset;
+                self.next_offsets[index] = offset;
                 if offset < ranges[index].to { Ok(()) } else { visit(ReadEvent::RangeEnd(index)) }
             }
         })
@@ -293,21 +295,21 @@ impl Reading<'_> {
     ) -> Result<(), ReadError> {
         let (session, ranges) = (self.session, self.partition_ranges);
         let is_old = |index: &mut usize| {
-            session.batch_reader.borrow().expects_old_format(&ranges[*index].id, self.at[*index])
+            session.batch_reader.borrow().expects_old_format(&ranges[*index].id, self.next_offsets[*index])
         };
         let old: Vec<usize> = indexes.extract_if(.., is_old).collect();
         if old.is_empty() {
             return Ok(());
         }
         old.iter().for_each(|&index| self.open[index] = true);
-        self.left = old.len();
+        self.unfinished = old.len();
         self.close_gaps(&old, visit)?;
         let Some(&index) = old.iter().find(|&&index| self.open[index]) else { return Ok(()) };
         if !self.is_within_logs(&old) {
             return Err(ReadError::OutOfRange);
         }
         Err(session.failed(
-            format!("cannot read the old message format of {} at offset {}", ranges[index].id, self.at[index]),
+            format!("cannot read the old message format of {} at offset {}", ranges[index].id, self.next_offsets[index]),
             "check that the partition has a leader, that this service may read it, and that its log is intact (kafka-dump-log)",
         ))
     }
@@ -319,33 +321,39 @@ impl Reading<'_> {
         mut record: RecordRef<'_>,
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        let (side, numbers) = (self.session.side, &self.numbers[index]);
-        self.at[index] = record.offset + 1;
+        let (side, partition_numbering) = (self.session.side, &self.partition_numbering[index]);
+        self.next_offsets[index] = record.offset + 1;
         if record.timestamp_type == TimestampType::LogAppendTime && self.options.numbering.is_produced() {
             record.timestamp_type = TimestampType::CreateTime;
         }
-        visit(match (numbers.record(side, &self.partition_ranges[index].id, record.offset)?, side) {
-            (Some(offset), _) => ReadEvent::Record(index, RecordRef { offset, ..record }),
-            (None, Side::Source) => ReadEvent::Unmapped { index, key: record.key, follows: record.offset },
-            (None, Side::Target) => {
-                ReadEvent::Unmapped { index, key: record.key, follows: numbers.end(record.offset) }
-            }
-        })
+        visit(
+            match (partition_numbering.record(side, &self.partition_ranges[index].id, record.offset)?, side) {
+                (Some(offset), _) => ReadEvent::Record(index, RecordRef { offset, ..record }),
+                (None, Side::Source) => {
+                    ReadEvent::Unmapped { index, key: record.key, follows: record.offset }
+                }
+                (None, Side::Target) => ReadEvent::Unmapped {
+                    index,
+                    key: record.key,
+                    follows: partition_numbering.end(record.offset),
+                },
+            },
+        )
     }
 
     /// Reads the rest of these ranges. Returns `false` if an ambiguous partition EOF event left some
     /// unfinished.
-    fn pass(
+    fn read_with_consumer(
         &mut self,
         indexes: &[usize],
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
     ) -> Result<bool, ReadError> {
-        let mut left = indexes.to_vec();
+        let mut unfinished = indexes.to_vec();
         loop {
-            match self.poll_ranges(&left, visit)? {
-                End::Complete => return Ok(true),
-                End::Undecided => return Ok(false),
-                End::Renewed => left.retain(|&index| self.open[index]),
+            match self.poll_ranges(&unfinished, visit)? {
+                PollOutcome::Complete => return Ok(true),
+                PollOutcome::AmbiguousEof => return Ok(false),
+                PollOutcome::Renewed => unfinished.retain(|&index| self.open[index]),
             }
         }
     }
@@ -354,19 +362,19 @@ impl Reading<'_> {
         &mut self,
         indexes: &[usize],
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
-    ) -> Result<End, ReadError> {
+    ) -> Result<PollOutcome, ReadError> {
         let consumer = self.session.consumer.get();
         let mut range_index = self.assign(indexes)?;
         let mut last_record_at = self.silent_since.take().unwrap_or(self.session.env.elapsed());
         let mut credentials_at = last_record_at;
         let mut records: u32 = 0;
-        let mut undecided = false;
+        let mut has_ambiguous_eof = false;
         let (mut must_check_starts, mut was_out_of_range) = (false, false);
-        while self.left > 0 {
+        while self.unfinished > 0 {
             if records.is_multiple_of(RECORDS_PER_CHECK) && self.options.stop.is_cancelled() {
                 return Err(ReadError::Stopped);
             }
-            match consumer.poll(POLL) {
+            match consumer.poll(POLL_TIMEOUT) {
                 Some(Ok(message)) => {
                     records = records.wrapping_add(1);
                     if records.is_multiple_of(RECORDS_PER_CHECK) {
@@ -377,7 +385,7 @@ impl Reading<'_> {
                     }
                 }
                 Some(Err(KafkaError::PartitionEOF(number))) => {
-                    undecided |= self.at_end(indexes, number, visit)?;
+                    has_ambiguous_eof |= self.on_partition_eof(indexes, number, visit)?;
                 }
                 Some(Err(error)) => match self.on_error(error) {
                     // The error names no partition, and may be an earlier job's: librdkafka delivers it
@@ -393,9 +401,9 @@ impl Reading<'_> {
                         last_record_at = self.session.env.elapsed();
                     }
                     self.pause_closed();
-                    self.settle_by_position(&range_index, visit)?;
-                    if undecided && self.left > 0 {
-                        return Ok(End::Undecided);
+                    self.close_by_position(&range_index, visit)?;
+                    if has_ambiguous_eof && self.unfinished > 0 {
+                        return Ok(PollOutcome::AmbiguousEof);
                     }
                     let now = self.session.env.elapsed();
                     let silence = now.saturating_sub(last_record_at);
@@ -408,14 +416,14 @@ impl Reading<'_> {
                         let has_shrunk = self.session.consumer.shrink_fetches(silence, now);
                         if self.session.consumer.renew() {
                             self.silent_since = has_shrunk.then_some(last_record_at);
-                            return Ok(End::Renewed);
+                            return Ok(PollOutcome::Renewed);
                         }
                     }
                     self.on_silence(silence, indexes, visit)?;
                 }
             }
         }
-        Ok(End::Complete)
+        Ok(PollOutcome::Complete)
     }
 
     fn assign(&mut self, indexes: &[usize]) -> Result<RangeIndex, ReadError> {
@@ -423,13 +431,14 @@ impl Reading<'_> {
         let mut range_index = RangeIndex::default();
         for &index in indexes {
             let id = &self.partition_ranges[index].id;
-            list.add_partition_offset(&id.topic, id.partition, Offset::Offset(self.at[index])).map_err(
-                |error| self.session.failed(format!("assign {id}: {error}"), "report this as a bug"),
-            )?;
+            list.add_partition_offset(&id.topic, id.partition, Offset::Offset(self.next_offsets[index]))
+                .map_err(|error| {
+                    self.session.failed(format!("assign {id}: {error}"), "report this as a bug")
+                })?;
             range_index.add(id, index);
             self.open[index] = true;
         }
-        self.left = indexes.len();
+        self.unfinished = indexes.len();
         self.closed.clear();
         self.session
             .consumer
@@ -450,7 +459,7 @@ impl Reading<'_> {
     ) -> Result<(), ReadError> {
         let partition_range = &self.partition_ranges[index];
         let offset = message.offset();
-        if !self.open[index] || offset < self.at[index] {
+        if !self.open[index] || offset < self.next_offsets[index] {
             self.pause_closed();
             return Ok(());
         }
@@ -473,7 +482,7 @@ impl Reading<'_> {
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         if std::mem::take(&mut self.open[index]) {
-            self.left -= 1;
+            self.unfinished -= 1;
             self.closed.push(index);
             visit(ReadEvent::RangeEnd(index))?;
         }
@@ -482,7 +491,7 @@ impl Reading<'_> {
 
     /// Pauses the partitions of finished ranges while other ranges are still being read.
     fn pause_closed(&mut self) {
-        if self.left == 0 || self.closed.is_empty() {
+        if self.unfinished == 0 || self.closed.is_empty() {
             return;
         }
         let mut list = TopicPartitionList::with_capacity(self.closed.len());
@@ -498,7 +507,7 @@ impl Reading<'_> {
 
     /// Handles a partition EOF event. Returns whether it is ambiguous, because several topics have that
     /// partition number.
-    fn at_end(
+    fn on_partition_eof(
         &mut self,
         indexes: &[usize],
         number: i32,
@@ -518,7 +527,7 @@ impl Reading<'_> {
 
     /// Closes the ranges that end in control batches, which advance librdkafka's position without delivering
     /// a record.
-    fn settle_by_position(
+    fn close_by_position(
         &mut self,
         range_index: &RangeIndex,
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
@@ -528,7 +537,7 @@ impl Reading<'_> {
             let Some(index) = range_index.get(element.topic(), element.partition()) else { continue };
             if let (true, Offset::Offset(position)) = (self.open[index], element.offset()) {
                 let to = self.partition_ranges[index].to;
-                self.at[index] = self.at[index].max(position.min(to));
+                self.next_offsets[index] = self.next_offsets[index].max(position.min(to));
                 if position >= to {
                     self.close(index, visit)?;
                 }
@@ -542,7 +551,7 @@ impl Reading<'_> {
         let Some(client) = &self.session.client else { return false };
         let open = indexes.iter().filter(|&&index| self.open[index]);
         let (ids, next): (Vec<_>, Vec<_>) =
-            open.map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).unzip();
+            open.map(|&index| (self.partition_ranges[index].id.clone(), self.next_offsets[index])).unzip();
         let listing = offsets(client, self.session.side, &ids, OffsetSpec::Earliest);
         let listed =
             block_on(&self.session.runtime, async { tokio::time::timeout(GAP_CHECK_TIMEOUT, listing).await });
@@ -567,7 +576,7 @@ impl Reading<'_> {
         if silence > SILENCE_MAX
             && let Some(&index) = indexes.iter().find(|&&index| self.open[index])
         {
-            let (id, at) = (&self.partition_ranges[index].id, self.at[index]);
+            let (id, at) = (&self.partition_ranges[index].id, self.next_offsets[index]);
             let last_error = self.session.consumer.get().context().last_error().unwrap_or_default();
             self.session.consumer.note_stalled();
             let silence = SILENCE_MAX.as_secs();
@@ -589,12 +598,14 @@ impl Reading<'_> {
         visit: &mut dyn FnMut(ReadEvent<'_>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         let open: Vec<usize> = indexes.iter().copied().filter(|&index| self.open[index]).collect();
-        let from: Vec<_> =
-            open.iter().map(|&index| (self.partition_ranges[index].id.clone(), self.at[index])).collect();
+        let from: Vec<_> = open
+            .iter()
+            .map(|&index| (self.partition_ranges[index].id.clone(), self.next_offsets[index]))
+            .collect();
         let Some(client) = &self.session.client else { return Ok(()) };
-        let asked = async { tokio::time::timeout(GAP_CHECK_TIMEOUT, empty_tails(client, &from)).await };
+        let gap_check = async { tokio::time::timeout(GAP_CHECK_TIMEOUT, empty_tails(client, &from)).await };
         // If the check fails, the ranges stay open. `SILENCE_MAX` limits the wait.
-        let Ok(Ok(mut ends)) = block_on(&self.session.runtime, asked) else { return Ok(()) };
+        let Ok(Ok(mut ends)) = block_on(&self.session.runtime, gap_check) else { return Ok(()) };
         for index in open {
             let PartitionRange { id, to, .. } = &self.partition_ranges[index];
             if let Some(Ok(Some(end))) = ends.remove(id)

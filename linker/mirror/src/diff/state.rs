@@ -20,10 +20,10 @@ use crate::maps::{Both, OffsetMapping};
 /// Bytes of a value that evidence may show of a sampled difference.
 const CONTENTS_BYTES_MAX: usize = 1_024;
 
-/// What the cache keeps of one partition, under [`Note::key`]. It is loaded with an optional tally, because
+/// What the cache keeps of one partition, under [`Checkpoint::key`]. It is loaded with an optional tally, because
 /// earlier versions saved none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Note<T = Tally> {
+pub(super) struct Checkpoint<T = Tally> {
     /// Ids of the topic on both sides: a re-created topic is compared from its start.
     pub(super) topic_ids: (Uuid, Uuid),
     pub(super) progress: PartitionProgress,
@@ -47,27 +47,32 @@ pub(super) struct Contribution {
     pub(super) ranges_to: Option<i64>,
 }
 
-impl Note<Option<Tally>> {
-    /// `None`: the partition must be compared from scratch, because the note does not show the classes of its
+impl Checkpoint<Option<Tally>> {
+    /// `None`: the partition must be compared from scratch, because the checkpoint does not show the classes of its
     /// offsets.
-    pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Note> {
-        let Note { topic_ids, progress, samples, reached_ms, tally, unwritten, workers } = self;
+    pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Checkpoint> {
+        let Checkpoint { topic_ids, progress, samples, reached_ms, tally, unwritten, workers } = self;
         let is_equal = progress.counts.total() == 0 && mapping.is_none_or(OffsetMapping::is_identity);
         let tally = match tally {
             Some(tally) => tally,
             None if is_equal => Tally::of_equal(&progress),
             None => return None,
         };
-        Some(Note { topic_ids, progress, samples, reached_ms, tally, unwritten, workers })
+        Some(Checkpoint { topic_ids, progress, samples, reached_ms, tally, unwritten, workers })
     }
 }
 
-impl Note {
+impl Checkpoint {
     /// Nothing compared yet.
-    pub(super) fn new(id: &TopicPartition, topic_ids: (Uuid, Uuid), tally: Tally, samples_max: u64) -> Note {
+    pub(super) fn new(
+        id: &TopicPartition,
+        topic_ids: (Uuid, Uuid),
+        tally: Tally,
+        samples_max: u64,
+    ) -> Checkpoint {
         let progress = PartitionProgress::new(&id.topic, id.partition, tally.frontier.source, samples_max);
         let unwritten = UnwrittenRanges::default();
-        Note {
+        Checkpoint {
             topic_ids,
             progress,
             samples: Vec::new(),
@@ -87,10 +92,10 @@ impl Note {
 /// One partition under comparison.
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
-    pub(super) note: Note,
+    pub(super) checkpoint: Checkpoint,
     pub(super) settings: TopicSettings,
     pub(super) unmapped: Unmapped,
-    /// Whether the note has changed since it was saved in the cache.
+    /// Whether the checkpoint has changed since it was saved in the cache.
     pub(super) changed: bool,
     pub(super) traffic: Traffic,
     /// The next end offset to reach, and when the source had it, in ms since the epoch.
@@ -98,7 +103,7 @@ pub(super) struct Partition {
 }
 
 /// How samples are shown.
-pub(super) struct Showing<'a> {
+pub(super) struct SampleOptions<'a> {
     /// The pseudonym of a record's key.
     pub(super) key_name: &'a (dyn Fn(&[u8]) -> String + Sync),
     /// Whether the plan allows showing what records contain.
@@ -106,10 +111,10 @@ pub(super) struct Showing<'a> {
 }
 
 impl Partition {
-    pub(super) fn new(mut note: Note, settings: TopicSettings) -> Partition {
-        note.tally.is_compacted |= settings.is_compacted;
+    pub(super) fn new(mut checkpoint: Checkpoint, settings: TopicSettings) -> Partition {
+        checkpoint.tally.is_compacted |= settings.is_compacted;
         Partition {
-            note,
+            checkpoint,
             settings,
             unmapped: Unmapped::default(),
             changed: true,
@@ -129,18 +134,18 @@ impl Partition {
     /// Whether everything before `end` is compared; if so, notes `seen_ms`, when the source's log ended
     /// there.
     pub(super) fn reached(&mut self, end: i64, seen_ms: i64) -> bool {
-        let reached = self.note.progress.through >= end;
-        if reached && self.note.reached_ms.is_none_or(|before| before < seen_ms) {
-            self.changed |= self.note.reached_ms.is_none();
-            self.note.reached_ms = Some(seen_ms);
+        let reached = self.checkpoint.progress.through >= end;
+        if reached && self.checkpoint.reached_ms.is_none_or(|before| before < seen_ms) {
+            self.changed |= self.checkpoint.reached_ms.is_none();
+            self.checkpoint.reached_ms = Some(seen_ms);
         }
         reached
     }
 
     pub(super) fn note_worker(&mut self, worker: &WorkerIdentity, ranges_to: Option<i64>) {
-        match self.note.workers.iter_mut().find(|known| known.worker == *worker) {
+        match self.checkpoint.workers.iter_mut().find(|known| known.worker == *worker) {
             Some(known) => known.ranges_to = known.ranges_to.max(ranges_to),
-            None => self.note.workers.push(Contribution { worker: worker.clone(), ranges_to }),
+            None => self.checkpoint.workers.push(Contribution { worker: worker.clone(), ranges_to }),
         }
         self.changed = true;
     }
@@ -150,10 +155,10 @@ impl Partition {
         &mut self,
         compared: Compared,
         mapping: Option<&OffsetMapping>,
-        showing: &Showing<'_>,
+        sample_options: &SampleOptions<'_>,
         now_ms: i64,
     ) {
-        let progress = &mut self.note.progress;
+        let progress = &mut self.checkpoint.progress;
         match compared {
             Compared::Expired(range) => self.expire(range, mapping, now_ms),
             Compared::Range { source, target, found, bytes, equal, .. } => {
@@ -163,19 +168,19 @@ impl Partition {
                     return;
                 }
                 self.changed = true;
-                self.note.unwritten.push(source, target, !found.is_empty(), now_ms);
+                self.checkpoint.unwritten.push(source, target, !found.is_empty(), now_ms);
                 self.traffic.compared(bytes, range.offsets());
-                self.note.tally.compared(range.to, equal, &differences, mapping);
+                self.checkpoint.tally.compared(range.to, equal, &differences, mapping);
                 // The topic's policy may have changed since the partition was loaded.
-                self.note.tally.is_compacted |= source != target && found.is_empty();
-                self.keep_samples(found, showing);
+                self.checkpoint.tally.is_compacted |= source != target && found.is_empty();
+                self.keep_samples(found, sample_options);
             }
         }
     }
 
     pub(super) fn expire(&mut self, range: OffsetRange, mapping: Option<&OffsetMapping>, now_ms: i64) {
-        if self.note.progress.expired(range, now_ms) {
-            self.note.tally.expired(range.to, mapping);
+        if self.checkpoint.progress.expired(range, now_ms) {
+            self.checkpoint.tally.expired(range.to, mapping);
             self.changed = true;
         }
     }
@@ -186,26 +191,28 @@ impl Partition {
         to: Both<i64>,
         classes: &Both<OffsetClasses>,
         found: Vec<Found>,
-        showing: &Showing<'_>,
+        sample_options: &SampleOptions<'_>,
     ) {
         let differences: Vec<_> = found.iter().map(|found| found.difference.clone()).collect();
         let different = differences.iter().filter(|difference| difference.kind.is_on_source()).count() as u64;
-        self.note.progress.add(classes.source.equal + classes.source.compacted + different, &differences);
-        self.note.tally.settle(to, classes);
-        self.keep_samples(found, showing);
+        self.checkpoint
+            .progress
+            .add(classes.source.equal + classes.source.compacted + different, &differences);
+        self.checkpoint.tally.settle(to, classes);
+        self.keep_samples(found, sample_options);
         self.changed = true;
     }
 
-    fn keep_samples(&mut self, found: Vec<Found>, showing: &Showing<'_>) {
-        let PartitionProgress { topic, partition, samples_max, .. } = &self.note.progress;
-        let room = (*samples_max as usize).saturating_sub(self.note.samples.len());
+    fn keep_samples(&mut self, found: Vec<Found>, sample_options: &SampleOptions<'_>) {
+        let PartitionProgress { topic, partition, samples_max, .. } = &self.checkpoint.progress;
+        let room = (*samples_max as usize).saturating_sub(self.checkpoint.samples.len());
         let samples = found.into_iter().take(room);
-        self.note.samples.extend(samples.map(|found| sample(topic, *partition, found, showing)));
+        self.checkpoint.samples.extend(samples.map(|found| sample(topic, *partition, found, sample_options)));
     }
 
     /// The ranges to write to the evidence. They stay until [`Partition::written`] is called.
     pub(super) fn begin_write(&mut self) -> Vec<RangeCompared> {
-        let progress = &self.note.progress;
+        let progress = &self.checkpoint.progress;
         let range = |(source, target): (RangeDigest, RangeDigest)| RangeCompared {
             topic: progress.topic.clone(),
             partition: progress.partition,
@@ -217,26 +224,26 @@ impl Partition {
             target_digest: target.hex(),
             digest_kind: Some(source.kind),
         };
-        self.note.unwritten.begin_write().into_iter().map(range).collect()
+        self.checkpoint.unwritten.begin_write().into_iter().map(range).collect()
     }
 
     /// See [`UnwrittenRanges::written`].
     pub(super) fn written(&mut self, to: i64, began_ms: i64) {
-        self.note.unwritten.written(to, began_ms);
+        self.checkpoint.unwritten.written(to, began_ms);
         self.changed = true;
     }
 
     /// The partition's state, for the gates.
     pub(super) fn observed(&self, source_high_watermark: i64, now_ms: i64, since_ms: i64) -> DiffObserved {
-        let progress = &self.note.progress;
+        let progress = &self.checkpoint.progress;
         let differences = progress.counts.total();
         let uncompared = (source_high_watermark - progress.through).max(0) as u64;
-        let verdict = match (differences, self.note.reached_ms) {
+        let verdict = match (differences, self.checkpoint.reached_ms) {
             (1.., _) => Verdict::Fail,
-            (0, Some(_)) => self.note.tally.account(self.note.tally.settled).verdict(),
+            (0, Some(_)) => self.checkpoint.tally.account(self.checkpoint.tally.settled).verdict(),
             (0, None) => Verdict::Inconclusive,
         };
-        let uncompared_ms = match (uncompared, self.note.reached_ms) {
+        let uncompared_ms = match (uncompared, self.checkpoint.reached_ms) {
             (0, Some(_)) => 0,
             (_, reached_ms) => (now_ms - reached_ms.unwrap_or(since_ms)).max(0) as u64,
         };
@@ -247,14 +254,14 @@ impl Partition {
             compared_records: progress.records,
             differences,
             compared_through: progress.through,
-            uncompared_records: uncompared + self.note.tally.unclassified(Side::Source),
+            uncompared_records: uncompared + self.checkpoint.tally.unclassified(Side::Source),
             uncompared_ms,
         }
     }
 
     /// How far it is compared, as evidence records it.
     pub(super) fn compared(&self, ends: Both<i64>) -> PartitionCompared {
-        let progress = &self.note.progress;
+        let progress = &self.checkpoint.progress;
         PartitionCompared {
             topic: progress.topic.clone(),
             partition: progress.partition,
@@ -262,22 +269,22 @@ impl Partition {
             through: progress.through,
             records: progress.records,
             at_ms: progress.at_ms,
-            offsets: Some(self.note.tally.account(ends)),
+            offsets: Some(self.checkpoint.tally.account(ends)),
         }
     }
 }
 
-fn sample(topic: &str, partition: i32, found: Found, showing: &Showing<'_>) -> DifferenceSample {
+fn sample(topic: &str, partition: i32, found: Found, sample_options: &SampleOptions<'_>) -> DifferenceSample {
     let (key, value) = found.record.map_or((None, None), |record| (record.key, record.value));
     let contents = value
-        .filter(|_| showing.contents)
+        .filter(|_| sample_options.contents)
         .map(|value| BASE64.encode(&value[..value.len().min(CONTENTS_BYTES_MAX)]));
     DifferenceSample {
         topic: topic.to_owned(),
         partition,
         offset: found.difference.offset,
         sentence: found.difference.to_string(),
-        key: key.map(|key| (showing.key_name)(&key)),
+        key: key.map(|key| (sample_options.key_name)(&key)),
         contents,
     }
 }
@@ -296,17 +303,17 @@ mod tests {
     fn partition() -> Partition {
         let id = TopicPartition::new("views", 3);
         Partition::new(
-            Note::new(&id, (Uuid::nil(), Uuid::nil()), Tally::new(Both::default(), None), 1),
+            Checkpoint::new(&id, (Uuid::nil(), Uuid::nil()), Tally::new(Both::default(), None), 1),
             TopicSettings::default(),
         )
     }
 
     fn take(partition: &mut Partition, source: RangeDigest, target: RangeDigest, found: Vec<Found>) {
         let key_name = |key: &[u8]| format!("key of {} bytes", key.len());
-        let showing = Showing { key_name: &key_name, contents: false };
+        let sample_options = SampleOptions { key_name: &key_name, contents: false };
         let equal = source.records - found.len() as u64;
         let compared = Compared::Range { source, target, found, bytes: 100, equal, has_unmapped: false };
-        partition.take(compared, None, &showing, 7);
+        partition.take(compared, None, &sample_options, 7);
     }
 
     #[test]
@@ -315,19 +322,19 @@ mod tests {
         partition.expire(OffsetRange { from: 0, to: 3 }, None, 7);
         let with_marker = RangeDigest { records: 6, ..range(3, 10, 1) };
         take(&mut partition, with_marker, with_marker, vec![]);
-        let mut saved = serde_json::to_value(&partition.note).unwrap();
+        let mut saved = serde_json::to_value(&partition.checkpoint).unwrap();
         saved.as_object_mut().unwrap().remove("tally").unwrap();
         saved.as_object_mut().unwrap().remove("unwritten").unwrap();
-        partition.note.unwritten = UnwrittenRanges::default();
-        let loaded: Note<Option<Tally>> = serde_json::from_value(saved).unwrap();
-        assert_eq!(loaded.upgraded(None), Some(partition.note));
+        partition.checkpoint.unwritten = UnwrittenRanges::default();
+        let loaded: Checkpoint<Option<Tally>> = serde_json::from_value(saved).unwrap();
+        assert_eq!(loaded.upgraded(None), Some(partition.checkpoint));
     }
 
     #[test]
     fn evidence_combines_equal_ranges_and_keeps_unequal_ones_single() {
         let mut partition = partition();
         for (source, target) in [(1, 1), (2, 2), (3, 4), (5, 5), (6, 6)] {
-            let from = partition.note.progress.through;
+            let from = partition.checkpoint.progress.through;
             take(&mut partition, range(from, from + 10, source), range(from, from + 10, target), vec![]);
         }
         let written = partition.begin_write();
@@ -361,7 +368,7 @@ mod tests {
     fn ranges_wait_for_evidence_until_they_are_stored() {
         let mut partition = partition();
         for digest in [1, 2] {
-            let from = partition.note.progress.through;
+            let from = partition.checkpoint.progress.through;
             take(&mut partition, range(from, from + 10, digest), range(from, from + 10, 7), vec![]);
         }
         let first = partition.begin_write();
@@ -379,8 +386,8 @@ mod tests {
         let worker = WorkerIdentity { name: "worker-1".into(), principal: "workers".into() };
         before.note_worker(&worker, Some(10));
         before.note_worker(&worker, None);
-        let saved = serde_json::to_vec(&before.note).unwrap();
-        let loaded: Note<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
+        let saved = serde_json::to_vec(&before.checkpoint).unwrap();
+        let loaded: Checkpoint<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
         assert_eq!(loaded.upgraded(None).unwrap().workers, [Contribution { worker, ranges_to: Some(10) }]);
     }
 
@@ -389,11 +396,11 @@ mod tests {
         let mut before = partition();
         take(&mut before, range(0, 10, 1), range(0, 10, 1), vec![]);
         before.begin_write();
-        let saved = serde_json::to_vec(&before.note).unwrap();
-        let loaded: Note<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
+        let saved = serde_json::to_vec(&before.checkpoint).unwrap();
+        let loaded: Checkpoint<Option<Tally>> = serde_json::from_slice(&saved).unwrap();
         let mut after = Partition::new(loaded.upgraded(None).unwrap(), TopicSettings::default());
         take(&mut after, range(10, 20, 2), range(10, 20, 2), vec![]);
-        let [written] = &after.begin_write()[..] else { panic!("{:?}", after.note) };
+        let [written] = &after.begin_write()[..] else { panic!("{:?}", after.checkpoint) };
         assert_eq!((written.from, written.to, written.source_records), (0, 20, 20));
     }
 
@@ -405,10 +412,12 @@ mod tests {
             record: Some(Contents { key: Some(b"secret".to_vec()), value: Some(b"too".to_vec()) }),
         };
         take(&mut partition, range(0, 9, 1), range(0, 9, 2), vec![found(1), found(4)]);
-        let [sample] = &partition.note.samples[..] else { panic!("{:?}", partition.note.samples) };
+        let [sample] = &partition.checkpoint.samples[..] else {
+            panic!("{:?}", partition.checkpoint.samples)
+        };
         assert_eq!(sample.sentence, "offset 1 is missing on the target");
         assert_eq!((sample.key.as_deref(), &sample.contents), (Some("key of 6 bytes"), &None));
-        assert_eq!(partition.note.progress.counts.missing, 2);
+        assert_eq!(partition.checkpoint.progress.counts.missing, 2);
     }
 
     #[test]
@@ -417,17 +426,17 @@ mod tests {
         partition.set_goal(10, 100);
         take(&mut partition, range(0, 10, 1), range(0, 10, 1), vec![]);
         partition.set_goal(15, 200);
-        assert_eq!(partition.note.reached_ms, Some(100));
+        assert_eq!(partition.checkpoint.reached_ms, Some(100));
         take(&mut partition, range(10, 14, 1), range(10, 14, 1), vec![]);
         partition.set_goal(20, 300);
-        assert_eq!(partition.note.reached_ms, Some(100));
+        assert_eq!(partition.checkpoint.reached_ms, Some(100));
         take(&mut partition, range(14, 20, 1), range(14, 20, 1), vec![]);
         partition.set_goal(20, 400);
-        assert_eq!(partition.note.reached_ms, Some(400));
+        assert_eq!(partition.checkpoint.reached_ms, Some(400));
         // A source that was truncated has an earlier end to compare through.
         partition.set_goal(50, 500);
         partition.set_goal(20, 600);
-        assert_eq!(partition.note.reached_ms, Some(600));
+        assert_eq!(partition.checkpoint.reached_ms, Some(600));
     }
 
     #[test]
@@ -439,7 +448,7 @@ mod tests {
             (seen.verdict, seen.uncompared_records, seen.uncompared_ms),
             (Verdict::Inconclusive, 15, 600)
         );
-        partition.note.reached_ms = Some(900);
+        partition.checkpoint.reached_ms = Some(900);
         let seen = partition.observed(25, 1_000, 400);
         assert_eq!((seen.verdict, seen.uncompared_ms), (Verdict::Pass, 100));
         assert_eq!(partition.observed(10, 5_000, 400).uncompared_ms, 0);

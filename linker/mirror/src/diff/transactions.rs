@@ -18,17 +18,17 @@ use towpath_wire::client::{Client, ClientError, TopicPartition};
 use super::bandwidth::Throttle;
 use super::comparison::{Compared, Comparison, Found, Terms};
 use super::decode::{Input, Undecodable};
-use super::numbering::Numbers;
+use super::numbering::PartitionNumbering;
 use super::reader::PartitionRange;
 use super::topics;
 use crate::maps::Both;
 
-const PARTITIONS_AT_ONCE: usize = 16;
+const CONCURRENT_PARTITIONS_MAX: usize = 16;
 /// After a response of this size, the log probably has more batches.
 const FULL_READ_BYTES: usize = 512 << 10;
 
 /// The outcomes of one partition, which must not be reported before its transactions are compared.
-pub(super) struct Unconfirmed {
+pub(super) struct UnconfirmedOutcomes {
     /// The index for the report.
     index: usize,
     /// Ends with the last offset that was compared.
@@ -36,9 +36,13 @@ pub(super) struct Unconfirmed {
     outcomes: Vec<Compared>,
 }
 
-impl Unconfirmed {
-    pub(super) fn new(index: usize, range: &PartitionRange) -> Unconfirmed {
-        Unconfirmed { index, range: PartitionRange { to: range.from, ..range.clone() }, outcomes: Vec::new() }
+impl UnconfirmedOutcomes {
+    pub(super) fn new(index: usize, range: &PartitionRange) -> UnconfirmedOutcomes {
+        UnconfirmedOutcomes {
+            index,
+            range: PartitionRange { to: range.from, ..range.clone() },
+            outcomes: Vec::new(),
+        }
     }
 
     pub(super) fn push(&mut self, outcome: Compared) {
@@ -51,13 +55,13 @@ impl Unconfirmed {
 
 /// The batches of one side.
 #[derive(Default)]
-struct Logged {
+struct SideLog {
     log: TransactionLog,
     /// Retention has deleted some batches before this source offset.
     deleted_before: i64,
 }
 
-struct Reading<'a> {
+struct TransactionReader<'a> {
     comparison: &'a Comparison,
     throttles: Both<Mutex<Throttle>>,
 }
@@ -69,20 +73,22 @@ impl Comparison {
     /// A partition cannot be read. Only its own outcomes are dropped.
     pub(super) async fn confirm_transactions(
         &self,
-        mut unconfirmed: Vec<Unconfirmed>,
-        terms: &Terms,
+        mut unconfirmed: Vec<UnconfirmedOutcomes>,
+        limits: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
-        let throttle = || Mutex::new(Throttle::new(terms.bytes_per_s));
-        let reading =
-            Reading { comparison: self, throttles: Both { source: throttle(), target: throttle() } };
+        let throttle = || Mutex::new(Throttle::new(limits.bytes_per_s));
+        let reading = TransactionReader {
+            comparison: self,
+            throttles: Both { source: throttle(), target: throttle() },
+        };
         let mut result = Ok(());
-        for partitions in unconfirmed.chunks_mut(PARTITIONS_AT_ONCE) {
+        for partitions in unconfirmed.chunks_mut(CONCURRENT_PARTITIONS_MAX) {
             let mut checks = Vec::new();
             for partition in partitions.iter_mut() {
                 checks.push(reading.add_differences(partition));
             }
-            let Some(checked) = terms.stop.run_until_cancelled(join_all(checks)).await else { break };
+            let Some(checked) = limits.stop.run_until_cancelled(join_all(checks)).await else { break };
             for (partition, checked) in partitions.iter_mut().zip(checked) {
                 if checked.is_ok() {
                     for outcome in std::mem::take(&mut partition.outcomes) {
@@ -96,8 +102,8 @@ impl Comparison {
     }
 }
 
-impl Reading<'_> {
-    async fn add_differences(&self, partition: &mut Unconfirmed) -> Result<(), LinkerError> {
+impl TransactionReader<'_> {
+    async fn add_differences(&self, partition: &mut UnconfirmedOutcomes) -> Result<(), LinkerError> {
         let range = &partition.range;
         let first = self.read_both(range).await?;
         if differences(&first, false).is_empty() {
@@ -119,19 +125,19 @@ impl Reading<'_> {
         Ok(())
     }
 
-    async fn read_both(&self, range: &PartitionRange) -> Result<Both<Logged>, LinkerError> {
+    async fn read_both(&self, range: &PartitionRange) -> Result<Both<SideLog>, LinkerError> {
         let (source, target) =
             tokio::try_join!(self.read(Side::Source, range), self.read(Side::Target, range))?;
         Ok(Both { source, target })
     }
 
-    async fn read(&self, side: Side, range: &PartitionRange) -> Result<Logged, LinkerError> {
+    async fn read(&self, side: Side, range: &PartitionRange) -> Result<SideLog, LinkerError> {
         let spec = &self.comparison.spec;
         let client = if side == Side::Source { &spec.source.client } else { &spec.target.client };
-        let numbers = self.comparison.numbering.of(&range.id);
-        let PartitionRange { id, from, to } = numbers.range_on(side, range);
+        let partition_numbering = self.comparison.numbering.of(&range.id);
+        let PartitionRange { id, from, to } = partition_numbering.range_on(side, range);
         let failed = || LinkerError::cluster(side, format!("read the transactions of {id}"));
-        let mut logged = Logged::default();
+        let mut logged = SideLog::default();
         let mut next = from;
         let mut expects_batches = false;
         while next < to {
@@ -148,17 +154,18 @@ impl Reading<'_> {
             };
             let start = read.as_ref().map_or(to, |read| read.from);
             if start > next {
-                logged.deleted_before = if side == Side::Source { start } else { numbers.start(start) };
+                logged.deleted_before =
+                    if side == Side::Source { start } else { partition_numbering.start(start) };
             }
             let Some(read) = read else { break };
             expects_batches = read.records.len() >= FULL_READ_BYTES;
-            next = append(&mut logged.log, &read, start..to, side, &numbers).map_err(|Undecodable| {
-                LinkerError::Answer {
+            next = append(&mut logged.log, &read, start..to, side, &partition_numbering).map_err(
+                |Undecodable| LinkerError::Answer {
                     side,
                     problem: format!("{id} has a corrupt batch at or after offset {start}"),
                     fix: "check that partition's log on the broker (kafka-dump-log)".into(),
-                }
-            })?;
+                },
+            )?;
             spec.metrics.fetched_bytes.fetch_add(read.records.len() as u64, Ordering::Relaxed);
             let wait = self.throttles[side].lock().after(read.records.len() as u64, &spec.env);
             if !wait.is_zero() {
@@ -186,7 +193,7 @@ fn append(
     read: &ReadBatches,
     offsets: Range<i64>,
     side: Side,
-    numbers: &Numbers,
+    partition_numbering: &PartitionNumbering,
 ) -> Result<i64, Undecodable> {
     let mut input = Input(&read.records);
     let mut next = offsets.start;
@@ -197,7 +204,7 @@ fn append(
         next = next.max(batch.header.next_offset);
         if !within.is_empty()
             && let Some(role) = batch.transaction_role()
-            && let Some(first) = numbers.paired(side, within.clone())
+            && let Some(first) = partition_numbering.paired(side, within.clone())
         {
             log.push(first..first + (within.end - within.start), role);
         }
@@ -205,7 +212,7 @@ fn append(
     if next > offsets.start { Ok(next) } else { Err(Undecodable) }
 }
 
-fn differences(logged: &Both<Logged>, is_compacted: bool) -> Vec<Difference> {
+fn differences(logged: &Both<SideLog>, is_compacted: bool) -> Vec<Difference> {
     let start = logged.source.deleted_before.max(logged.target.deleted_before);
     let mut found = compare_transactions(&logged.source.log, &logged.target.log, is_compacted);
     found.retain(|difference| difference.offset >= start);

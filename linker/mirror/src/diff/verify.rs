@@ -22,7 +22,7 @@ use towpath_wire::client::admin::OffsetSpec;
 
 use super::ends::BothEnds;
 use super::run::{Diff, report_of};
-use super::state::{Note, Partition};
+use super::state::{Checkpoint, Partition};
 use crate::replicator::HaltKind;
 
 /// How long the mirror may stall before the verdict is based on the records mirrored so far.
@@ -30,7 +30,7 @@ const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);
 /// How often a verdict that waits for the mirror checks its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often progress is reported.
-const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// See [`Diff::verify`].
 pub(super) async fn verify(
@@ -71,17 +71,17 @@ pub(super) async fn verify_through(
     operation: &Operation,
 ) -> Result<DiffReport, LinkerError> {
     let stop = CancellationToken::new();
-    let mut asked = operation.aborted();
+    let mut abort_reason = operation.aborted();
     let comparing = async {
         let both_ends = diff.with_direct_writes(ends).await?;
-        through(diff, ends, &stop, operation).await?;
-        Box::pin(settle(diff, ends, &both_ends, &stop, operation)).await?;
+        compare_to_ends(diff, ends, &stop, operation).await?;
+        Box::pin(compare_direct_writes(diff, ends, &both_ends, &stop, operation)).await?;
         Ok(both_ends)
     };
     let compared = tokio::select! {
         compared = comparing => compared,
         never = report_progress(diff, ends, operation) => match never {},
-        reason = aborted(&mut asked) => Err(LinkerError::refused(
+        reason = aborted(&mut abort_reason) => Err(LinkerError::refused(
             format!("aborted: {reason}; the progress of the diff is saved"),
             "run the diff again to continue",
         )),
@@ -94,11 +94,12 @@ pub(super) async fn verify_through(
             partition.reached(*end, listed_ms);
         }
     }
-    conclude(diff, ends, &both_ends, operation).await
+    record_verdict(diff, ends, &both_ends, operation).await
 }
 
-async fn aborted(asked: &mut tokio::sync::watch::Receiver<Option<String>>) -> String {
-    let reason = asked.wait_for(Option::is_some).await.map(|reason| reason.clone().unwrap_or_default());
+async fn aborted(abort_reason: &mut tokio::sync::watch::Receiver<Option<String>>) -> String {
+    let reason =
+        abort_reason.wait_for(Option::is_some).await.map(|reason| reason.clone().unwrap_or_default());
     match reason {
         Ok(reason) => reason,
         // No caller is left that could abort it.
@@ -112,14 +113,14 @@ async fn forget_compared(diff: &Diff, ids: &[TopicPartition]) -> Result<(), Link
     let mut writing = diff.writing.lock().await;
     diff.write_ranges(&mut writing).await?;
     for id in ids {
-        diff.cache.remove_note(&Note::key(diff.link.family(), id))?;
+        diff.cache.remove_note(&Checkpoint::key(diff.link.family(), id))?;
     }
     diff.partitions.lock().clear();
     Ok(())
 }
 
 /// Compares until every partition has reached its end, or the mirror makes no more progress.
-async fn through(
+async fn compare_to_ends(
     diff: &Diff,
     ends: &BTreeMap<TopicPartition, i64>,
     stop: &CancellationToken,
@@ -131,8 +132,8 @@ async fn through(
     loop {
         progress.mark_unchanged();
         let more = diff.round(Some(ends), stop).await?;
-        let left = diff.left(ends);
-        let Some(first) = left.first() else { return Ok(()) };
+        let uncompared = diff.uncompared_ranges(ends);
+        let Some(first) = uncompared.first() else { return Ok(()) };
         if more {
             progressed_at = env.elapsed();
             continue;
@@ -143,18 +144,18 @@ async fn through(
             // The mirror lives as long as the link.
             let _ = changed;
             // The progress of other partitions does not help a halted one.
-            if left.iter().any(|range| diff.is_running(&range.id)) {
+            if uncompared.iter().any(|range| diff.is_running(&range.id)) {
                 progressed_at = env.elapsed();
             }
         }
         // A mirror that waits for its turn has not stalled.
         let is_deferred =
             diff.catch_up().is_some_and(|catch_up| catch_up.limited_by == Some(Bottleneck::Budget));
-        if is_deferred && left.iter().any(|range| diff.is_running(&range.id)) {
+        if is_deferred && uncompared.iter().any(|range| diff.is_running(&range.id)) {
             progressed_at = env.elapsed();
         }
         if env.elapsed() - progressed_at > MIRROR_STALL_MAX {
-            let (count, seconds) = (format_count(left.len(), "partition"), MIRROR_STALL_MAX.as_secs());
+            let (count, seconds) = (format_count(uncompared.len(), "partition"), MIRROR_STALL_MAX.as_secs());
             operation.step(
                 None,
                 format!(
@@ -169,7 +170,7 @@ async fn through(
 }
 
 /// Compares until every offset before `both_ends` has a class, or the direct writes make no more progress.
-async fn settle(
+async fn compare_direct_writes(
     diff: &Diff,
     ends: &BTreeMap<TopicPartition, i64>,
     both_ends: &BothEnds,
@@ -180,7 +181,8 @@ async fn settle(
     let (mut last_progress, mut progressed_at) = (Vec::new(), env.elapsed());
     loop {
         // The verdict names these partitions, and waiting does not help them.
-        let mut stuck: BTreeSet<TopicPartition> = diff.left(ends).into_iter().map(|range| range.id).collect();
+        let mut stuck: BTreeSet<TopicPartition> =
+            diff.uncompared_ranges(ends).into_iter().map(|range| range.id).collect();
         stuck.extend(uncopied(diff).into_iter().map(|(id, _)| id));
         let mut awaited = diff.unsettled(both_ends);
         awaited.retain(|id| diff.is_running(id) && !stuck.contains(id));
@@ -188,7 +190,7 @@ async fn settle(
         let progress_of = |id: &TopicPartition| {
             let partitions = diff.partitions.lock();
             let (partition, ends) = (partitions.get(id)?, both_ends.get(id)?);
-            let settled = partition.note.tally.settled;
+            let settled = partition.checkpoint.tally.settled;
             Some((
                 settled.source.min(ends.source),
                 settled.target.min(ends.target),
@@ -219,26 +221,26 @@ async fn report_progress(
         {
             let partitions = diff.partitions.lock();
             for (id, end) in ends {
-                let progress = partitions.get(id).map(|partition| &partition.note.progress);
+                let progress = partitions.get(id).map(|partition| &partition.checkpoint.progress);
                 let (from, through) = progress.map_or((0, 0), |progress| (progress.from, progress.through));
                 total += end.saturating_sub(from).max(0) as u64;
                 done += through.min(*end).saturating_sub(from).max(0) as u64;
             }
         }
         operation.progress(Some(Progress { what: "offsets compared".into(), done, total }));
-        diff.link.env.sleep(PROGRESS_EVERY).await;
+        diff.link.env.sleep(PROGRESS_INTERVAL).await;
     }
 }
 
 /// The evidence entry for the comparison up to `ends`.
 pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends: &BothEnds) -> Body {
     let partitions = diff.partitions.lock();
-    let ours: Vec<&Partition> = ends.keys().filter_map(|id| partitions.get(id)).collect();
+    let included: Vec<&Partition> = ends.keys().filter_map(|id| partitions.get(id)).collect();
     let mut counts = DifferenceCounts::default();
     let mut workers = BTreeSet::new();
-    for partition in &ours {
-        counts.merge(&partition.note.progress.counts);
-        workers.extend(partition.note.workers.iter().map(|contribution| contribution.worker.clone()));
+    for partition in &included {
+        counts.merge(&partition.checkpoint.progress.counts);
+        workers.extend(partition.checkpoint.workers.iter().map(|contribution| contribution.worker.clone()));
     }
     Body::DiffVerdict {
         verdict: report_of(&diff.link.plan, &partitions, ends, both_ends).verdict,
@@ -247,13 +249,13 @@ pub(super) fn entry(diff: &Diff, ends: &BTreeMap<TopicPartition, i64>, both_ends
             .filter_map(|(id, ends)| Some(partitions.get(id)?.compared(*ends)))
             .collect(),
         counts,
-        samples: ours.iter().flat_map(|partition| partition.note.samples.clone()).collect(),
+        samples: included.iter().flat_map(|partition| partition.checkpoint.samples.clone()).collect(),
         workers: workers.into_iter().collect(),
     }
 }
 
 /// Computes the verdict, and records it in the evidence.
-async fn conclude(
+async fn record_verdict(
     diff: &Diff,
     ends: &BTreeMap<TopicPartition, i64>,
     both_ends: &BothEnds,
@@ -266,8 +268,8 @@ async fn conclude(
     let mut body = entry(diff, ends, both_ends);
     drop(comparing);
     diff.write_evidence().await?;
-    for doubt in doubts(diff) {
-        operation.step(None, doubt);
+    for inconclusive_reason in inconclusive_reasons(diff) {
+        operation.step(None, inconclusive_reason);
         report.verdict = report.verdict.max(Verdict::Inconclusive);
     }
     if let Body::DiffVerdict { verdict, .. } = &mut body {
@@ -301,9 +303,9 @@ fn uncopied(diff: &Diff) -> Vec<(TopicPartition, Side)> {
 }
 
 /// The reasons why the sides may differ although all mapped records are equal.
-pub(super) fn doubts(diff: &Diff) -> Vec<String> {
+pub(super) fn inconclusive_reasons(diff: &Diff) -> Vec<String> {
     let (mirror, family) = (&diff.link.mirror, diff.link.family());
-    let strays = uncopied(diff).into_iter().map(|(id, side)| {
+    let direct_writes = uncopied(diff).into_iter().map(|(id, side)| {
         let copy = FixAction::CopyDirectWrites.of(family);
         let fix = if mirror.is_early_write(side, &diff.link.journal) {
             let cutover = FixAction::CutoverProducers.of(family);
@@ -322,7 +324,7 @@ pub(super) fn doubts(diff: &Diff) -> Vec<String> {
     let unmirrored = unmirrored_topics(diff)
         .into_iter()
         .map(|topic| format!("topic {topic} is not mirrored; fix: {}", mirror.fix_in_status()));
-    strays.chain(unrepaired).chain(halts).chain(unmirrored).collect()
+    direct_writes.chain(unrepaired).chain(halts).chain(unmirrored).collect()
 }
 
 /// A topic that was deleted or re-created before the family started has no partitions that could halt.

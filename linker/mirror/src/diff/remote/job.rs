@@ -19,7 +19,7 @@ use crate::diff::comparison::{Compared, Comparison, ComparisonSpec, Terms};
 use crate::diff::metrics::{DiffMetrics, ReadCounts};
 use crate::diff::numbering::{Numbering, NumberingExcerpt};
 use crate::diff::reader::{PartitionRange, Readers};
-use crate::diff::stored::{Distance, Exceptions};
+use crate::diff::stored::{NetworkHints, PartitionHints};
 use crate::maps::Both;
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
 
@@ -27,7 +27,7 @@ pub(in crate::diff) const REPORT_INTERVAL: Duration = Duration::from_millis(500)
 
 /// What every job of a family's diff needs.
 #[derive(Serialize, Deserialize)]
-pub(in crate::diff) struct Setup {
+pub(in crate::diff) struct JobSetup {
     pub family: String,
     /// Distinguishes the links of one family.
     pub opened_ms: i64,
@@ -37,16 +37,16 @@ pub(in crate::diff) struct Setup {
 }
 
 /// The reads of one comparison in a worker. They stop when this is dropped.
-pub(in crate::diff) struct Reads {
+pub(in crate::diff) struct WorkerReads {
     pub spec: ComparisonSpec,
-    pub terms: Terms,
+    pub limits: Terms,
     /// When the bandwidth limit allows further reads, at the latest.
     throttled_until: Mutex<Duration>,
     _stop: DropGuard,
 }
 
-impl Reads {
-    pub fn begin(setup: &Setup, context: &Context) -> Result<Reads, Failure> {
+impl WorkerReads {
+    pub fn begin(setup: &JobSetup, context: &Context) -> Result<WorkerReads, Failure> {
         let spec = ComparisonSpec {
             source: context.cluster(&setup.clusters.source)?,
             target: context.cluster(&setup.clusters.target)?,
@@ -58,8 +58,8 @@ impl Reads {
             metrics: DiffMetrics::register(&Registry::new(), &setup.family).map_err(Failure::bug)?,
         };
         let stop = CancellationToken::new();
-        let terms = Terms { bytes_per_s: setup.bytes_per_s, stop: stop.clone() };
-        Ok(Reads { spec, terms, throttled_until: Mutex::default(), _stop: stop.drop_guard() })
+        let limits = Terms { bytes_per_s: setup.bytes_per_s, stop: stop.clone() };
+        Ok(WorkerReads { spec, limits, throttled_until: Mutex::default(), _stop: stop.drop_guard() })
     }
 
     /// Reports progress if bytes have arrived since the last call, or if the bandwidth limit explains why not.
@@ -67,7 +67,7 @@ impl Reads {
         let bytes = self.spec.metrics.fetched_bytes.swap(0, Ordering::Relaxed);
         context.count_read(bytes);
         let now = context.env().elapsed();
-        let wait = Duration::from_secs(bytes.checked_div(self.terms.bytes_per_s).unwrap_or(0));
+        let wait = Duration::from_secs(bytes.checked_div(self.limits.bytes_per_s).unwrap_or(0));
         let mut throttled_until = self.throttled_until.lock();
         if bytes > 0 || now < *throttled_until {
             *throttled_until = (now + wait).max(*throttled_until);
@@ -82,7 +82,7 @@ pub(crate) struct CompareJob(pub(super) Option<Request>);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
-    pub setup: Setup,
+    pub setup: JobSetup,
     pub ranges: Vec<PartitionRange>,
     pub numbering: NumberingExcerpt,
 }
@@ -127,12 +127,12 @@ impl EqualPrefixes {
 /// What a family's comparisons in this worker pass on to the next one.
 struct FamilyHints {
     opened_ms: i64,
-    exceptions: Arc<Mutex<Exceptions>>,
-    distance: Arc<Mutex<Distance>>,
+    partition_hints: Arc<Mutex<PartitionHints>>,
+    distance: Arc<Mutex<NetworkHints>>,
 }
 
 struct Running {
-    reads: Reads,
+    reads: WorkerReads,
     comparison: Arc<Comparison>,
     prefixes: Arc<Mutex<EqualPrefixes>>,
     task: AbortOnDropHandle<Result<(), LinkerError>>,
@@ -140,7 +140,7 @@ struct Running {
 
 impl Running {
     fn begin(Request { setup, ranges, numbering }: Request, context: &Context) -> Result<Running, Failure> {
-        let reads = Reads::begin(&setup, context)?;
+        let reads = WorkerReads::begin(&setup, context)?;
         let mut comparison = Comparison::numbered(reads.spec.clone(), Numbering::from_excerpt(numbering)?)?;
 
         let families = context.shared::<Mutex<BTreeMap<String, FamilyHints>>>();
@@ -148,10 +148,10 @@ impl Running {
         let hints = families.remove(&setup.family).filter(|hints| hints.opened_ms == setup.opened_ms);
         let hints = hints.unwrap_or_else(|| FamilyHints {
             opened_ms: setup.opened_ms,
-            exceptions: Arc::default(),
+            partition_hints: Arc::default(),
             distance: Arc::default(),
         });
-        comparison.exceptions = hints.exceptions.clone();
+        comparison.partition_hints = hints.partition_hints.clone();
         comparison.distance = hints.distance.clone();
         families.insert(setup.family, hints);
 
@@ -160,10 +160,10 @@ impl Running {
         let task = tokio::spawn({
             let comparison = comparison.clone();
             let prefixes = prefixes.clone();
-            let terms = reads.terms.clone();
+            let limits = reads.limits.clone();
             async move {
                 let mut report = |index: usize, outcome: Compared| prefixes.lock().push(index, outcome);
-                comparison.compare(&ranges, &terms, &mut report).await
+                comparison.compare(&ranges, &limits, &mut report).await
             }
         });
         Ok(Running { reads, comparison, prefixes, task: AbortOnDropHandle::new(task) })

@@ -15,7 +15,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::evidence::WorkerIdentity;
 use towpath_wire::client::TopicPartition;
 
-use self::job::{CompareJob, End, Request, Setup};
+use self::job::{CompareJob, End, JobSetup, Request};
 use super::comparison::Terms;
 use super::metrics::ReadCounts;
 use super::numbering::Extent;
@@ -51,22 +51,22 @@ pub(super) struct FailedShare {
 
 impl Diff {
     /// Can return early, as `Comparison::compare` does.
-    pub(super) async fn compare(&self, ranges: &[PartitionRange], terms: &Terms) -> Result<(), LinkerError> {
+    pub(super) async fn compare(&self, ranges: &[PartitionRange], limits: &Terms) -> Result<(), LinkerError> {
         if self.link.mirror.workers.is_empty() {
-            return self.compare_locally(ranges, terms).await;
+            return self.compare_locally(ranges, limits).await;
         }
-        Box::pin(self.compare_in_shares(ranges, terms)).await
+        Box::pin(self.compare_in_shares(ranges, limits)).await
     }
 
-    async fn compare_in_shares(&self, ranges: &[PartitionRange], terms: &Terms) -> Result<(), LinkerError> {
+    async fn compare_in_shares(&self, ranges: &[PartitionRange], limits: &Terms) -> Result<(), LinkerError> {
         let shares = self.shares(ranges);
         let sizes: Vec<u64> = shares.iter().map(|share| share.estimated_bytes).collect();
         if self.is_urgent() && sizes.iter().copied().fold(0, u64::saturating_add) <= LOCAL_TAIL_BYTES_MAX {
-            return self.compare_locally(ranges, terms).await;
+            return self.compare_locally(ranges, limits).await;
         }
         let mut comparisons = Vec::new();
-        for (share, bytes_per_s) in shares.into_iter().zip(divide_bandwidth(terms.bytes_per_s, &sizes)) {
-            comparisons.push(self.compare_share(share, Terms { bytes_per_s, stop: terms.stop.clone() }));
+        for (share, bytes_per_s) in shares.into_iter().zip(divide_bandwidth(limits.bytes_per_s, &sizes)) {
+            comparisons.push(self.compare_share(share, Terms { bytes_per_s, stop: limits.stop.clone() }));
         }
         let mut result = Ok(());
         let mut for_service = Vec::new();
@@ -80,9 +80,9 @@ impl Diff {
                 Err(error) => result = Err(error),
             }
         }
-        if !for_service.is_empty() && !terms.stop.is_cancelled() {
-            self.compare_locally(&for_service, terms).await?;
-            self.suspend_workers(failed, terms);
+        if !for_service.is_empty() && !limits.stop.is_cancelled() {
+            self.compare_locally(&for_service, limits).await?;
+            self.suspend_workers(failed, limits);
         }
         result
     }
@@ -102,16 +102,16 @@ impl Diff {
         shares.into_values().collect()
     }
 
-    async fn compare_share(&self, share: Share, terms: Terms) -> Result<Remaining, LinkerError> {
+    async fn compare_share(&self, share: Share, limits: Terms) -> Result<Remaining, LinkerError> {
         let Some(member) = &share.member else {
-            self.compare_locally(&share.ranges, &terms).await?;
+            self.compare_locally(&share.ranges, &limits).await?;
             return Ok(Remaining::default());
         };
-        let first = self.compare_on(member, share.ranges, Extent::Range, &terms).await;
+        let first = self.compare_on(member, share.ranges, Extent::Range, &limits).await;
         if first.for_whole_maps.is_empty() {
             return Ok(first);
         }
-        let mut second = self.compare_on(member, first.for_whole_maps, Extent::Whole, &terms).await;
+        let mut second = self.compare_on(member, first.for_whole_maps, Extent::Whole, &limits).await;
         second.for_service.extend(first.for_service);
         Ok(second)
     }
@@ -121,11 +121,11 @@ impl Diff {
         member: &Arc<FamilyWorker>,
         mut ranges: Vec<PartitionRange>,
         extent: Extent,
-        terms: &Terms,
+        limits: &Terms,
     ) -> Remaining {
         let requested = ranges.clone();
-        let collecting = self.collect_outcomes(member, &mut ranges, extent, terms.bytes_per_s);
-        let end = match terms.stop.run_until_cancelled(collecting).await {
+        let collecting = self.collect_outcomes(member, &mut ranges, extent, limits.bytes_per_s);
+        let end = match limits.stop.run_until_cancelled(collecting).await {
             None => return Remaining::default(),
             Some(Ok(end)) => end,
             Some(Err(failure)) => End { failure: Some(failure), ..End::default() },
@@ -205,8 +205,8 @@ impl Diff {
         self.link.mirror.partition(id)?.replicator.worker()
     }
 
-    pub(super) fn setup(&self, bytes_per_s: u64) -> Setup {
-        Setup {
+    pub(super) fn setup(&self, bytes_per_s: u64) -> JobSetup {
+        JobSetup {
             family: self.link.family().to_owned(),
             opened_ms: self.opened_ms,
             clusters: self.link.mirror.workers.clusters.clone(),
@@ -217,8 +217,8 @@ impl Diff {
 
     /// Call this after the service has read the same partitions without an error, which rules out the clusters
     /// as the cause. A cancelled read shows nothing.
-    pub(super) fn suspend_workers(&self, failed: Vec<FailedShare>, terms: &Terms) {
-        if terms.stop.is_cancelled() {
+    pub(super) fn suspend_workers(&self, failed: Vec<FailedShare>, limits: &Terms) {
+        if limits.stop.is_cancelled() {
             return;
         }
         let mirror = &self.link.mirror;

@@ -5,9 +5,9 @@ use towpath_wire::batch::split;
 use towpath_wire::client::admin::read_batches;
 
 use super::super::decode::{Input, Undecodable};
-use super::{PartitionRange, ReadError, ReadEvent, Reading};
+use super::{PartitionRange, RangeRead, ReadError, ReadEvent};
 
-impl Reading<'_> {
+impl RangeRead<'_> {
     pub(super) fn read_simulated(
         &mut self,
         index: usize,
@@ -18,8 +18,8 @@ impl Reading<'_> {
         let failed = |problem: String| session.failed(problem, "check that the cluster is available");
         let client = session.client.as_ref().ok_or(ReadError::Stopped)?;
         let committed = session.consumer.committed;
-        while self.at[index] < *to {
-            let offsets = self.at[index]..*to;
+        while self.next_offsets[index] < *to {
+            let offsets = self.next_offsets[index]..*to;
             let reading = read_batches(client, id, offsets.clone(), committed);
             let read = block_on(&session.runtime, self.options.stop.run_until_cancelled(reading));
             let read = read.ok_or(ReadError::Stopped)?.map_err(|error| failed(error.to_string()))?;
@@ -44,7 +44,7 @@ impl Reading<'_> {
                 decoded.map_err(|_| corrupt())?;
                 self.throttle_read(index, batch.stored_bytes(), visit)?;
             }
-            self.at[index] = next_offset;
+            self.next_offsets[index] = next_offset;
         }
         visit(ReadEvent::RangeEnd(index))
     }

@@ -1,4 +1,4 @@
-//! What one comparison tells the next about the network, so that short rounds do not consist of round trips.
+//! What one comparison passes to the next about the network, so that short rounds do not consist of round trips.
 //! Pure.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use towpath_wire::client::FetchSize;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(in super::super) struct Distance {
+pub(in super::super) struct NetworkHints {
     /// The round trip to the source, as of the last fetch of stored batches.
     pub(in super::super) source_round_trip: Duration,
     /// The sides are fetched in step, so they have one size. Otherwise the smaller fetch would limit the rate
@@ -19,7 +19,7 @@ pub(in super::super) struct Distance {
     next_sample_at: Duration,
 }
 
-impl Distance {
+impl NetworkHints {
     /// Returns whether the comparison that begins now leaves a sample to librdkafka.
     pub(super) fn take_sample(&mut self, now: Duration) -> bool {
         let is_due = now >= self.next_sample_at;
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_first_comparison_is_sampled_and_then_one_every_ten_seconds() {
-        let mut distance = Distance::default();
+        let mut distance = NetworkHints::default();
         let sampled = (0..25).filter(|second| distance.take_sample(Duration::from_secs(*second)));
         assert_eq!(Vec::from_iter(sampled), [0, 10, 20]);
     }

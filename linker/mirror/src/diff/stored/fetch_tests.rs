@@ -58,8 +58,8 @@ async fn partitions_of_several_brokers_are_compared_undecoded_except_for_the_sam
         equal_records += equal;
         stored_bytes[index] += bytes;
     };
-    let terms = Terms { bytes_per_s: 0, stop: Default::default() };
-    Comparison::open(spec).unwrap().compare(&ranges, &terms, &mut report).await.unwrap();
+    let limits = Terms { bytes_per_s: 0, stop: Default::default() };
+    Comparison::open(spec).unwrap().compare(&ranges, &limits, &mut report).await.unwrap();
     assert_eq!((through, equal_records), ([END; 5], 2_500));
     // librdkafka's sample touches the last two batches of the first partition.
     assert_eq!(metrics.undecoded_records.get(), 2 * (2_500 - 100));

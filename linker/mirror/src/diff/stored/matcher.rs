@@ -1,6 +1,6 @@
 //! Walks through the batches of both sides of one range, and digests them while they are equal. Pure.
 //!
-//! Two batches with the same stored records, the same [meaning](super::super::decode::Header::meaning) and
+//! Two batches with the same stored records, the same [fields](super::super::decode::Header::decoding_fields) and
 //! corresponding offsets are equal without decoding. All others are decoded and compared record by record.
 //! Markers, and the transactions that batches belong to, must be the same too. The matcher never classifies a
 //! difference: it stops.
@@ -13,14 +13,14 @@ use towpath_linker_base::error::Side;
 use towpath_plans::diff::{RangeDigest, RangeDigester, RecordRef, TimestampType, Unsorted};
 
 use super::super::decode::{Batch, Undecodable};
-use super::super::numbering::Numbers;
+use super::super::numbering::PartitionNumbering;
 use super::super::reader::PartitionRange;
 use super::super::tally::SIDES;
 use super::log::Log;
 use crate::maps::Both;
 
 #[derive(Clone, Copy)]
-pub(super) struct Rules {
+pub(super) struct MatchRules {
     pub(super) range_offsets: u64,
     /// Whether only committed records count. librdkafka alone decides which those are.
     pub(super) reads_committed: bool,
@@ -44,7 +44,7 @@ pub(super) enum Stop {
     Waiting,
     Finished,
     /// The records or their transactions differ, or only librdkafka can read them.
-    Unlike,
+    NeedsDecoding,
     /// The header of the batch at this offset of `side` is wrong. Some consumers fail on such a batch or
     /// receive other records, but librdkafka may not, so its reading must not overrule this.
     Corrupt {
@@ -56,28 +56,33 @@ pub(super) enum Stop {
 
 impl From<Undecodable> for Stop {
     fn from(_: Undecodable) -> Stop {
-        Stop::Unlike
+        Stop::NeedsDecoding
     }
 }
 
 impl From<Unsorted> for Stop {
     fn from(_: Unsorted) -> Stop {
-        Stop::Unlike
+        Stop::NeedsDecoding
     }
 }
 
 pub(super) struct Matcher {
-    rules: Rules,
-    numbers: Numbers,
+    rules: MatchRules,
+    partition_numbering: PartitionNumbering,
     pub(super) logs: Both<Log>,
     digests: Digests,
 }
 
 impl Matcher {
     /// The source offsets from `sample_from` on, and the rest of their batch, are checked but not reported.
-    pub(super) fn new(range: &PartitionRange, sample_from: i64, numbers: Numbers, rules: Rules) -> Matcher {
+    pub(super) fn new(
+        range: &PartitionRange,
+        sample_from: i64,
+        partition_numbering: PartitionNumbering,
+        rules: MatchRules,
+    ) -> Matcher {
         let [source, target] = SIDES.map(|side| {
-            let here = numbers.range_on(side, range);
+            let here = partition_numbering.range_on(side, range);
             Log::new(here.from..here.to)
         });
         let digests = Digests {
@@ -87,7 +92,7 @@ impl Matcher {
             undecoded_records: 0,
             complete: Vec::new(),
         };
-        Matcher { rules, numbers, logs: Both { source, target }, digests }
+        Matcher { rules, partition_numbering, logs: Both { source, target }, digests }
     }
 
     /// Compares the fetched batches, and returns the ranges that this completes. Only [`Stop::Waiting`]
@@ -111,7 +116,7 @@ impl Matcher {
         for side in SIDES {
             let log = &self.logs[side];
             match (log.first(), log.overlap, side) {
-                (_, Some(_), Side::Source) => return Err(Stop::Unlike),
+                (_, Some(_), Side::Source) => return Err(Stop::NeedsDecoding),
                 (_, Some(offset), Side::Target) => {
                     return Err(Stop::Corrupt {
                         side,
@@ -120,7 +125,7 @@ impl Matcher {
                     });
                 }
                 (Some(batch), None, _) if self.rules.reads_committed && batch.header.is_transactional() => {
-                    return Err(Stop::Unlike);
+                    return Err(Stop::NeedsDecoding);
                 }
                 (Some(batch), None, _) if batch.is_invisible() && !self.is_mirrored_marker(side, &batch) => {
                     self.pop(side);
@@ -152,17 +157,17 @@ impl Matcher {
 
     fn is_mirrored_marker(&self, side: Side, batch: &Batch<'_>) -> bool {
         batch.transaction_role().is_some_and(|role| role.marker.is_some())
-            && self.numbers.paired(side, batch.header.offsets()).is_some()
+            && self.partition_numbering.paired(side, batch.header.offsets()).is_some()
     }
 
     /// Removes the first batches if they are the same marker at corresponding offsets.
     fn compare_markers(&mut self) -> Result<(), Stop> {
         let [source, target] = SIDES.map(|side| {
             let batch = self.logs[side].first()?;
-            Some((self.numbers.paired(side, batch.header.offsets()), batch.transaction_role()))
+            Some((self.partition_numbering.paired(side, batch.header.offsets()), batch.transaction_role()))
         });
         if source != target {
-            return Err(Stop::Unlike);
+            return Err(Stop::NeedsDecoding);
         }
         SIDES.into_iter().for_each(|side| self.pop(side));
         Ok(())
@@ -176,10 +181,12 @@ impl Matcher {
         };
         let (base_offset, target_offset) = (source.header.base_offset, target.header.base_offset);
         let first = target_offset..target_offset.saturating_add(1);
-        if source.records != target.records || self.numbers.paired(Side::Target, first) != Some(base_offset) {
+        if source.records != target.records
+            || self.partition_numbering.paired(Side::Target, first) != Some(base_offset)
+        {
             return Ok(false);
         }
-        if source.header.meaning() != target.header.meaning() {
+        if source.header.decoding_fields() != target.header.decoding_fields() {
             let problem = "has the records of the other cluster's batch, but a header that does not fit them";
             return match (is_decodable(&source), is_decodable(&target)) {
                 (true, false) => Err(Stop::Corrupt { side: Side::Target, offset: target_offset, problem }),
@@ -188,7 +195,7 @@ impl Matcher {
             };
         }
         if source.transaction_role() != target.transaction_role() {
-            return Err(Stop::Unlike);
+            return Err(Stop::NeedsDecoding);
         }
         // The offset map keeps the order, so equally long runs of paired offsets that begin together
         // correspond one to one.
@@ -196,7 +203,7 @@ impl Matcher {
             let (offsets, range) = (batch.header.offsets(), &self.logs[side].offsets);
             range.start <= offsets.start
                 && offsets.end <= range.end
-                && self.numbers.paired(side, offsets).is_some()
+                && self.partition_numbering.paired(side, offsets).is_some()
         };
         if !(source.header.is_dense() && is_paired(Side::Source, &source) && is_paired(Side::Target, &target))
         {
@@ -219,8 +226,10 @@ impl Matcher {
                     (source, target) => break Both { source: source.is_some(), target: target.is_some() },
                 };
             let target_offset = target.offset;
-            target.offset =
-                self.numbers.paired(Side::Target, target_offset..target_offset + 1).ok_or(Stop::Unlike)?;
+            target.offset = self
+                .partition_numbering
+                .paired(Side::Target, target_offset..target_offset + 1)
+                .ok_or(Stop::NeedsDecoding)?;
             for record in [&mut source, &mut target] {
                 if self.rules.ignores_timestamp_type && record.timestamp_type == TimestampType::LogAppendTime
                 {
@@ -228,7 +237,7 @@ impl Matcher {
                 }
             }
             if source != target || source_role != target_role {
-                return Err(Stop::Unlike);
+                return Err(Stop::NeedsDecoding);
             }
             self.digests.push_record(&source.decode(&mut Vec::new())?)?;
             self.logs.source.position = after_source;
@@ -237,7 +246,7 @@ impl Matcher {
         let ended = SIDES.map(|side| !has_more[side] && self.logs[side].first().is_some());
         if ended == [false, false] {
             // One side has a record after the other side's last.
-            return Err(Stop::Unlike);
+            return Err(Stop::NeedsDecoding);
         }
         for (side, has_ended) in SIDES.into_iter().zip(ended) {
             if has_ended {
@@ -270,8 +279,11 @@ impl Digests {
             self.to = self.to.min(offsets.start);
             return Ok(());
         }
-        let complete =
-            self.digester.push_batch(offsets, batch.header.meaning().as_flattened(), batch.records)?;
+        let complete = self.digester.push_batch(
+            offsets,
+            batch.header.decoding_fields().as_flattened(),
+            batch.records,
+        )?;
         self.add(complete);
         self.undecoded_records += u64::from(batch.header.record_count.unsigned_abs());
         Ok(())

@@ -21,15 +21,15 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use towpath_wire::client::{FetchSize, TopicPartition};
 
-pub(super) use self::distance::Distance;
+pub(super) use self::distance::NetworkHints;
 pub(super) use self::log::StoredBatch;
 use towpath_linker_base::error::{LinkerError, Side};
 
-use self::matcher::{EqualRange, Matcher, Rules, Stop};
+use self::matcher::{EqualRange, MatchRules, Matcher, Stop};
 use super::bandwidth::Throttle;
-use super::batch_reader::{Fetched, FetchedRanges, INITIAL_SIZE, USUAL_PARTITION_BYTES, Wanted};
+use super::batch_reader::{FetchRange, Fetched, FetchedRanges, INITIAL_SIZE, USUAL_PARTITION_BYTES};
 use super::comparison::{Compared, Comparison, Terms};
-use super::inspector::Failed;
+use super::inspector::SideError;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{SAMPLE_OFFSETS, Session};
 use super::tally::SIDES;
@@ -43,12 +43,12 @@ const WAITING_BYTES_MAX: u64 = 32 << 20;
 const DRAINED_RANGES: usize = 8;
 /// How long a partition is only compared by its decoded records after not even its first range was equal.
 /// Otherwise every round would fetch a compacted or transactional partition once more.
-const SKIPPED_FOR: Duration = Duration::from_secs(60);
+const SKIP_DURATION: Duration = Duration::from_secs(60);
 
 /// What earlier comparisons have found out about partitions.
 #[derive(Default)]
-pub(super) struct Exceptions {
-    /// See [`SKIPPED_FOR`].
+pub(super) struct PartitionHints {
+    /// See [`SKIP_DURATION`].
     skipped_until: HashMap<TopicPartition, Duration>,
     /// Remembered so that a failed fetch does not leave such a batch to librdkafka, which may accept it.
     corrupt: HashMap<TopicPartition, CorruptBatch>,
@@ -80,9 +80,9 @@ struct OpenRange {
     matcher: Matcher,
     stop: Stop,
     /// Whether a fetch has returned since the matcher ran.
-    has_news: bool,
+    has_new_batches: bool,
     /// Whether a fetch has failed, so that the range ends with the batches that it has.
-    is_cut_off: bool,
+    has_fetch_failed: bool,
     /// The bytes that the matcher's last run left.
     waiting_bytes: Both<u64>,
 }
@@ -112,16 +112,16 @@ impl Comparison {
     pub(super) async fn compare_stored(
         &self,
         ranges: &[PartitionRange],
-        terms: &Terms,
+        limits: &Terms,
         report: &mut (dyn FnMut(usize, Compared) + Send),
-    ) -> Result<Remainder, Failed> {
+    ) -> Result<Remainder, SideError> {
         let env = &self.spec.env;
         let mut remainder = Remainder::default();
         let now = env.elapsed();
-        self.exceptions.lock().skipped_until.retain(|_, until| now < *until);
+        self.partition_hints.lock().skipped_until.retain(|_, until| now < *until);
         let mut unopened = 0..ranges.len();
         let (mut open, mut open_max) = (Vec::new(), OPEN_RANGES_MIN);
-        let mut throttle = Throttle::new(terms.bytes_per_s);
+        let mut throttle = Throttle::new(limits.bytes_per_s);
         let mut wait = Duration::ZERO;
         let mut size = self.distance.lock().fetch_size.unwrap_or(INITIAL_SIZE);
         let has_sample = self.distance.lock().take_sample(now);
@@ -132,7 +132,7 @@ impl Comparison {
                 if ranges[index].from >= ranges[index].to {
                     continue;
                 }
-                if self.exceptions.lock().skipped_until.contains_key(&ranges[index].id) {
+                if self.partition_hints.lock().skipped_until.contains_key(&ranges[index].id) {
                     remainder.ranges.insert(index, ranges[index].clone());
                 } else {
                     let sample_offsets = if has_sample && index == 0 { SAMPLE_OFFSETS } else { 0 };
@@ -149,14 +149,14 @@ impl Comparison {
             let [from_source, from_target] = SIDES.map(|side| requests(&open, side, is_draining));
             let fetching = async {
                 if !wait.is_zero() {
-                    terms.stop.run_until_cancelled(env.sleep(wait)).await;
+                    limits.stop.run_until_cancelled(env.sleep(wait)).await;
                 }
-                if terms.stop.is_cancelled() {
+                if limits.stop.is_cancelled() {
                     return Err((Side::Source, ReadError::Stopped));
                 }
                 tokio::try_join!(
-                    fetch(&self.source, from_source, size, terms),
-                    fetch(&self.target, from_target, size, terms),
+                    fetch(&self.source, from_source, size, limits),
+                    fetch(&self.target, from_target, size, limits),
                 )
             };
             let (fetched, compared) = tokio::join!(fetching, self.run_matchers(open, report));
@@ -166,7 +166,7 @@ impl Comparison {
             }
             open = Vec::new();
             for range in compared? {
-                if range.stop == Stop::Waiting && !range.is_cut_off {
+                if range.stop == Stop::Waiting && !range.has_fetch_failed {
                     open.push(range);
                 } else {
                     self.close_range(range, ranges, &mut remainder);
@@ -201,7 +201,7 @@ impl Comparison {
     }
 
     fn open_range(&self, index: usize, range: &PartitionRange, sample_offsets: i64) -> OpenRange {
-        let rules = Rules {
+        let rules = MatchRules {
             range_offsets: self.spec.range_offsets,
             reads_committed: self.reads_committed,
             ignores_timestamp_type: self.numbering.is_produced(),
@@ -212,8 +212,8 @@ impl Comparison {
             rest: range.clone(),
             matcher: Matcher::new(range, sample_from, self.numbering.of(&range.id), rules),
             stop: Stop::Waiting,
-            has_news: false,
-            is_cut_off: false,
+            has_new_batches: false,
+            has_fetch_failed: false,
             waiting_bytes: Both::default(),
         }
     }
@@ -223,12 +223,12 @@ impl Comparison {
         &self,
         open: Vec<OpenRange>,
         report: &mut (dyn FnMut(usize, Compared) + Send),
-    ) -> Result<Vec<OpenRange>, Failed> {
-        let (with_news, mut open): (Vec<_>, Vec<_>) =
-            open.into_iter().partition(|range| range.has_news && range.stop == Stop::Waiting);
-        let count = cores::available().min(with_news.len());
+    ) -> Result<Vec<OpenRange>, SideError> {
+        let (ready, mut open): (Vec<_>, Vec<_>) =
+            open.into_iter().partition(|range| range.has_new_batches && range.stop == Stop::Waiting);
+        let count = cores::available().min(ready.len());
         let mut shares: Vec<Vec<OpenRange>> = (0..count).map(|_| Vec::new()).collect();
-        for (place, range) in with_news.into_iter().enumerate() {
+        for (place, range) in ready.into_iter().enumerate() {
             shares[place % count].push(range);
         }
         let mut threads = Vec::new();
@@ -265,12 +265,12 @@ impl Comparison {
 
     fn close_range(&self, range: OpenRange, ranges: &[PartitionRange], remainder: &mut Remainder) {
         let OpenRange { index, rest, stop, .. } = range;
-        let mut exceptions = self.exceptions.lock();
+        let mut partition_hints = self.partition_hints.lock();
         if let Stop::Corrupt { side, offset, problem } = stop {
             let problem = format!("the batch at offset {offset} of {} {problem}", rest.id);
-            exceptions.corrupt.insert(rest.id.clone(), CorruptBatch { from: rest.from, side, problem });
+            partition_hints.corrupt.insert(rest.id.clone(), CorruptBatch { from: rest.from, side, problem });
         }
-        if let Some(corrupt) = exceptions.corrupt.get(&rest.id)
+        if let Some(corrupt) = partition_hints.corrupt.get(&rest.id)
             && stop != Stop::Finished
             && rest.from <= corrupt.from
         {
@@ -280,8 +280,8 @@ impl Comparison {
             remainder.corrupt = Some(LinkerError::Answer { side, problem, fix: fix.into() });
             return;
         }
-        if stop == Stop::Unlike && rest.from == ranges[index].from {
-            exceptions.skipped_until.insert(rest.id.clone(), self.spec.env.elapsed() + SKIPPED_FOR);
+        if stop == Stop::NeedsDecoding && rest.from == ranges[index].from {
+            partition_hints.skipped_until.insert(rest.id.clone(), self.spec.env.elapsed() + SKIP_DURATION);
         }
         if rest.from < rest.to {
             if stop == Stop::Finished {
@@ -300,7 +300,7 @@ impl OpenRange {
     fn advance(mut self) -> (OpenRange, Vec<EqualRange>) {
         let (equal, stop) = self.matcher.advance();
         self.stop = stop;
-        self.has_news = false;
+        self.has_new_batches = false;
         for side in SIDES {
             self.waiting_bytes[side] = self.matcher.logs[side].buffered_bytes();
         }
@@ -317,7 +317,7 @@ fn requests(open: &[OpenRange], side: Side, is_draining: bool) -> Vec<Request> {
     }
     ranges.retain(|range| {
         range.stop == Stop::Waiting
-            && !range.is_cut_off
+            && !range.has_fetch_failed
             && range.waiting_bytes[side] < USUAL_PARTITION_BYTES as u64
     });
     let request = |range: &OpenRange| Request {
@@ -333,19 +333,19 @@ async fn fetch(
     reader: &Reader,
     requests: Vec<Request>,
     size: FetchSize,
-    terms: &Terms,
-) -> Result<Responses, Failed> {
+    limits: &Terms,
+) -> Result<Responses, SideError> {
     if requests.is_empty() {
         return Ok(Responses::default());
     }
-    let stop = terms.stop.clone();
-    let is_limited = terms.bytes_per_s > 0;
+    let stop = limits.stop.clone();
+    let is_limited = limits.bytes_per_s > 0;
     let job = move |session: &mut Session| {
         let client = session
             .client
             .as_ref()
             .ok_or_else(|| LinkerError::Bug("a job of the diff has no client".into()))?;
-        let wanted = requests.iter().map(|Request { index, id, offsets, estimated_bytes }| Wanted {
+        let wanted = requests.iter().map(|Request { index, id, offsets, estimated_bytes }| FetchRange {
             index: *index,
             id,
             offsets: offsets.clone(),
@@ -360,7 +360,7 @@ async fn fetch(
         let took = session.env.elapsed().saturating_sub(began);
         Ok(Responses { ranges, is_throttled, has_timed_out, took, round_trip })
     };
-    reader.run(&terms.stop, job).await.map_err(|error| (reader.side, error))
+    reader.run(&limits.stop, job).await.map_err(|error| (reader.side, error))
 }
 
 /// Hands the responses of `side` to their ranges, and returns their stored bytes.
@@ -371,10 +371,10 @@ fn deliver(open: &mut [OpenRange], side: Side, mut fetched: HashMap<usize, Fetch
             Some(Fetched::Batches(batches)) => {
                 bytes += batches.iter().map(|batch| batch.view().stored_bytes()).sum::<u64>();
                 range.matcher.logs[side].push(batches);
-                range.has_news = true;
+                range.has_new_batches = true;
             }
-            Some(Fetched::Undecodable) => range.stop = Stop::Unlike,
-            Some(Fetched::Unavailable) => range.is_cut_off = true,
+            Some(Fetched::Undecodable) => range.stop = Stop::NeedsDecoding,
+            Some(Fetched::Unavailable) => range.has_fetch_failed = true,
             None => {}
         }
     }

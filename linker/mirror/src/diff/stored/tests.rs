@@ -15,10 +15,10 @@ use towpath_wire::client::TopicPartition;
 
 use super::super::batch_reader::Fetched;
 use super::super::decode::{Input, Undecodable};
-use super::super::numbering::Numbers;
+use super::super::numbering::PartitionNumbering;
 use super::super::reader::PartitionRange;
 use super::super::tally::SIDES;
-use super::matcher::{EqualRange, Matcher, Rules, Stop};
+use super::matcher::{EqualRange, MatchRules, Matcher, Stop};
 use crate::maps::{Both, OffsetMapping};
 
 const CODECS: &[Codec] = &[Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
@@ -163,8 +163,8 @@ impl Logs {
         Logs { batches, mapping: is_mapped.then_some(mapping), end: next.source }
     }
 
-    fn numbers(&self) -> Numbers {
-        Numbers(self.mapping.clone().map(|mapping| Arc::new(Mutex::new(mapping))))
+    fn partition_numbering(&self) -> PartitionNumbering {
+        PartitionNumbering(self.mapping.clone().map(|mapping| Arc::new(Mutex::new(mapping))))
     }
 
     /// The records of a side at source offsets, and whether a batch is undecodable or belongs to a
@@ -198,9 +198,12 @@ impl Logs {
         let range =
             PartitionRange { id: TopicPartition::new("views", 0), from: offsets.start, to: offsets.end };
         let is_mapped = self.mapping.is_some();
-        let rules =
-            Rules { range_offsets: RANGE_OFFSETS, reads_committed: false, ignores_timestamp_type: is_mapped };
-        let mut matcher = Matcher::new(&range, sample_from, self.numbers(), rules);
+        let rules = MatchRules {
+            range_offsets: RANGE_OFFSETS,
+            reads_committed: false,
+            ignores_timestamp_type: is_mapped,
+        };
+        let mut matcher = Matcher::new(&range, sample_from, self.partition_numbering(), rules);
         let mut reported = Vec::new();
         loop {
             let mut has_news = false;
@@ -381,7 +384,7 @@ fn batches_in_different_transactions_are_not_equal() {
             vec![damaged(data(codec), PRODUCER_ID_END, 2), commit()],
             vec![damaged(data(codec), PRODUCER_EPOCH_END, 1), commit()],
         ] {
-            assert_eq!(stop_with(target), Stop::Unlike, "{codec:?}");
+            assert_eq!(stop_with(target), Stop::NeedsDecoding, "{codec:?}");
         }
     }
 }
@@ -392,7 +395,7 @@ fn the_same_bytes_at_other_offsets_are_not_equal() {
         |base_offset| encoded(&Planned { base_offset, codec: Codec::Zstd, records: vec![0, 1] }, 1, None);
     let batches = Both { source: vec![batch(0), batch(4)], target: vec![batch(2), batch(4)] };
     let (reported, stop) = Logs { batches, mapping: None, end: 6 }.matched_whole();
-    assert_eq!((reported.len(), stop), (0, Stop::Unlike));
+    assert_eq!((reported.len(), stop), (0, Stop::NeedsDecoding));
 }
 
 #[test]
@@ -412,7 +415,7 @@ fn a_record_that_the_offset_map_skips_is_never_passed_over() {
         let batches =
             Both { source: vec![batch(0), batch(8)], target: target.into_iter().map(batch).collect() };
         let (reported, stop) = Logs { batches, mapping: Some(mapping), end: 16 }.matched_whole();
-        assert_eq!((reported.len(), stop), (0, Stop::Unlike));
+        assert_eq!((reported.len(), stop), (0, Stop::NeedsDecoding));
     }
 }
 
@@ -421,9 +424,10 @@ fn a_transaction_is_left_to_librdkafka_where_only_committed_records_count() {
     let batch = encoded(&Planned { base_offset: 0, codec: Codec::Zstd, records: vec![0, 1] }, 1, None);
     let batch = Bytes::from(damaged(batch, ATTRIBUTES_END, 1 << 4));
     let range = PartitionRange { id: TopicPartition::new("views", 0), from: 0, to: 2 };
-    for (reads_committed, expected) in [(false, Stop::Finished), (true, Stop::Unlike)] {
-        let rules = Rules { range_offsets: RANGE_OFFSETS, reads_committed, ignores_timestamp_type: false };
-        let mut matcher = Matcher::new(&range, 2, Numbers(None), rules);
+    for (reads_committed, expected) in [(false, Stop::Finished), (true, Stop::NeedsDecoding)] {
+        let rules =
+            MatchRules { range_offsets: RANGE_OFFSETS, reads_committed, ignores_timestamp_type: false };
+        let mut matcher = Matcher::new(&range, 2, PartitionNumbering(None), rules);
         for side in SIDES {
             let Some(Fetched::Batches(batches)) = Fetched::parse(&batch, &(0..2)) else { panic!() };
             matcher.logs[side].push(batches);

@@ -13,7 +13,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 
 use super::super::comparison::{ComparisonSpec, Contents, Found, Terms};
-use super::super::inspector::Failed;
+use super::super::inspector::SideError;
 use super::super::jobs;
 use super::super::numbering::Numbering;
 use super::super::reader::{PartitionRange, ReadError, Reader};
@@ -25,7 +25,7 @@ use crate::strays::FORWARDED_PRODUCER_IDS;
 
 pub(super) struct Logs<'a> {
     pub(super) spec: &'a ComparisonSpec,
-    pub(super) terms: &'a Terms,
+    pub(super) limits: &'a Terms,
 }
 
 #[derive(Clone)]
@@ -46,19 +46,19 @@ impl Logs<'_> {
         &self,
         side: Side,
         job: impl FnOnce(&Session, &ReadOptions) -> Result<T, ReadError> + Send + 'static,
-    ) -> Result<T, Failed> {
+    ) -> Result<T, SideError> {
         let options = ReadOptions {
             numbering: Numbering::default(),
-            bytes_per_s: self.terms.bytes_per_s,
+            bytes_per_s: self.limits.bytes_per_s,
             fetched_bytes: self.spec.metrics.fetched_bytes.clone(),
-            stop: self.terms.stop.clone(),
+            stop: self.limits.stop.clone(),
             // Only librdkafka's reading can confirm a difference.
             batch_reader_records: None,
         };
         let reader = Reader::open(&self.spec.readers, self.cluster(side), side, true, &self.spec.env);
         let reader = reader.map_err(|error| (side, error.into()))?;
         reader
-            .run(&self.terms.stop, move |session| job(session, &options))
+            .run(&self.limits.stop, move |session| job(session, &options))
             .await
             .map_err(|error| (side, error))
     }
@@ -68,7 +68,7 @@ impl Logs<'_> {
         &self,
         side: Side,
         ids: &[TopicPartition],
-    ) -> Result<BTreeMap<TopicPartition, Range<i64>>, Failed> {
+    ) -> Result<BTreeMap<TopicPartition, Range<i64>>, SideError> {
         let client = &self.cluster(side).client;
         let listed = tokio::try_join!(
             offsets(client, side, ids, OffsetSpec::Earliest),
@@ -83,7 +83,7 @@ impl Logs<'_> {
         &self,
         side: Side,
         windows: &[Window],
-    ) -> Result<Vec<Vec<Fingerprint>>, Failed> {
+    ) -> Result<Vec<Vec<Fingerprint>>, SideError> {
         if windows.is_empty() {
             return Ok(Vec::new());
         }
@@ -109,7 +109,7 @@ impl Logs<'_> {
         id: &TopicPartition,
         settings: TopicSettings,
         keys: HashSet<[u8; 32]>,
-    ) -> Result<LatestByKey, Failed> {
+    ) -> Result<LatestByKey, SideError> {
         let readable = self.readable(side, std::slice::from_ref(id)).await?.remove(id);
         let readable = readable.ok_or((side, ReadError::OutOfRange))?;
         let range = PartitionRange { id: id.clone(), from: readable.start, to: readable.end };
@@ -135,7 +135,7 @@ impl Logs<'_> {
         &self,
         id: &TopicPartition,
         records: &[Fingerprint],
-    ) -> Result<Vec<Range<i64>>, Failed> {
+    ) -> Result<Vec<Range<i64>>, SideError> {
         let (mut forwarded, mut read_to) = (Vec::new(), 0);
         for &Fingerprint { offset, .. } in records {
             if offset < read_to {
@@ -159,7 +159,7 @@ impl Logs<'_> {
         &self,
         id: &TopicPartition,
         mismatches: Vec<Mismatch>,
-    ) -> Result<Vec<Found>, Failed> {
+    ) -> Result<Vec<Found>, SideError> {
         let mut found = Vec::new();
         for mismatch in mismatches {
             let (side, offset, kind) = match mismatch {
@@ -185,7 +185,12 @@ impl Logs<'_> {
         Ok(found)
     }
 
-    async fn record(&self, side: Side, id: &TopicPartition, offset: i64) -> Result<Option<Record>, Failed> {
+    async fn record(
+        &self,
+        side: Side,
+        id: &TopicPartition,
+        offset: i64,
+    ) -> Result<Option<Record>, SideError> {
         let range = PartitionRange { id: id.clone(), from: offset, to: offset + 1 };
         match self.run(side, move |session, options| jobs::records(session, &range, options)).await {
             Ok(mut records) => Ok(records.pop()),

@@ -23,7 +23,7 @@ pub(crate) use self::remote::PairJob;
 use self::span::Span;
 use self::unpaired::{Mismatch, Unpaired};
 use super::comparison::{Found, Terms};
-use super::inspector::Failed;
+use super::inspector::SideError;
 use super::reader::{PartitionRange, ReadError};
 use super::run::Diff;
 use super::tally::SIDES;
@@ -37,7 +37,7 @@ const WINDOW_OFFSETS_MAX: i64 = 4_096;
 const UNPAIRED_MAX: usize = 1 << 20;
 const VACANT_RANGES_MAX: usize = 256;
 /// After this time, the comparison of ranges has its next turn.
-const TURN: Duration = Duration::from_secs(10);
+const TIME_SLICE: Duration = Duration::from_secs(10);
 
 /// The state of one partition that a restart may lose.
 #[derive(Clone, Debug, Default)]
@@ -87,22 +87,22 @@ impl Diff {
     pub(super) async fn compare_unmapped(
         &self,
         mut ids: Vec<TopicPartition>,
-        terms: &Terms,
+        limits: &Terms,
     ) -> Result<bool, LinkerError> {
         ids.retain(|id| self.open_span(id));
-        let turn = self.read_spans_on_workers(&ids, terms).await;
-        ids.retain(|id| !turn.unfinished.contains(id));
-        let has_more = self.finish_spans(ids, terms).await?;
-        self.suspend_workers(turn.failed, terms);
-        Ok(has_more || turn.has_more)
+        let worker_progress = self.read_spans_on_workers(&ids, limits).await;
+        ids.retain(|id| !worker_progress.unfinished.contains(id));
+        let has_more = self.finish_spans(ids, limits).await?;
+        self.suspend_workers(worker_progress.failed, limits);
+        Ok(has_more || worker_progress.has_more)
     }
 
     /// Reads the rest of the spans in the service, and classifies them. Returns whether more work is waiting.
-    async fn finish_spans(&self, mut ids: Vec<TopicPartition>, terms: &Terms) -> Result<bool, LinkerError> {
-        let logs = Logs { spec: &self.comparison.spec, terms };
-        let until = self.link.env.elapsed() + TURN;
+    async fn finish_spans(&self, mut ids: Vec<TopicPartition>, limits: &Terms) -> Result<bool, LinkerError> {
+        let logs = Logs { spec: &self.comparison.spec, limits };
+        let until = self.link.env.elapsed() + TIME_SLICE;
         while !ids.is_empty() {
-            if self.link.env.elapsed() >= until || terms.stop.is_cancelled() {
+            if self.link.env.elapsed() >= until || limits.stop.is_cancelled() {
                 return Ok(true);
             }
             let next = ids.split_off(ids.len().saturating_sub(PARTITIONS_PER_STEP));
@@ -124,7 +124,7 @@ impl Diff {
         let mut partitions = self.partitions.lock();
         let Some(partition) = partitions.get_mut(id) else { return false };
         let mapping = mapping.lock();
-        let (tally, unmapped) = (&mut partition.note.tally, &mut partition.unmapped);
+        let (tally, unmapped) = (&mut partition.checkpoint.tally, &mut partition.unmapped);
         // After a crash, the cache is ahead of the offset map until the mirror has read the ends of the logs
         // again.
         if is_produced && SIDES.iter().any(|&side| mapping.end()[side] < tally.frontier[side]) {
@@ -142,7 +142,11 @@ impl Diff {
 
     /// Reads the next windows, and finishes the spans that are read. Returns the partitions that can
     /// continue.
-    async fn step(&self, logs: &Logs<'_>, ids: Vec<TopicPartition>) -> Result<Vec<TopicPartition>, Failed> {
+    async fn step(
+        &self,
+        logs: &Logs<'_>,
+        ids: Vec<TopicPartition>,
+    ) -> Result<Vec<TopicPartition>, SideError> {
         let is_unread = |id: &TopicPartition| self.with_span(id, |span| !span.is_read()).unwrap_or(false);
         let mut reading = ids.clone();
         reading.retain(is_unread);
@@ -166,7 +170,7 @@ impl Diff {
     }
 
     /// Gives a class to the records of [`Span::unpaired`], and returns the differences among them.
-    async fn classify_unpaired(&self, logs: &Logs<'_>, id: &TopicPartition) -> Result<Vec<Found>, Failed> {
+    async fn classify_unpaired(&self, logs: &Logs<'_>, id: &TopicPartition) -> Result<Vec<Found>, SideError> {
         let Some((bounds, records)) = self.with_span(id, |span| (span.bounds.clone(), span.unpaired()))
         else {
             return Ok(Vec::new());
@@ -182,7 +186,11 @@ impl Diff {
         let mut mismatches = unpaired.mismatches();
         // The comparison of ranges has reported the unmapped records of the source that are not direct
         // writes.
-        if self.partitions.lock().get(id).is_some_and(|partition| partition.note.progress.counts.missing > 0)
+        if self
+            .partitions
+            .lock()
+            .get(id)
+            .is_some_and(|partition| partition.checkpoint.progress.counts.missing > 0)
         {
             mismatches.retain(|mismatch| match mismatch {
                 Mismatch::Missing(offset) => {
@@ -200,10 +208,12 @@ impl Diff {
         let mut partitions = self.partitions.lock();
         let Some(partition) = partitions.get_mut(id) else { return };
         let Some(mut span) = partition.unmapped.span.take() else { return };
-        let reordered = span.take_reordered(partition.note.tally.is_compacted);
+        let reordered = span.take_reordered(partition.checkpoint.tally.is_compacted);
         found.extend(reordered.into_iter().map(|difference| Found { difference, record: None }));
         self.log_differences(id, &found);
-        self.showing(|showing| partition.settle(span.bounds.to, &span.classes, found, showing));
+        self.with_sample_options(|sample_options| {
+            partition.settle(span.bounds.to, &span.classes, found, sample_options)
+        });
     }
 }
 
@@ -212,7 +222,7 @@ async fn read_windows(
     spans: &impl Spans,
     logs: &Logs<'_>,
     mut ids: Vec<TopicPartition>,
-) -> Result<Vec<TopicPartition>, Failed> {
+) -> Result<Vec<TopicPartition>, SideError> {
     let windows = next_windows(spans, logs, &ids).await?;
     let (source, target) = tokio::try_join!(
         logs.fingerprints(Side::Source, &windows.source),
@@ -231,7 +241,7 @@ async fn next_windows(
     spans: &impl Spans,
     logs: &Logs<'_>,
     ids: &[TopicPartition],
-) -> Result<Both<Vec<Window>>, Failed> {
+) -> Result<Both<Vec<Window>>, SideError> {
     let (source, target) =
         tokio::try_join!(logs.readable(Side::Source, ids), logs.readable(Side::Target, ids))?;
     let mut windows = Both::<Vec<Window>>::default();
@@ -259,7 +269,7 @@ async fn explain_compacted(
     logs: &Logs<'_>,
     id: &TopicPartition,
     unpaired: &mut Unpaired,
-) -> Result<(), Failed> {
+) -> Result<(), SideError> {
     let settings = topics::settings(logs.spec, &[&id.topic]).await;
     let settings =
         settings.map_err(|error| (Side::Source, error.into()))?.remove(&id.topic).unwrap_or_default();

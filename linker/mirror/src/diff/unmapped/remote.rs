@@ -12,10 +12,10 @@ use towpath_wire::client::TopicPartition;
 
 use super::logs::Logs;
 use super::span::Span;
-use super::{PARTITIONS_PER_STEP, Spans, TURN, WINDOW_OFFSETS_MAX, read_windows};
+use super::{PARTITIONS_PER_STEP, Spans, TIME_SLICE, WINDOW_OFFSETS_MAX, read_windows};
 use crate::diff::comparison::Terms;
 use crate::diff::reader::ReadError;
-use crate::diff::remote::job::{REPORT_INTERVAL, Reads, Setup};
+use crate::diff::remote::job::{JobSetup, REPORT_INTERVAL, WorkerReads};
 use crate::diff::remote::{FailedShare, divide_bandwidth, identity};
 use crate::diff::run::Diff;
 use crate::diff::topics::TopicSettings;
@@ -28,7 +28,7 @@ const SENT_UNPAIRED_MAX: usize = 2 * WINDOW_OFFSETS_MAX as usize;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PairJob {
-    setup: Setup,
+    setup: JobSetup,
     spans: Vec<SentSpan>,
 }
 
@@ -50,9 +50,9 @@ struct Share {
     spans: Vec<SentSpan>,
 }
 
-/// The result of the workers' turn.
+/// What the workers have read in one time slice.
 #[derive(Default)]
-pub(super) struct WorkersTurn {
+pub(super) struct WorkerProgress {
     /// The partitions that workers continue to read in a later round.
     pub unfinished: BTreeSet<TopicPartition>,
     pub has_more: bool,
@@ -64,11 +64,15 @@ fn suits_worker(span: &Span) -> bool {
 }
 
 impl Diff {
-    pub(super) async fn read_spans_on_workers(&self, ids: &[TopicPartition], terms: &Terms) -> WorkersTurn {
-        let mut turn = WorkersTurn::default();
+    pub(super) async fn read_spans_on_workers(
+        &self,
+        ids: &[TopicPartition],
+        limits: &Terms,
+    ) -> WorkerProgress {
+        let mut worker_progress = WorkerProgress::default();
         // A move waits for direct writes for less time than it takes to detect a frozen worker.
         if self.is_urgent() || self.link.mirror.workers.is_empty() {
-            return turn;
+            return worker_progress;
         }
         let shares = self.span_shares(ids);
         let sizes: Vec<u64> = shares
@@ -77,20 +81,20 @@ impl Diff {
             .collect();
         let mut calls = Vec::new();
         let mut requested = Vec::new();
-        for (share, bytes_per_s) in shares.into_iter().zip(divide_bandwidth(terms.bytes_per_s, &sizes)) {
+        for (share, bytes_per_s) in shares.into_iter().zip(divide_bandwidth(limits.bytes_per_s, &sizes)) {
             let ids: Vec<TopicPartition> = share.spans.iter().map(|sent| sent.id.clone()).collect();
             let call =
                 share.member.worker.begin(&PairJob { setup: self.setup(bytes_per_s), spans: share.spans });
-            calls.push(terms.stop.run_until_cancelled(call.wait(std::future::pending())));
+            calls.push(limits.stop.run_until_cancelled(call.wait(std::future::pending())));
             requested.push((share.member, ids));
         }
         let outputs = join_all(calls).await;
         for ((member, ids), output) in requested.into_iter().zip(outputs) {
             match output {
                 None => {}
-                Some(Err(failure)) => turn.failed.push(FailedShare { member, ids, failure }),
+                Some(Err(failure)) => worker_progress.failed.push(FailedShare { member, ids, failure }),
                 Some(Ok((output, _))) => {
-                    turn.has_more |= output.has_more;
+                    worker_progress.has_more |= output.has_more;
                     let mut partitions = self.partitions.lock();
                     for SentSpan { id, span, .. } in output.spans {
                         let Some(partition) = partitions.get_mut(&id) else { continue };
@@ -98,7 +102,7 @@ impl Diff {
                             continue;
                         }
                         if suits_worker(&span) {
-                            turn.unfinished.insert(id);
+                            worker_progress.unfinished.insert(id);
                         }
                         if span.offsets_read() > partition.unmapped.offsets_read() {
                             partition.note_worker(&identity(&member), None);
@@ -108,7 +112,7 @@ impl Diff {
                 }
             }
         }
-        turn
+        worker_progress
     }
 
     fn span_shares(&self, ids: &[TopicPartition]) -> Vec<Share> {
@@ -136,9 +140,9 @@ impl Spans for WorkerSpans {
     }
 }
 
-async fn read_for_one_turn(reads: &Reads, spans: Vec<SentSpan>) -> Result<PairOutput, Failure> {
-    let logs = Logs { spec: &reads.spec, terms: &reads.terms };
-    let until = reads.spec.env.elapsed() + TURN;
+async fn read_for_time_slice(reads: &WorkerReads, spans: Vec<SentSpan>) -> Result<PairOutput, Failure> {
+    let logs = Logs { spec: &reads.spec, limits: &reads.limits };
+    let until = reads.spec.env.elapsed() + TIME_SLICE;
     let mut ids: Vec<TopicPartition> = spans.iter().map(|sent| sent.id.clone()).collect();
     let spans = WorkerSpans(Mutex::new(spans.into_iter().map(|sent| (sent.id.clone(), sent)).collect()));
     while !ids.is_empty() && reads.spec.env.elapsed() < until {
@@ -161,8 +165,8 @@ impl Job for PairJob {
     type Output = PairOutput;
 
     async fn run(self, context: Context) -> Result<PairOutput, Failure> {
-        let reads = Reads::begin(&self.setup, &context)?;
-        let mut reading = Box::pin(read_for_one_turn(&reads, self.spans));
+        let reads = WorkerReads::begin(&self.setup, &context)?;
+        let mut reading = Box::pin(read_for_time_slice(&reads, self.spans));
         loop {
             let finished = timeout(REPORT_INTERVAL, &mut reading).await;
             reads.report(&context);
