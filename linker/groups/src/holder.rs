@@ -24,6 +24,7 @@ mod share;
 mod stop;
 mod streams;
 mod subscription;
+mod unconfirmed;
 mod vacate;
 mod withdraw;
 
@@ -52,6 +53,7 @@ use towpath_wire::consumer::{ASSIGNORS, PROTOCOL_TYPE, STREAMS, can_own_nothing}
 use self::eager::PipelinedJoins;
 use self::share::GroupAssignment;
 use self::subscription::{OwnSubscription, UNREADABLE};
+use self::unconfirmed::UnconfirmedEvictions;
 use crate::identity::{DYNAMIC_JOIN_VERSION, Identity};
 use crate::members::{self, Members};
 use crate::session::SessionTimeout;
@@ -118,6 +120,7 @@ pub struct Holder {
     /// members' leader can decode it.
     custom_user_data: Mutex<Option<Bytes>>,
     local_state: Mutex<HolderState>,
+    unconfirmed: UnconfirmedEvictions,
     /// Locked while the holder joins.
     joining: tokio::sync::Mutex<()>,
     /// See [`Holder::resume_times`].
@@ -169,6 +172,7 @@ impl Holder {
             streams_version: AtomicI32::new(VERSION_MIN),
             custom_user_data: Mutex::default(),
             local_state: Mutex::default(),
+            unconfirmed: UnconfirmedEvictions::default(),
             joining: tokio::sync::Mutex::default(),
             resume_times: watch::Sender::default(),
         }
@@ -434,7 +438,8 @@ impl Holder {
 
     async fn evict_members(&self, evicted: &[GroupMember]) -> Result<(), LinkerError> {
         let ids: Vec<&str> = evicted.iter().map(|member| member.member_id.as_str()).collect();
-        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
+        let request = members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON);
+        self.unconfirmed.track(&self.env, evicted, Box::pin(request)).await
     }
 
     /// Removes the `leaving` members. Returns whether the last one is known to have been in the group.

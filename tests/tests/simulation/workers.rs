@@ -197,6 +197,15 @@ fn a_move_reports_the_records_that_it_repeats() {
     runner.assert_pass(977..978);
 }
 
+/// In the first seed, the service is suspended until the stopped members have resumed on the bundled broker. In the
+/// second, the network delays the holder's LeaveGroup request until the members have resumed on the source.
+#[test]
+fn an_undone_move_evicts_no_member_without_a_report() {
+    let runner = Runner::new("Workers,Commands,MoveGroup,MoveProducers,Held,Eager,Brief,Medium,Long", "");
+    runner.assert_pass(1263..1264);
+    runner.assert_pass(1801..1802);
+}
+
 #[test]
 fn a_seed_with_workers_and_a_takeover_replays() {
     let runner =

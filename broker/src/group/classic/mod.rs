@@ -42,7 +42,6 @@ pub use member::{Member, Protocol, Token};
 pub use state::{Event, State};
 use towpath_wire::consumer::PROTOCOL_TYPE;
 
-pub(super) use self::withdraw::WITHDRAWAL_MS;
 use self::withdraw::Withdrawal;
 use super::config::GroupConfig;
 

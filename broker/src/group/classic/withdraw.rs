@@ -19,12 +19,10 @@ use std::collections::BTreeSet;
 use towpath_wire::consumer::{
     NO_PARTITIONS, Subscription, can_own_nothing, is_cooperative, is_custom, subscription_user_data,
 };
+use towpath_wire::private::WITHDRAWAL_MS;
 
 use super::hold::can_idle;
 use super::{ClassicGroup, Effects, JoinResult, Member, Now, State, Token};
-
-/// How long the members wait for the change of route. The link repeats its request to extend the wait.
-pub const WITHDRAWAL_MS: u64 = 5_000;
 
 /// The progress of a graceful stop.
 #[derive(Clone, Debug)]

@@ -5,9 +5,10 @@
 //! learns of a change in its next heartbeat response, which also sets its heartbeat interval. The coordinator
 //! shortens that interval for a group that a link owns, and again during a move. A held member that has the
 //! shortest interval counts as **parked**.
+use towpath_wire::private::WITHDRAWAL_MS;
 
 use super::{ConsumerGroup, Context, Member};
-use crate::group::classic::{Effects, Now, WITHDRAWAL_MS};
+use crate::group::classic::{Effects, Now};
 use crate::group::records::MemberState;
 
 /// The heartbeat interval of a member that waits for partitions during a move.

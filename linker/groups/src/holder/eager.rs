@@ -62,7 +62,7 @@ impl PipelinedJoins {
 /// After this many lost races, the members are stopped with placeholders, which takes two more rebalances.
 const LOST_RACES_MAX: usize = 3;
 /// How long the pending member is relied on: half of its session.
-const PARKED_MAX: Duration = Duration::from_millis(TEMPORARY_SESSION_MS as u64 / 2);
+pub(super) const PARKED_MAX: Duration = Duration::from_millis(TEMPORARY_SESSION_MS as u64 / 2);
 /// The time between two polls of a broker that reads ahead. Each poll may add this time to the pause.
 const READ_AHEAD_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// Removed members join again in this time: librdkafka waits a second, is rejected, and waits another.
@@ -353,7 +353,8 @@ impl Holder {
             failpoint::reach(|| "holder:before:evict".into());
             failpoint::wait(&self.env, "holder:before:evict").await;
             let ids = description.live.iter().map(|member| member.member_id.as_str()).chain([pending]);
-            if !self.remove(ids.map(by_id).collect(), members::EVICTION_REASON).await? {
+            let request = Box::pin(self.remove(ids.map(by_id).collect(), members::EVICTION_REASON));
+            if !self.unconfirmed.track(&self.env, &description.live, request).await? {
                 // The rebalance may have completed without the pending member. If only this request was lost,
                 // the pending member must still be removed.
                 stopping.removed.late.extend(description.live);

@@ -129,6 +129,8 @@ impl Holder {
         options: Stop,
         removed: &mut Removed,
     ) -> Result<FenceHold, LinkerError> {
+        let report = self.unconfirmed.report_to(removed);
+        let removed = &mut *report.removed;
         *self.custom_user_data.lock() = description
             .live
             .iter()

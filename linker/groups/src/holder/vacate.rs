@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::failpoint;
+use towpath_wire::client::admin::GroupMember;
 use towpath_wire::client::{ClientError, Connection, Pending, TopicPartition};
 use towpath_wire::consumer::{NO_PARTITIONS, Subscription, is_cooperative, read_assignment};
 
@@ -31,7 +32,7 @@ use super::{
     SYNC_SENT_WITHIN, SYNC_VERSION, SYNCED_WITHIN, TEMPORARY_SESSION_MS, static_member,
 };
 use crate::identity::{DYNAMIC_JOIN_VERSION, LEAVE_MANY_VERSION};
-use crate::members::{self, PLACEHOLDER};
+use crate::members::PLACEHOLDER;
 
 /// A member that misses its assignment needs one more generation.
 const GENERATIONS_MAX: usize = 32;
@@ -238,8 +239,15 @@ impl Holder {
     }
 
     async fn remove_stopped(&self, stopped: &[&DescribedGroupMember]) -> Result<(), LinkerError> {
-        let ids: Vec<&str> = stopped.iter().map(|member| member.member_id.as_str()).collect();
-        members::leave(&self.client, &self.group, &ids, members::EVICTION_REASON).await
+        let member = |described: &&DescribedGroupMember| GroupMember {
+            member_id: described.member_id.to_string(),
+            instance_id: described.group_instance_id.as_ref().map(ToString::to_string),
+            client_id: described.client_id.to_string(),
+            client_host: described.client_host.to_string(),
+            ..GroupMember::default()
+        };
+        let members: Vec<GroupMember> = stopped.iter().map(member).collect();
+        self.evict_members(&members).await
     }
 
     /// Returns the holder's response when all members have joined. `None`: the coordinator has rejected a

@@ -27,7 +27,8 @@ impl Holder {
         removed: &mut Removed,
     ) -> Result<FenceHold, LinkerError> {
         let _joining = self.joining.lock().await;
-        self.withdraw(&self.current_hold(hold), None, stop_timeout, &mut removed.late).await
+        let report = self.unconfirmed.report_to(removed);
+        self.withdraw(&self.current_hold(hold), None, stop_timeout, &mut report.removed.late).await
     }
 
     /// Ends a stop, once the holder has `joined` as the leader.

@@ -178,21 +178,27 @@ impl Run {
                 names(&late)
             ));
         }
-        // Hosts are omitted, because the evidence may contain them only as pseudonyms.
         let clients: Vec<&str> = displaced
             .iter()
             .chain(&late)
             .map(|member| member.instance_id.as_deref().unwrap_or(&member.client_id))
             .collect();
-        if !clients.is_empty() {
-            let (group, clients) = (&self.group, clients.join(", "));
-            let sentence = format!(
-                "members of {group} were evicted on the {side}; their uncommitted records are redelivered: {clients}"
-            );
-            self.evidence.push(Body::MembersEvicted { group: group.clone(), sentence });
-        }
+        self.record_evictions(side, &clients);
         self.evictions.has_late |= !late.is_empty();
         self.evictions.add_by_holder(side, displaced.into_iter().chain(late));
+    }
+
+    /// Hosts are omitted, because the evidence may contain them only as pseudonyms.
+    pub fn record_evictions(&mut self, side: Side, clients: &[&str]) {
+        if clients.is_empty() {
+            return;
+        }
+        let sentence = format!(
+            "members of {} were evicted on the {side}; their uncommitted records are redelivered: {}",
+            self.group,
+            clients.join(", ")
+        );
+        self.evidence.push(Body::MembersEvicted { group: self.group.clone(), sentence });
     }
 
     /// The members resumed consuming during the pause, which therefore starts again.

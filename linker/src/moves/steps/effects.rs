@@ -8,6 +8,7 @@ use towpath_linker_groups::lost_marker;
 use towpath_plans::evidence::Redelivery;
 use towpath_plans::transition::{
     Effect, Event, FenceHold, GroupMove, GroupState, MoveConclusion, MoveKind, PartitionBounds, Position,
+    Route,
 };
 use towpath_wire::client::admin::GroupMember;
 
@@ -122,21 +123,25 @@ impl Executor<'_> {
             Effect::QuietTarget => {
                 group.await_empty_target(run, record).await?;
                 let interrupted = run.interrupted(record.state);
-                let quiet = group.quiet_target(run, record, results.preflight.topics());
+                let quiet = group.quiet_target(
+                    run,
+                    record,
+                    results.preflight.topics(),
+                    &mut results.stopped_at_target,
+                );
                 results.bounds = group.until(interrupted, quiet).await??;
             }
-            Effect::SetRoute { from, to } => {
-                if let Some(stopped) = group.set_route(run, record, from, to).await? {
-                    results.stopped_at_target = stopped;
-                    // A route rejects further offset commits by itself, also those of transactions, so
-                    // fencing can wait.
-                    if !group.link.mirror.features.routes_groups && group.group.held().is_none() {
-                        Transactions::of(group)
-                            .fence_producers(run, Side::Target, &group.group.transactional_ids)
-                            .await?;
-                    }
+            Effect::SetRoute { from, to: Route::Draining } if record.verb == Some(MoveKind::Rollback) => {
+                group.fence_target(run, record, from, &mut results.stopped_at_target).await?;
+                // A route rejects further offset commits by itself, also those of transactions, so fencing
+                // can wait.
+                if !group.link.mirror.features.routes_groups && group.group.held().is_none() {
+                    Transactions::of(group)
+                        .fence_producers(run, Side::Target, &group.group.transactional_ids)
+                        .await?;
                 }
             }
+            Effect::SetRoute { from, to } => group.set_route(run, record, from, to).await?,
             Effect::AwaitDrain if Safeguard::Drain.is_off() => {}
             Effect::AwaitDrain => {
                 let mut outputs = Ends::new();

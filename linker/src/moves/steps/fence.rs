@@ -11,9 +11,11 @@ use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, StopMode, format_count};
 use towpath_plans::transition::{FenceHold, GroupMove, MoveKind, PartitionBounds};
 use towpath_wire::client::TopicPartition;
+use towpath_wire::private::WITHDRAWAL_MS;
 
 use super::commit_back::CommitBack;
 use super::preflight::Preflight;
+use super::switch::StoppedAtTarget;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::stop::{StopReport, await_stop};
 use crate::moves::run::{Interrupt, Run, StepError};
@@ -162,6 +164,7 @@ impl LinkedGroup {
         run: &mut Run,
         record: &GroupMove,
         topics: &[String],
+        stopped: &mut StoppedAtTarget,
     ) -> Result<Vec<PartitionBounds>, StepError> {
         if let Some(hold) = record.fence.as_ref().filter(|hold| hold.admits_members()) {
             // Park the held members on the source while the group still consumes on the target, so that they
@@ -171,20 +174,27 @@ impl LinkedGroup {
             run.report_parking(Side::Source, self.source.park(hold).await?);
         }
         if self.group.held() == Some(StopMode::InOrder) {
-            self.withdraw_target(run, record).await?;
+            stopped.resumes_at = self.withdraw_target(run, record).await?;
         }
         let partitions = self.topics.moving(topics, record)?;
         Ok(bounds(&self.link.target.client, Side::Target, &partitions).await?)
     }
 
     /// Lets the members on the target process their polled records, commit, and revoke their partitions.
-    async fn withdraw_target(&self, run: &mut Run, record: &GroupMove) -> Result<(), StepError> {
+    /// Returns [`StoppedAtTarget::resumes_at`].
+    async fn withdraw_target(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+    ) -> Result<Option<Duration>, StepError> {
         let until = self.link.env.elapsed() + self.target.pause_limit.stop(true).stop_timeout;
         let mut report =
             StopReport { run, side: Side::Target, mode: StopMode::InOrder, removed: Removed::default() };
         let stalls = report.stall_watch(&self.link, &self.target.pause_limit, record);
+        let mut requested_at = Duration::ZERO;
         let withdrawing = async {
             loop {
+                requested_at = self.link.env.elapsed();
                 match self.target.withdraw(&mut report.removed).await {
                     Ok(Withdrawal::InProgress) if self.link.env.elapsed() < until => {
                         self.link.env.sleep(WITHDRAWN_AGAIN).await
@@ -212,9 +222,12 @@ impl LinkedGroup {
             Withdrawal::Unsupported => {
                 report.run.step("the target broker is too old to stop members gracefully")
             }
+            Withdrawal::Done if self.link.mirror.features.routes_groups => {
+                return Ok(Some(requested_at + Duration::from_millis(WITHDRAWAL_MS)));
+            }
             Withdrawal::Done => {}
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Removes Towpath's member, so that the consumers on the source resume.

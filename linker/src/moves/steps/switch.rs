@@ -2,11 +2,13 @@
 //! it enters.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::route::{from_wire, positions_of, target_offsets};
+use towpath_plans::model::StopMode;
 use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Position, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
@@ -23,6 +25,8 @@ pub struct StoppedAtTarget {
     pub members: Vec<LinkGroupMember>,
     /// Whether they owned no partitions by then: they have finished their work, and stay in the group.
     pub in_order: bool,
+    /// When the bundled broker returns the revoked partitions unless the route has changed, on the monotonic clock.
+    pub resumes_at: Option<Duration>,
 }
 
 /// Whether a step that relies on the fence on the source could be done.
@@ -34,15 +38,14 @@ pub enum Guarded {
 }
 
 impl LinkedGroup {
-    /// Changes the route, unless it is already `to`. Returns the members that this change stops in a
-    /// rollback.
+    /// Changes the route, unless it is already `to`.
     pub(super) async fn set_route(
         &self,
         run: &mut Run,
         record: &GroupMove,
         from: Route,
         to: Route,
-    ) -> Result<Option<StoppedAtTarget>, LinkerError> {
+    ) -> Result<(), LinkerError> {
         let now = self.target.describe().await?;
         let forwards = to == Route::Source && now.forwarding.is_some();
         if forwards {
@@ -56,20 +59,55 @@ impl LinkedGroup {
             self.target.thaw().await?;
             Box::pin(self.await_forwarded_joins(now.members.len())).await;
         }
-        match (record.verb, to) {
-            (Some(MoveKind::Rollback), Route::Draining) => {
-                run.pause.begin();
-                // On a Kafka cluster, members that were just stopped count in `held_fetchers` until they have
-                // rejoined.
-                if now.is_withdrawn && (!now.members.is_empty() || now.held_fetchers > 0) {
-                    run.pause.members_held();
-                }
-                return Ok(Some(StoppedAtTarget { members: now.members, in_order: now.is_withdrawn }));
-            }
-            (Some(MoveKind::Rollback), Route::Target) => run.pause.discard(),
-            _ => {}
+        if record.verb == Some(MoveKind::Rollback) && to == Route::Target {
+            run.pause.discard();
         }
-        Ok(None)
+        Ok(())
+    }
+
+    /// Sets the route to `draining` in a rollback, which evicts the members that own partitions. `stopped` is
+    /// also updated if the request fails, because the broker may have applied it.
+    pub(super) async fn fence_target(
+        &self,
+        run: &mut Run,
+        record: &GroupMove,
+        from: Route,
+        stopped: &mut StoppedAtTarget,
+    ) -> Result<(), LinkerError> {
+        let resumes_at = stopped.resumes_at;
+        let may_have_resumed = || resumes_at.is_some_and(|at| self.link.env.elapsed() >= at);
+        let before = self.target.describe().await?;
+        if may_have_resumed() && !before.members.is_empty() {
+            return Err(LinkerError::refused(
+                "the members on the target have resumed consuming, because the linking service or the target stalled",
+                "repeat the command",
+            ));
+        }
+        let switched = if before.route.map(from_wire) == Some(Route::Draining) {
+            Ok(())
+        } else {
+            self.target.switch(record, from, Route::Draining, Vec::new()).await.map(drop)
+        };
+        stopped.in_order = before.is_withdrawn && !may_have_resumed();
+        stopped.members = before.members;
+        if !stopped.in_order && !stopped.members.is_empty() && self.group.held() == Some(StopMode::InOrder) {
+            if resumes_at.is_some() {
+                run.alarm(
+                    "members on the target may have owned partitions when the route changed: their uncommitted \
+                     records are redelivered"
+                        .into(),
+                );
+            }
+            let clients = stopped.members.iter().map(|it| it.instance_id.as_deref().unwrap_or(&it.client_id));
+            run.record_evictions(Side::Target, &Vec::from_iter(clients));
+        }
+        switched?;
+        run.pause.begin();
+        // On a Kafka cluster, members that were just stopped count in `held_fetchers` until they have rejoined.
+        if stopped.in_order && (!stopped.members.is_empty() || before.held_fetchers > 0) {
+            run.pause.members_held();
+        }
+        Ok(())
     }
 
     /// Lets the group consume on the target. The fence is confirmed first, because without it the group may

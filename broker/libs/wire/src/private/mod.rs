@@ -56,6 +56,8 @@ pub const PEER: i16 = 30006;
 pub const TOPIC_USE: i16 = 30007;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Withdraw`]. The messages are the same in all.
 pub const WITHDRAWS_SINCE: i16 = 1;
+/// How long the members wait for the change of route after the last [`GroupOp::Withdraw`]. They then resume.
+pub const WITHDRAWAL_MS: u64 = 5_000;
 /// Version of LinkGroup from which on a group may be on both sides, each with a share of its partitions.
 pub const SHARES_SINCE: i16 = 2;
 /// Version of LinkGroup from which on brokers know [`GroupOp::Park`]. Older brokers keep all held members
