@@ -32,8 +32,8 @@ use towpath_wire::batch::BatchError;
 use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer};
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
 
-use self::selection::{BatchOutline, Part, Purpose};
-use self::transfer::{Copies, Produced};
+use self::selection::{BatchOutline, ReadPurpose, RecordRun};
+use self::transfer::{Copies, CopyOutcome};
 use crate::Mirror;
 use crate::awaited::Awaited;
 use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
@@ -48,7 +48,7 @@ pub(crate) const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
 /// The maximum number of ranges that are listed for one partition.
 const RANGES_MAX: usize = 100;
 /// Partitions that one process copies at the same time.
-const COPIED_AT_ONCE: usize = 16;
+const CONCURRENT_COPIES_MAX: usize = 16;
 
 /// What the copies of all partitions share.
 #[derive(Default)]
@@ -56,9 +56,9 @@ pub(crate) struct DirectWrites {
     copies: continuous::Rounds,
     checks: continuous::Rounds,
     /// Notified when the written side may have changed.
-    turned: Notify,
+    direction_changed: Notify,
     connections: Both<connections::Connections>,
-    policies: Mutex<HashMap<String, order::Policy>>,
+    policies: Mutex<HashMap<String, order::CleanupPolicy>>,
     confirmed_topics: topic_check::ConfirmedTopics,
     copied_records: AtomicU64,
     /// See [`Mirror::shorten_job_timeouts`].
@@ -85,15 +85,15 @@ struct DirectWriteLog<'a> {
 }
 
 /// The direct writes of one fetch.
-struct Read {
+struct FetchedWrites {
     /// The requested offsets before the log start offset.
     deleted: Range<i64>,
     batches: Vec<BatchOutline>,
     copies: Copies,
 }
 
-impl Read {
-    fn into_parts(self) -> impl Iterator<Item = Part> {
+impl FetchedWrites {
+    fn into_parts(self) -> impl Iterator<Item = RecordRun> {
         self.batches.into_iter().flat_map(|batch| batch.parts)
     }
 }
@@ -142,8 +142,8 @@ impl Mirror {
         let logs = self.logs_with_direct_writes().into_iter().filter(|one| one.side == side);
         let each = logs.filter_map(|one| {
             let (id, mapping) = (one.id, one.mapping.lock());
-            if let Some(waiting) = mapping.strays(side) {
-                return Some(LastDirectWrite { id, end: waiting.end, copied_ms: None });
+            if let Some(uncopied) = mapping.strays(side) {
+                return Some(LastDirectWrite { id, end: uncopied.end, copied_ms: None });
             }
             let copied = mapping.crossings().iter().rev().find(|crossing| crossing.side == side)?;
             Some(LastDirectWrite { id, end: copied.offsets[side].end, copied_ms: mapping.last_copy_ms(side) })
@@ -155,7 +155,7 @@ impl Mirror {
     pub fn strays_waiting(&self) -> Vec<(TopicPartition, Side, Range<i64>)> {
         self.logs_with(|mapping, side| mapping.strays(side).is_some())
             .into_iter()
-            .filter_map(|one| one.waiting().map(|offsets| (one.id, one.side, offsets)))
+            .filter_map(|one| one.uncopied().map(|offsets| (one.id, one.side, offsets)))
             .collect()
     }
 
@@ -180,14 +180,14 @@ impl Mirror {
     /// A cluster or the store fails. A retry continues after the last copied batch.
     pub async fn copy_strays(&self) -> Result<u64, LinkerError> {
         let mut logs = self.logs_with_direct_writes();
-        logs.retain(|log| log.waiting().is_some());
+        logs.retain(|log| log.uncopied().is_some());
         if logs.is_empty() {
             return Ok(0);
         }
         let _waiting = self.shorten_job_timeouts();
         let copies: Vec<_> = logs.iter().map(DirectWriteLog::copy).collect();
         let copied: Vec<_> =
-            stream::iter(copies).buffer_unordered(self.concurrency(COPIED_AT_ONCE)).collect().await;
+            stream::iter(copies).buffer_unordered(self.concurrency(CONCURRENT_COPIES_MAX)).collect().await;
         self.maps.save().await?;
         copied.into_iter().sum()
     }
@@ -206,16 +206,16 @@ impl<'a> DirectWriteLog<'a> {
         })
     }
 
-    fn waiting(&self) -> Option<Range<i64>> {
+    fn uncopied(&self) -> Option<Range<i64>> {
         self.mapping.lock().strays(self.side)
     }
 
     /// The offsets of the uncopied direct writes, up to the last stable offset.
-    async fn decided(&self) -> Result<Range<i64>, LinkerError> {
-        let Some(waiting) = self.waiting() else { return Ok(0..0) };
+    async fn stable_uncopied(&self) -> Result<Range<i64>, LinkerError> {
+        let Some(uncopied) = self.uncopied() else { return Ok(0..0) };
         let stable =
             list_offset(self.mirror.client(self.side), &self.id, OffsetSpec::ReadCommittedLatest).await;
-        Ok(waiting.start..waiting.end.min(stable.map_err(self.failed(self.side))?.offset))
+        Ok(uncopied.start..uncopied.end.min(stable.map_err(self.failed(self.side))?.offset))
     }
 
     async fn list(&self) -> Result<Strays, LinkerError> {
@@ -228,11 +228,14 @@ impl<'a> DirectWriteLog<'a> {
             .filter(|one| one.side == self.side)
             .map(|one| one.records)
             .sum();
-        let known_to = self.waiting().map_or(0, |waiting| waiting.end);
-        let (mut records, mut offsets, mut left) = (copied, Vec::<Range<i64>>::new(), self.decided().await?);
-        let undecided_from = Some(left.end).filter(|end| *end < known_to);
-        while !left.is_empty() {
-            for part in self.read(&mut left, Purpose::Count, self.replicator.worker()).await?.into_parts() {
+        let known_to = self.uncopied().map_or(0, |uncopied| uncopied.end);
+        let (mut records, mut offsets, mut remaining) =
+            (copied, Vec::<Range<i64>>::new(), self.stable_uncopied().await?);
+        let undecided_from = Some(remaining.end).filter(|end| *end < known_to);
+        while !remaining.is_empty() {
+            for part in
+                self.read(&mut remaining, ReadPurpose::Count, self.replicator.worker()).await?.into_parts()
+            {
                 records += part.records as u64;
                 match offsets.last_mut().filter(|last| last.end == part.offsets.start) {
                     Some(last) => last.end = part.offsets.end,
@@ -252,14 +255,14 @@ impl<'a> DirectWriteLog<'a> {
         })
     }
 
-    /// Reads the first direct writes in `left`, and advances `left` past them.
+    /// Reads the first direct writes in `remaining`, and advances `remaining` past them.
     async fn read(
         &self,
-        left: &mut Range<i64>,
-        purpose: Purpose,
+        remaining: &mut Range<i64>,
+        purpose: ReadPurpose,
         worker: Option<Arc<FamilyWorker>>,
-    ) -> Result<Read, LinkerError> {
-        let requested = self.mapping.lock().next_unmapped(self.side, left.start)..left.end;
+    ) -> Result<FetchedWrites, LinkerError> {
+        let requested = self.mapping.lock().next_unmapped(self.side, remaining.start)..remaining.end;
         let reading = Box::pin(self.fetch(requested.clone(), purpose, worker));
         let (read, checked) = tokio::join!(reading, Box::pin(self.check_topic_id()));
         checked?;
@@ -276,7 +279,7 @@ impl<'a> DirectWriteLog<'a> {
                 fix: self.mirror.fix_in_status().text,
             });
         }
-        left.start = selected.offsets.end;
+        remaining.start = selected.offsets.end;
         let first = selected.offsets.start;
         if first > requested.start {
             match self.mirror.partition(&self.id).filter(|_| self.mirror.is_repartition_topic(&self.id.topic))
@@ -290,38 +293,39 @@ impl<'a> DirectWriteLog<'a> {
                 }
             }
         }
-        Ok(Read { deleted: requested.start..first, batches: selected.batches, copies })
+        Ok(FetchedWrites { deleted: requested.start..first, batches: selected.batches, copies })
     }
 
     async fn copy(&self) -> Result<u64, LinkerError> {
         let _copying = self.replicator.copying.lock().await;
-        // Direct writes that become known after this check must not be copied without `settle`.
-        if self.waiting().is_none() {
+        // Direct writes that become known after this check must not be copied without `resolve_unknown_copies`.
+        if self.uncopied().is_none() {
             return Ok(0);
         }
-        let Some(mut records) = self.settle().await? else { return Ok(0) };
+        let Some(mut records) = self.resolve_unknown_copies().await? else { return Ok(0) };
         let mut has_retried = false;
         let mut has_worker_failed = false;
-        let (mut left, mut limit) = (self.decided().await?, SizeLimit::default());
-        'reading: while !left.is_empty() {
+        let (mut remaining, mut limit) = (self.stable_uncopied().await?, SizeLimit::default());
+        'reading: while !remaining.is_empty() {
             // A batch with an unknown outcome may still be appended, so its sequence number is reused only
             // for the same records.
-            let again_to = self.mapping.lock().copying(self.side).map(|copying| copying.to);
-            let mut next = left.start..again_to.filter(|to| left.contains(&(to - 1))).unwrap_or(left.end);
+            let retry_end = self.mapping.lock().copying(self.side).map(|copying| copying.to);
+            let mut next = remaining.start
+                ..retry_end.filter(|to| remaining.contains(&(to - 1))).unwrap_or(remaining.end);
             let worker = if has_worker_failed { None } else { self.replicator.worker() };
             has_worker_failed = false;
-            let read = self.read(&mut next, Purpose::Copy(limit), worker).await?;
-            left.start = next.start;
+            let read = self.read(&mut next, ReadPurpose::Copy(limit), worker).await?;
+            remaining.start = next.start;
             for (index, batch) in read.batches.iter().enumerate() {
                 self.pad_before(batch.offsets().start).await;
                 match self.write(&read, index, limit).await {
-                    Ok(Some(Produced::At(_))) => {
+                    Ok(Some(CopyOutcome::At(_))) => {
                         records += batch.records() as u64;
                         continue;
                     }
-                    Ok(Some(Produced::TooLarge(lower))) => {
+                    Ok(Some(CopyOutcome::TooLarge(lower))) => {
                         limit = lower;
-                        left.start = batch.offsets().start;
+                        remaining.start = batch.offsets().start;
                         continue 'reading;
                     }
                     Ok(None) => has_worker_failed = true,
@@ -333,13 +337,13 @@ impl<'a> DirectWriteLog<'a> {
                     }
                     Err(error) => return Err(error),
                 }
-                let Some(arrived) = self.settle().await? else { return Ok(records) };
-                records += arrived;
-                left = self.decided().await?;
+                let Some(appended) = self.resolve_unknown_copies().await? else { return Ok(records) };
+                records += appended;
+                remaining = self.stable_uncopied().await?;
                 continue 'reading;
             }
-            if self.waiting().is_some_and(|waiting| waiting.start < left.start) {
-                self.mapping.lock().end_copy(self.side, left.start, 0..0);
+            if self.uncopied().is_some_and(|uncopied| uncopied.start < remaining.start) {
+                self.mapping.lock().end_copy(self.side, remaining.start, 0..0);
             }
         }
         Ok(records)
@@ -360,7 +364,7 @@ impl<'a> DirectWriteLog<'a> {
 
     /// Adds the batches with an unknown outcome to the map if they were appended, and returns their number of
     /// records. `None` if nothing may be copied yet.
-    async fn settle(&self) -> Result<Option<u64>, LinkerError> {
+    async fn resolve_unknown_copies(&self) -> Result<Option<u64>, LinkerError> {
         let in_progress = {
             let mapping = self.mapping.lock();
             mapping.copying(self.side).zip(mapping.copier(self.side.other()))
@@ -370,14 +374,14 @@ impl<'a> DirectWriteLog<'a> {
             return Box::pin(self.count_copies()).await;
         }
         let tail = self.copies_from(copying.lands_from, copier).await?;
-        let arrived = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
-        let Some((arrived, waiting)) = arrived.zip(self.waiting()) else { return Ok(Some(0)) };
-        let records = arrived.offsets.end - arrived.offsets.start;
-        self.record_copies(&[(waiting.start, records)], copying.to, arrived.offsets);
+        let appended = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
+        let Some((appended, uncopied)) = appended.zip(self.uncopied()) else { return Ok(Some(0)) };
+        let records = appended.offsets.end - appended.offsets.start;
+        self.record_copies(&[(uncopied.start, records)], copying.to, appended.offsets);
         Ok(Some(records.unsigned_abs()))
     }
 
-    async fn has_arrived(&self, copying: Copying, copier: Author) -> Result<bool, LinkerError> {
+    async fn was_appended(&self, copying: Copying, copier: Author) -> Result<bool, LinkerError> {
         let tail = self.copies_from(copying.lands_from, copier).await?;
         Ok(tail.iter().any(|batch| batch.sequence == Some(copier.sequence)))
     }
@@ -406,10 +410,10 @@ impl<'a> DirectWriteLog<'a> {
     /// Copies one batch of `read`. `None` if its worker has failed, so that the outcome is unknown.
     async fn write(
         &self,
-        read: &Read,
+        read: &FetchedWrites,
         index: usize,
         limit: SizeLimit,
-    ) -> Result<Option<Produced>, LinkerError> {
+    ) -> Result<Option<CopyOutcome>, LinkerError> {
         let batch = &read.batches[index];
         let to = self.side.other();
         let client = self.mirror.client(to);
@@ -427,15 +431,15 @@ impl<'a> DirectWriteLog<'a> {
             let copying = Copying { to: batch.offsets().end, lands_from };
             mapping.begin_copy(self.side, copying, copier);
             // After a change of direction, a restart would mirror the direct writes that the saved map lacks.
-            let is_turning = self.mirror.is_flushing() || self.mirror.origin() == self.side;
-            (copying, !mapping.may_copy_unsaved(self.side) || is_turning)
+            let is_changing_direction = self.mirror.is_flushing() || self.mirror.origin() == self.side;
+            (copying, !mapping.may_copy_unsaved(self.side) || is_changing_direction)
         };
         if needs_save {
             self.mirror.maps.save().await?;
         }
         let written = Box::pin(self.produce(read, index, copier, limit)).await;
-        let is_forgotten = match written.as_ref().err().and_then(ClientError::code) {
-            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `settle` has shown that the batch
+        let is_producer_state_lost = match written.as_ref().err().and_then(ClientError::code) {
+            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `resolve_unknown_copies` has shown that the batch
             // did not arrive. A broker also remembers the sequence numbers of copies that expired before they
             // were counted.
             Some(ResponseError::OutOfOrderSequenceNumber) => {
@@ -444,13 +448,13 @@ impl<'a> DirectWriteLog<'a> {
             }
             code => code == Some(ResponseError::UnknownProducerId),
         };
-        // The earlier attempt may have arrived since `settle`, with more records than this batch. A new epoch
-        // would hide that attempt from the next `settle`.
-        if is_forgotten && !(is_repeated && Box::pin(self.has_arrived(copying, copier)).await?) {
+        // The earlier attempt may have arrived since `resolve_unknown_copies`, with more records than this batch. A new epoch
+        // would hide that attempt from the next `resolve_unknown_copies`.
+        if is_producer_state_lost && !(is_repeated && Box::pin(self.was_appended(copying, copier)).await?) {
             self.mapping.lock().begin_copy(self.side, copying, copier.renewed());
         }
         let produced = written.map_err(self.failed(to))?;
-        if let Some(Produced::At(at)) = produced {
+        if let Some(CopyOutcome::At(at)) = produced {
             towpath_linker_base::failpoint::reach(|| "strays:written".into());
             self.mirror.metrics.mirrored_bytes.inc_by(batch.bytes as u64);
             let parts: Vec<_> = batch.parts.iter().map(|part| (part.offsets.start, part.records)).collect();

@@ -14,7 +14,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::new_producer;
 
-use super::{COPIED_AT_ONCE, DirectWriteLog};
+use super::{CONCURRENT_COPIES_MAX, DirectWriteLog};
 use crate::Mirror;
 use crate::maps::{Author, OffsetMapping};
 use crate::replicator::HaltKind;
@@ -23,11 +23,11 @@ use crate::workers::WorkerId;
 /// The interval at which failed and postponed rounds are repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Direct writes that arrive within this time after the start of a round share the next batch.
-const ROUNDS_APART_MIN: Duration = Duration::from_millis(5);
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// A round of copies that takes longer is an alarm.
-const COPIED_WITHIN: Duration = Duration::from_secs(60);
+const SLOW_ROUND_THRESHOLD: Duration = Duration::from_secs(60);
 /// Each check has the keys of its copies in memory.
-const CHECKED_AT_ONCE: usize = 4;
+const CONCURRENT_CHECKS_MAX: usize = 4;
 /// The interval at which new partitions and changes of `cleanup.policy` are taken into account.
 const PREPARE_INTERVAL: Duration = Duration::from_secs(10);
 /// A change of the leader can fail a round or two.
@@ -40,7 +40,7 @@ pub type IsEnabled<'a> = &'a (dyn Fn() -> bool + Sync);
 type LogId = (TopicPartition, Side);
 
 #[derive(Clone, Copy)]
-enum Job {
+enum RoundKind {
     Copy,
     CheckOrder,
 }
@@ -48,7 +48,7 @@ enum Job {
 /// The cause of a failure, and its fix.
 type CauseAndFix = (String, String);
 
-/// The rounds of one job.
+/// The rounds of one kind.
 #[derive(Default)]
 pub(super) struct Rounds {
     due: Mutex<BTreeSet<LogId>>,
@@ -91,17 +91,21 @@ impl Mirror {
                 }
             }
         };
-        tokio::join!(prepare, self.watch_written_side(is_enabled), self.run_rounds(Job::Copy, is_enabled));
+        tokio::join!(
+            prepare,
+            self.watch_written_side(is_enabled),
+            self.run_rounds(RoundKind::Copy, is_enabled)
+        );
     }
 
     /// Checks the order of all copies, including those of commands, until the future is dropped.
     pub async fn keep_checking_order(&self, is_enabled: IsEnabled<'_>) {
-        self.run_rounds(Job::CheckOrder, is_enabled).await;
+        self.run_rounds(RoundKind::CheckOrder, is_enabled).await;
     }
 
     /// Does in advance what would delay the first copy. After a failure, copies are only slower.
     pub async fn prepare_copies(&self) {
-        self.direct_writes.turned.notify_one();
+        self.direct_writes.direction_changed.notify_one();
         if let Err(error) = Box::pin(self.try_prepare_copies()).await {
             tracing::debug!(
                 link = self.link,
@@ -121,13 +125,13 @@ impl Mirror {
         for log in &logs {
             let Ok(_copying) = log.replicator.copying.try_lock() else { continue };
             if log.mapping.lock().copier(origin).is_none() {
-                let given = match producer {
-                    Some(given) => given,
+                let allocated = match producer {
+                    Some(allocated) => allocated,
                     None => {
                         *producer.insert(new_producer(self.client(origin)).await.map_err(log.failed(origin))?)
                     }
                 };
-                log.mapping.lock().set_copier_of(log.side, Author::new(given));
+                log.mapping.lock().set_copier_of(log.side, Author::new(allocated));
             }
             // Compaction and Kafka Streams remove recent records, which a restart would have to count.
             let keeps_records =
@@ -160,7 +164,7 @@ impl Mirror {
     pub fn copy_problem(&self, id: &TopicPartition, side: Side) -> Option<CauseAndFix> {
         let (rounds, id) = (&self.direct_writes.copies, (id.clone(), side));
         let began = rounds.running.lock().get(&id).copied();
-        if began.is_some_and(|began| self.env.elapsed() - began > COPIED_WITHIN) {
+        if began.is_some_and(|began| self.env.elapsed() - began > SLOW_ROUND_THRESHOLD) {
             return Some((
                 "copying is more than a minute behind".into(),
                 "move the busiest producers".into(),
@@ -174,10 +178,10 @@ impl Mirror {
         self.direct_writes.checks.failure(&(id.clone(), side))
     }
 
-    fn rounds(&self, job: Job) -> &Rounds {
-        match job {
-            Job::Copy => &self.direct_writes.copies,
-            Job::CheckOrder => &self.direct_writes.checks,
+    fn rounds(&self, kind: RoundKind) -> &Rounds {
+        match kind {
+            RoundKind::Copy => &self.direct_writes.copies,
+            RoundKind::CheckOrder => &self.direct_writes.checks,
         }
     }
 
@@ -189,11 +193,11 @@ impl Mirror {
         }
     }
 
-    async fn run_rounds(&self, job: Job, is_enabled: IsEnabled<'_>) {
-        let rounds = self.rounds(job);
-        let per_process = match job {
-            Job::Copy => COPIED_AT_ONCE,
-            Job::CheckOrder => CHECKED_AT_ONCE,
+    async fn run_rounds(&self, kind: RoundKind, is_enabled: IsEnabled<'_>) {
+        let rounds = self.rounds(kind);
+        let per_process = match kind {
+            RoundKind::Copy => CONCURRENT_COPIES_MAX,
+            RoundKind::CheckOrder => CONCURRENT_CHECKS_MAX,
         };
         // Each worker has its own permits, so that a slow worker does not stop the others.
         let mut permits: BTreeMap<Option<WorkerId>, Arc<Semaphore>> = BTreeMap::new();
@@ -205,7 +209,7 @@ impl Mirror {
                 () = rounds.requested.notified() => {}
                 () = &mut retry => {
                     permits.retain(|_, permits| Arc::strong_count(permits) > 1);
-                    let needed = self.logs_with(|mapping, side| job.is_needed(mapping, side));
+                    let needed = self.logs_with(|mapping, side| kind.is_needed(mapping, side));
                     retry = Box::pin(self.next_retry(RETRY_INTERVAL, !needed.is_empty()));
                     if is_enabled() {
                         for log in needed {
@@ -222,53 +226,55 @@ impl Mirror {
                 let is_running = rounds.running.lock().contains_key(&id);
                 if is_running {
                     rounds.due.lock().insert(id);
-                } else if let Some(log) = self.direct_write_log(&id.0, id.1).filter(|log| log.needs(job)) {
+                } else if let Some(log) = self.direct_write_log(&id.0, id.1).filter(|log| log.needs(kind)) {
                     rounds.running.lock().insert(id, self.env.elapsed());
                     let permits = permits
                         .entry(log.replicator.worker_id())
                         .or_insert_with(|| Arc::new(Semaphore::new(per_process)));
-                    running.push(DirectWriteLog { is_continuous: true, ..log }.round(job, permits.clone()));
+                    running.push(DirectWriteLog { is_continuous: true, ..log }.round(kind, permits.clone()));
                 }
             }
         }
     }
 }
 
-impl Job {
+impl RoundKind {
     fn is_needed(self, mapping: &OffsetMapping, side: Side) -> bool {
         match self {
-            Job::Copy => mapping.strays(side).is_some(),
-            Job::CheckOrder => mapping.unchecked_copies(side).is_some(),
+            RoundKind::Copy => mapping.strays(side).is_some(),
+            RoundKind::CheckOrder => mapping.unchecked_copies(side).is_some(),
         }
     }
 }
 
 impl DirectWriteLog<'_> {
-    fn needs(&self, job: Job) -> bool {
+    fn needs(&self, kind: RoundKind) -> bool {
         // Such a halt may mean that the direct writes are the records of another link.
         let is_halted = self.replicator.halt_kind() == Some(HaltKind::Other);
-        !is_halted && job.is_needed(&self.mapping.lock(), self.side)
+        !is_halted && kind.is_needed(&self.mapping.lock(), self.side)
     }
 
-    async fn round(self, job: Job, permits: Arc<Semaphore>) {
+    async fn round(self, kind: RoundKind, permits: Arc<Semaphore>) {
         let (mirror, id) = (self.mirror, (self.id.clone(), self.side));
         let permit = permits.acquire().await;
         let began = mirror.env.elapsed();
-        let result = match job {
-            Job::Copy => self.copy().await.map(drop),
-            Job::CheckOrder => self.check_order().await,
+        let result = match kind {
+            RoundKind::Copy => self.copy().await.map(drop),
+            RoundKind::CheckOrder => self.check_order().await,
         };
         drop(permit);
         let took = mirror.env.elapsed() - began;
-        let rest = match job {
+        let pause = match kind {
             _ if result.is_err() => RETRY_INTERVAL,
-            Job::Copy => ROUNDS_APART_MIN.saturating_sub(took),
+            RoundKind::Copy => ROUND_INTERVAL_MIN.saturating_sub(took),
             // Such a topic is not compacted, so no repair waits for the check.
-            Job::CheckOrder if self.mapping.lock().are_copies_counted(self.side) => RETRY_INTERVAL.max(took),
+            RoundKind::CheckOrder if self.mapping.lock().are_copies_counted(self.side) => {
+                RETRY_INTERVAL.max(took)
+            }
             // Each check reads the mirror's backlog again.
-            Job::CheckOrder => ROUNDS_APART_MIN.max(took),
+            RoundKind::CheckOrder => ROUND_INTERVAL_MIN.max(took),
         };
-        let rounds = mirror.rounds(job);
+        let rounds = mirror.rounds(kind);
         if let Err(error) = result {
             let mut failures = rounds.failures.lock();
             let failure = failures.entry(id.clone()).or_default();
@@ -276,7 +282,7 @@ impl DirectWriteLog<'_> {
         } else {
             rounds.failures.lock().remove(&id);
         }
-        mirror.env.sleep(rest).await;
+        mirror.env.sleep(pause).await;
         rounds.running.lock().remove(&id);
     }
 }

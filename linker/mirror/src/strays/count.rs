@@ -7,16 +7,16 @@ use std::ops::Range;
 use towpath_linker_base::error::LinkerError;
 
 use super::DirectWriteLog;
-use super::selection::Purpose;
+use super::selection::ReadPurpose;
 
-/// The offsets of the waiting direct writes, which are read as they are needed.
-struct WaitingOffsets<'a> {
+/// The offsets of the uncopied direct writes, which are read as they are needed.
+struct UncopiedOffsets<'a> {
     log: &'a DirectWriteLog<'a>,
     read: VecDeque<Range<i64>>,
     unread: Range<i64>,
 }
 
-impl WaitingOffsets<'_> {
+impl UncopiedOffsets<'_> {
     /// `None` if fewer direct writes are known.
     async fn take(&mut self, mut records: i64) -> Result<Option<Vec<Range<i64>>>, LinkerError> {
         let mut taken = Vec::new();
@@ -32,7 +32,7 @@ impl WaitingOffsets<'_> {
                 return Ok(None);
             } else {
                 let read =
-                    self.log.read(&mut self.unread, Purpose::Count, self.log.replicator.worker()).await?;
+                    self.log.read(&mut self.unread, ReadPurpose::Count, self.log.replicator.worker()).await?;
                 // Every deleted offset counts as a record. If it was a marker, a record is copied twice, but
                 // none is skipped.
                 self.read.extend(self.log.mapping.lock().unmapped(self.log.side, read.deleted.clone()));
@@ -48,10 +48,11 @@ impl DirectWriteLog<'_> {
     /// direct writes yet.
     pub(super) async fn count_copies(&self) -> Result<Option<u64>, LinkerError> {
         let copier = self.mapping.lock().copier(self.side.other());
-        let (Some(mut copier), Some(waiting)) = (copier, self.waiting()) else { return Ok(Some(0)) };
-        let from = self.mapping.lock().earliest_copy(self.side, waiting.start);
+        let (Some(mut copier), Some(uncopied)) = (copier, self.uncopied()) else { return Ok(Some(0)) };
+        let from = self.mapping.lock().earliest_copy(self.side, uncopied.start);
         let tail = self.copies_from(from, copier).await?;
-        let mut waiting = WaitingOffsets { log: self, read: VecDeque::new(), unread: self.decided().await? };
+        let mut uncopied =
+            UncopiedOffsets { log: self, read: VecDeque::new(), unread: self.stable_uncopied().await? };
         let mut found = 0;
         for batch in tail {
             let Some(sequence) = batch.sequence.filter(|sequence| *sequence >= copier.sequence) else {
@@ -59,14 +60,14 @@ impl DirectWriteLog<'_> {
             };
             // Retention may have deleted the copies before this batch.
             let expired = i64::from(sequence - copier.sequence);
-            let Some(originals) = waiting.take(expired).await? else { return Ok(None) };
+            let Some(originals) = uncopied.take(expired).await? else { return Ok(None) };
             if let Some(last) = originals.last() {
                 let mut mapping = self.mapping.lock();
                 mapping.end_copy(self.side, last.end, 0..0);
                 mapping.set_copier_of(self.side, copier.after(expired));
             }
             let records = batch.offsets.end - batch.offsets.start;
-            let Some(originals) = waiting.take(records).await? else { return Ok(None) };
+            let Some(originals) = uncopied.take(records).await? else { return Ok(None) };
             if let Some(last) = originals.last() {
                 let parts: Vec<_> =
                     originals.iter().map(|part| (part.start, part.end - part.start)).collect();

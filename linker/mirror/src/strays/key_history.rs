@@ -36,8 +36,8 @@ pub(super) struct KeyHistory {
     /// The offset of the last record that was written to this side first.
     last_local: Option<i64>,
     /// The content of the last record on this side, and on the other side once the link has caught up.
-    last_here: u64,
-    last_there: u64,
+    last_on_this_side: u64,
+    last_on_other_side: u64,
     pub is_reordered: bool,
     pub is_repaired: bool,
     /// Whether a direct write is the newest record only by its timestamp, against the direction in which the
@@ -56,30 +56,31 @@ impl KeyHistory {
             timestamp_ms: record.timestamp_ms,
             content: content.finish(),
         };
-        self.last_here = next.content;
+        self.last_on_this_side = next.content;
         let is_newest = match writer {
             Writer::Copier { overtaken_from } if self.last_local >= Some(overtaken_from) => {
                 self.is_reordered = true;
-                // A repair is no rival: its original was read before it, or else precedes the direct write on
+                // A repair is not concurrent: its original was read before it, or else precedes the direct write on
                 // both sides.
-                let rival =
+                let concurrent =
                     self.newest.filter(|it| it.writer == Writer::Application && it.offset >= overtaken_from);
-                let is_newest = rival.is_none_or(|rival| next.timestamp_ms > rival.timestamp_ms);
-                self.relies_on_clocks |= is_newest && rival.is_some();
+                let is_newest =
+                    concurrent.is_none_or(|concurrent| next.timestamp_ms > concurrent.timestamp_ms);
+                self.relies_on_clocks |= is_newest && concurrent.is_some();
                 is_newest
             }
             Writer::Copier { .. } | Writer::Mirror => {
-                self.last_there = next.content;
+                self.last_on_other_side = next.content;
                 self.relies_on_clocks = false;
                 true
             }
             Writer::Application => {
-                self.last_there = next.content;
+                self.last_on_other_side = next.content;
                 self.last_local = Some(next.offset);
                 true
             }
             Writer::Repairer => {
-                self.last_there = next.content;
+                self.last_on_other_side = next.content;
                 self.last_local = Some(next.offset);
                 self.is_repaired |= self.is_reordered;
                 // An application can overtake a repair too. So a repair only substitutes for an original that
@@ -95,8 +96,9 @@ impl KeyHistory {
 
     /// Whether compaction would keep an older record on either side.
     pub(super) fn needs_repair(&self) -> bool {
-        self.newest
-            .is_some_and(|newest| self.last_here != newest.content || self.last_there != newest.content)
+        self.newest.is_some_and(|newest| {
+            self.last_on_this_side != newest.content || self.last_on_other_side != newest.content
+        })
     }
 }
 

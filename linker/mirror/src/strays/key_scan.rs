@@ -20,7 +20,7 @@ use crate::workers::job::{ClusterRef, Context, Failure, Job};
 const PASS_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]
-pub(super) struct Key {
+pub(super) struct KeyState {
     pub history: KeyHistory,
     /// Only on a compacted topic. Without its codec, the record might exceed `max.message.bytes`.
     pub newest: Option<Box<(RecordView, Codec)>>,
@@ -28,7 +28,7 @@ pub(super) struct Key {
 
 /// The copies to check, and the link's producer IDs on their side.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Scope {
+pub(super) struct ScanScope {
     pub side: Side,
     #[serde(serialize_with = "UncheckedCopies::serialize_whole")]
     pub copies: UncheckedCopies,
@@ -40,7 +40,7 @@ pub(super) struct Scope {
 
 /// The result for the copies before offset `to`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Checked {
+pub(super) struct ScanResult {
     pub to: i64,
     pub found: KeyOrder,
     pub needs_repair: bool,
@@ -50,13 +50,13 @@ pub(super) struct Checked {
 pub(super) struct OrderJob {
     pub cluster: ClusterRef,
     pub id: TopicPartition,
-    pub scope: Scope,
+    pub scope: ScanScope,
     pub end: i64,
 }
 
 impl Job for OrderJob {
     const KIND: &'static str = "check-order";
-    type Output = Result<Checked, PartitionError>;
+    type Output = Result<ScanResult, PartitionError>;
 
     async fn run(self, context: Context) -> Result<Self::Output, Failure> {
         let OrderJob { cluster, id, scope, end } = self;
@@ -71,19 +71,19 @@ impl Job for OrderJob {
 
 pub(super) struct KeyScan<'a> {
     pub reader: LogReader<'a>,
-    pub scope: Scope,
+    pub scope: ScanScope,
 }
 
 impl KeyScan<'_> {
     /// Checks the first copies before offset `end`. Also returns their reordered keys.
-    pub async fn check(&self, end: i64) -> Result<(Checked, HashMap<Bytes, Key>), LinkerError> {
+    pub async fn check(&self, end: i64) -> Result<(ScanResult, HashMap<Bytes, KeyState>), LinkerError> {
         let is_compacted = self.scope.is_compacted;
         let from = self.scope.copies.offsets.start;
         let (mut keys, to) = self.copied_keys(from..end).await?;
         let crossed = self.scope.copies.overtaken_from(from)..to;
         let mut found = KeyOrder::default();
         if !keys.is_empty() {
-            self.follow(&mut keys, crossed.clone()).await?;
+            self.extend_histories(&mut keys, crossed.clone()).await?;
             // While no service ran, compaction may have removed a newer record in favor of a copy.
             if is_compacted && !self.has_every_record(crossed).await? {
                 found.uncertain = keys.len() as u64;
@@ -93,16 +93,16 @@ impl KeyScan<'_> {
         if !is_compacted {
             found.reordered = keys.len() as u64;
         }
-        Ok((Checked { to, found, needs_repair: is_compacted && !keys.is_empty() }, keys))
+        Ok((ScanResult { to, found, needs_repair: is_compacted && !keys.is_empty() }, keys))
     }
 
     /// The keys of the first copies in `offsets`, and the offset after those copies.
-    async fn copied_keys(&self, offsets: Range<i64>) -> Result<(HashMap<Bytes, Key>, i64), LinkerError> {
+    async fn copied_keys(&self, offsets: Range<i64>) -> Result<(HashMap<Bytes, KeyState>, i64), LinkerError> {
         let (mut keys, mut bytes, mut to) = (HashMap::new(), 0, offsets.end);
         self.scan(offsets, true, |writer, key, record, _| {
             if matches!(writer, Writer::Copier { .. }) && !keys.contains_key(key) {
-                keys.insert(Bytes::copy_from_slice(key), Key::default());
-                bytes += size_of::<(Bytes, Key)>() + key.len();
+                keys.insert(Bytes::copy_from_slice(key), KeyState::default());
+                bytes += size_of::<(Bytes, KeyState)>() + key.len();
                 bytes += if self.scope.is_compacted { record_bytes(record) } else { 0 };
             }
             if bytes < PASS_BYTES_MAX {
@@ -137,9 +137,9 @@ impl KeyScan<'_> {
     }
 
     /// Adds the committed records in `offsets` to the histories of `keys`.
-    pub async fn follow(
+    pub async fn extend_histories(
         &self,
-        keys: &mut HashMap<Bytes, Key>,
+        keys: &mut HashMap<Bytes, KeyState>,
         offsets: Range<i64>,
     ) -> Result<(), LinkerError> {
         self.scan(offsets, true, |writer, key, record, codec| {
@@ -161,7 +161,7 @@ impl KeyScan<'_> {
         read_committed: bool,
         mut visit: impl FnMut(Writer, &[u8], &RecordView, Codec) -> ControlFlow<()>,
     ) -> Result<(), LinkerError> {
-        let Scope { side, copier, mirror, repairer, .. } = self.scope;
+        let ScanScope { side, copier, mirror, repairer, .. } = self.scope;
         while let Some(read) = self
             .reader
             .read(offsets.clone(), read_committed)

@@ -19,7 +19,7 @@ use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offse
 use super::DirectWriteLog;
 use super::jobs::LogReader;
 use super::key_history::Writer;
-use super::key_scan::{Checked, Key, KeyScan, OrderJob, Scope};
+use super::key_scan::{KeyScan, KeyState, OrderJob, ScanResult, ScanScope};
 use crate::Mirror;
 use crate::maps::{Author, KeyOrder, UncheckedCopies};
 use crate::pieces::append;
@@ -29,13 +29,13 @@ const REPAIR_BYTES_MAX: usize = 256 << 10;
 const POLICY_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// A topic's `cleanup.policy`.
-pub(super) struct Policy {
+pub(super) struct CleanupPolicy {
     is_compacted: bool,
     described_at: Duration,
 }
 
 /// One pass over the side that has the copies.
-struct Pass<'a> {
+struct OrderCheck<'a> {
     log: &'a DirectWriteLog<'a>,
     side: Side,
     copies: UncheckedCopies,
@@ -82,7 +82,7 @@ impl Mirror {
             policies.lock().get(topic).is_none_or(|known| known.described_at + POLICY_AGE_MAX < now)
         });
         if !outdated.is_empty() {
-            let mut described: HashMap<String, Policy> = HashMap::new();
+            let mut described: HashMap<String, CleanupPolicy> = HashMap::new();
             for side in [Side::Source, Side::Target] {
                 let failed = || LinkerError::cluster(side, "describe topic configs");
                 for (topic, configs) in
@@ -90,8 +90,9 @@ impl Mirror {
                 {
                     let value =
                         configs.map_err(failed())?.remove("cleanup.policy").and_then(|config| config.value);
-                    let policy =
-                        described.entry(topic).or_insert(Policy { is_compacted: false, described_at: now });
+                    let policy = described
+                        .entry(topic)
+                        .or_insert(CleanupPolicy { is_compacted: false, described_at: now });
                     policy.is_compacted |= value.is_some_and(|value| value.contains("compact"));
                 }
             }
@@ -111,13 +112,14 @@ impl DirectWriteLog<'_> {
         let _checking = self.replicator.checking_order.lock().await;
         let Some(copies) = self.unchecked() else { return Ok(()) };
         let is_compacted = !self.mirror.compacted_among([self.id.topic.clone()].into()).await?.is_empty();
-        let mut pass = Pass { log: self, side: self.side.other(), copies, is_compacted };
-        let end = pass.copies.offsets.end.min(pass.end(OffsetSpec::ReadCommittedLatest).await?);
-        while pass.copies.offsets.start < end {
-            let from = pass.copies.offsets.start;
-            let (Checked { to, mut found, needs_repair }, mut keys) = Box::pin(pass.check(end)).await?;
+        let mut order_check = OrderCheck { log: self, side: self.side.other(), copies, is_compacted };
+        let end = order_check.copies.offsets.end.min(order_check.end(OffsetSpec::ReadCommittedLatest).await?);
+        while order_check.copies.offsets.start < end {
+            let from = order_check.copies.offsets.start;
+            let (ScanResult { to, mut found, needs_repair }, mut keys) =
+                Box::pin(order_check.check(end)).await?;
             if needs_repair {
-                if !pass.repair(&mut keys, to).await? {
+                if !order_check.repair(&mut keys, to).await? {
                     return Ok(());
                 }
                 found.repaired = keys.values().filter(|key| key.history.is_repaired).count() as u64;
@@ -125,23 +127,23 @@ impl DirectWriteLog<'_> {
                 found.uncertain = found.uncertain.max(by_clocks);
             }
             if found.uncertain > 0 {
-                tracing::info!(partition = %self.id, side = %pass.side, from, to, "copies may have replaced newer records");
+                tracing::info!(partition = %self.id, side = %order_check.side, from, to, "copies may have replaced newer records");
             }
             if found.reordered + found.uncertain > 0 {
                 found.last_alarm_ms = Some(self.mirror.env.now_ms());
             }
             self.mapping.lock().end_order_check(self.side, to, found);
-            pass.copies.offsets.start = to;
+            order_check.copies.offsets.start = to;
         }
         Ok(())
     }
 }
 
-impl Pass<'_> {
+impl OrderCheck<'_> {
     /// Has the link's current producer IDs, which a repair can change.
-    fn scope(&self) -> Scope {
+    fn scope(&self) -> ScanScope {
         let mapping = self.log.mapping.lock();
-        Scope {
+        ScanScope {
             side: self.side,
             copies: self.copies.clone(),
             is_compacted: self.is_compacted,
@@ -160,7 +162,7 @@ impl Pass<'_> {
 
     /// As [`KeyScan::check`]. The service repeats a worker's check that has found keys to repair, because it
     /// needs their records.
-    async fn check(&self, end: i64) -> Result<(Checked, HashMap<Bytes, Key>), LinkerError> {
+    async fn check(&self, end: i64) -> Result<(ScanResult, HashMap<Bytes, KeyState>), LinkerError> {
         let log = self.log;
         if let Some(member) = log.replicator.worker() {
             let cluster = log.mirror.workers.clusters[self.side].clone();
@@ -181,7 +183,11 @@ impl Pass<'_> {
     ///
     /// An application can write a key between the last read and the repair. So the log is read again after
     /// each batch.
-    async fn repair(&mut self, keys: &mut HashMap<Bytes, Key>, mut next: i64) -> Result<bool, LinkerError> {
+    async fn repair(
+        &mut self,
+        keys: &mut HashMap<Bytes, KeyState>,
+        mut next: i64,
+    ) -> Result<bool, LinkerError> {
         let (log, mirror) = (self.log, self.log.mirror);
         // The map must describe every copy that is read here.
         let _copying = log.replicator.copying.lock().await;
@@ -191,9 +197,9 @@ impl Pass<'_> {
         let (mut repairer, mut bytes_max) = (None::<Author>, REPAIR_BYTES_MAX);
         loop {
             let stable = self.end(OffsetSpec::ReadCommittedLatest).await?.max(next);
-            self.in_service().follow(keys, next..stable).await?;
+            self.in_service().extend_histories(keys, next..stable).await?;
             next = stable;
-            let mut undecided = HashSet::new();
+            let mut unstable_keys = HashSet::new();
             let end = self.end(OffsetSpec::LogEnd).await?;
             self.in_service()
                 .scan(stable..end, false, |writer, key, _, _| {
@@ -201,17 +207,17 @@ impl Pass<'_> {
                         .get(key)
                         .is_some_and(|key| key.history.needs_repair() || writer == Writer::Repairer)
                     {
-                        undecided.insert(Bytes::copy_from_slice(key));
+                        unstable_keys.insert(Bytes::copy_from_slice(key));
                     }
                     ControlFlow::Continue(())
                 })
                 .await?;
             let due: Vec<&(RecordView, Codec)> = keys
                 .iter()
-                .filter(|(name, key)| key.history.needs_repair() && !undecided.contains(*name))
+                .filter(|(name, key)| key.history.needs_repair() && !unstable_keys.contains(*name))
                 .filter_map(|(_, key)| key.newest.as_deref())
                 .collect();
-            let Some((_, codec)) = due.first() else { return Ok(undecided.is_empty()) };
+            let Some((_, codec)) = due.first() else { return Ok(unstable_keys.is_empty()) };
             let Some(author) = repairer else {
                 repairer = Some(self.renew_repairer().await?);
                 continue;

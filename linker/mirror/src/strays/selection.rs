@@ -14,7 +14,7 @@ use crate::maps::Author;
 use crate::pieces::{Gaps, Merging, Piece, SizeLimit};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Purpose {
+pub(super) enum ReadPurpose {
     /// Only the offsets are needed, so no batches are merged.
     Count,
     Copy(SizeLimit),
@@ -30,12 +30,12 @@ pub(super) struct Selection {
     pub mirror: Option<Author>,
     pub skips_forwarded: bool,
     pub keeps_offsets: bool,
-    pub purpose: Purpose,
+    pub purpose: ReadPurpose,
 }
 
 /// The direct writes of one fetch, without their bytes.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Selected {
+pub(crate) struct SelectedWrites {
     /// The offsets that the fetch has covered. Earlier offsets of the selection were deleted.
     pub(super) offsets: Range<i64>,
     pub(super) batches: Vec<BatchOutline>,
@@ -47,19 +47,19 @@ pub(crate) struct Selected {
 pub(super) struct BatchOutline {
     pub bytes: usize,
     pub timestamp_ms: i64,
-    pub parts: Vec<Part>,
+    pub parts: Vec<RecordRun>,
 }
 
 /// Direct writes with no other record between them.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Part {
+pub(super) struct RecordRun {
     pub offsets: Range<i64>,
     pub records: i64,
 }
 
 impl BatchOutline {
     fn of(pieces: &[Piece], bytes: usize) -> BatchOutline {
-        let mut parts: Vec<Part> = Vec::new();
+        let mut parts: Vec<RecordRun> = Vec::new();
         for piece in pieces {
             match parts.last_mut() {
                 Some(last) if last.offsets.end == piece.offsets.start => {
@@ -67,7 +67,7 @@ impl BatchOutline {
                     last.records += piece.records();
                 }
                 Some(_) | None => {
-                    parts.push(Part { offsets: piece.offsets.clone(), records: piece.records() })
+                    parts.push(RecordRun { offsets: piece.offsets.clone(), records: piece.records() })
                 }
             }
         }
@@ -87,11 +87,11 @@ impl BatchOutline {
 
 impl Selection {
     /// For a copy, also returns the batch of each outline. `read` is `None` if all offsets were deleted.
-    pub fn apply(&self, read: Option<ReadBatches>) -> Result<(Selected, Vec<Piece>), BatchError> {
+    pub fn apply(&self, read: Option<ReadBatches>) -> Result<(SelectedWrites, Vec<Piece>), BatchError> {
         let end = self.offsets.end;
         let Some(read) = read else {
             return Ok((
-                Selected { offsets: end..end, batches: Vec::new(), repeated_batch: None },
+                SelectedWrites { offsets: end..end, batches: Vec::new(), repeated_batch: None },
                 Vec::new(),
             ));
         };
@@ -102,9 +102,9 @@ impl Selection {
                 batches.filter(|it| (it.producer_id(), it.producer_epoch()) == (mirror.id, mirror.epoch));
             mirrored.map(|batch| batch.base_offset()).find(|offset| self.is_unmapped(*offset))
         });
-        let Purpose::Copy(limit) = self.purpose else {
+        let ReadPurpose::Copy(limit) = self.purpose else {
             let all = BatchOutline::of(&self.pieces(read, SizeLimit::default())?, 0);
-            return Ok((Selected { offsets, batches: vec![all], repeated_batch }, Vec::new()));
+            return Ok((SelectedWrites { offsets, batches: vec![all], repeated_batch }, Vec::new()));
         };
         let pieces = self.pieces(read, limit)?;
         let mut batches = Vec::new();
@@ -118,7 +118,7 @@ impl Selection {
                 mergeable = &mergeable[count..];
             }
         }
-        Ok((Selected { offsets, batches, repeated_batch }, copies))
+        Ok((SelectedWrites { offsets, batches, repeated_batch }, copies))
     }
 
     fn is_unmapped(&self, offset: i64) -> bool {
@@ -171,13 +171,13 @@ mod tests {
             mirror: None,
             skips_forwarded: true,
             keeps_offsets: false,
-            purpose: Purpose::Copy(SizeLimit::default()),
+            purpose: ReadPurpose::Copy(SizeLimit::default()),
         }
     }
 
     #[test]
     fn deleted_mapped_forwarded_later_and_own_records_are_not_selected() {
-        for purpose in [Purpose::Count, Purpose::Copy(SizeLimit::default())] {
+        for purpose in [ReadPurpose::Count, ReadPurpose::Copy(SizeLimit::default())] {
             let (selected, _) = Selection { purpose, ..selection() }.apply(fetched(1)).unwrap();
             assert_eq!((selected.offsets, selected.batches.len()), (1..11, 1));
             let parts = selected.batches[0].parts.iter().map(|part| (part.offsets.clone(), part.records));

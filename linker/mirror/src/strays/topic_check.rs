@@ -14,7 +14,7 @@ use super::DirectWriteLog;
 use crate::source_topic::SourceTopic;
 
 /// Less than it takes to delete a topic, create it again, and write to it.
-const CONFIRMATION_LASTS: Duration = Duration::from_millis(200);
+const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(200);
 
 /// When each topic's ID was last requested and found unchanged, on the monotonic clock.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl DirectWriteLog<'_> {
         let key = (topic.clone(), self.side);
         let confirmed = &self.mirror.direct_writes.confirmed_topics.0;
         let requested_at = self.mirror.env.elapsed();
-        if confirmed.lock().get(&key).is_some_and(|at| requested_at < *at + CONFIRMATION_LASTS) {
+        if confirmed.lock().get(&key).is_some_and(|at| requested_at < *at + CONFIRMATION_AGE_MAX) {
             return Ok(());
         }
         let linked_id = match self.side {

@@ -16,8 +16,8 @@ use towpath_wire::client::{ClientError, To, TopicPartition};
 
 use super::connections::Connections;
 use super::jobs::{LogReader, PartitionError};
-use super::selection::{Purpose, Selected, Selection};
-use super::{DirectWriteLog, Read};
+use super::selection::{ReadPurpose, SelectedWrites, Selection};
+use super::{DirectWriteLog, FetchedWrites};
 use crate::maps::Author;
 use crate::pieces::{Piece, SizeLimit};
 use crate::workers::assignment::FamilyWorker;
@@ -27,7 +27,7 @@ use crate::workers::job::{ClusterRef, Context, Failure, Job};
 /// Bounds the size of a job. A backlog can alternate with mirrored records far more often than one fetch does.
 const JOB_RANGES_MAX: usize = 512;
 
-/// The batches of a [`Selected`].
+/// The batches of a [`SelectedWrites`].
 pub(super) enum Copies {
     InService(Vec<Piece>),
     InWorker(Arc<FamilyWorker>, Handle),
@@ -35,23 +35,23 @@ pub(super) enum Copies {
 
 /// The result of sending one batch.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Produced {
+pub(crate) enum CopyOutcome {
     At(i64),
     /// The broker has rejected the batch, which this lower limit splits.
     TooLarge(SizeLimit),
 }
 
-impl Produced {
+impl CopyOutcome {
     fn of(
         result: Result<i64, ClientError>,
         piece: &Piece,
         mut limit: SizeLimit,
-    ) -> Result<Produced, ClientError> {
+    ) -> Result<CopyOutcome, ClientError> {
         let code = result.as_ref().err().and_then(ClientError::code);
         if code.is_some_and(|code| limit.lower(code, piece)) {
-            return Ok(Produced::TooLarge(limit));
+            return Ok(CopyOutcome::TooLarge(limit));
         }
-        result.map(Produced::At)
+        result.map(CopyOutcome::At)
     }
 }
 
@@ -60,9 +60,9 @@ impl DirectWriteLog<'_> {
     pub(super) async fn fetch(
         &self,
         offsets: Range<i64>,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         worker: Option<Arc<FamilyWorker>>,
-    ) -> Result<(Selected, Copies), LinkerError> {
+    ) -> Result<(SelectedWrites, Copies), LinkerError> {
         if let Some(member) = worker {
             let job = ReadJob {
                 cluster: self.mirror.workers.clusters[self.side].clone(),
@@ -102,7 +102,7 @@ impl DirectWriteLog<'_> {
         offsets.end
     }
 
-    fn selection(&self, offsets: Range<i64>, purpose: Purpose) -> Selection {
+    fn selection(&self, offsets: Range<i64>, purpose: ReadPurpose) -> Selection {
         let mapping = self.mapping.lock();
         Selection {
             unmapped: mapping.unmapped(self.side, offsets.clone()),
@@ -118,11 +118,11 @@ impl DirectWriteLog<'_> {
     /// Sends one batch of `read` to the other side. `None` if the worker has failed, so that the outcome is unknown.
     pub(super) async fn produce(
         &self,
-        read: &Read,
+        read: &FetchedWrites,
         index: usize,
         copier: Author,
         limit: SizeLimit,
-    ) -> Result<Option<Produced>, ClientError> {
+    ) -> Result<Option<CopyOutcome>, ClientError> {
         let to = self.side.other();
         match &read.copies {
             Copies::InService(pieces) => {
@@ -130,7 +130,7 @@ impl DirectWriteLog<'_> {
                 let connections = &self.mirror.direct_writes.connections[to];
                 let result =
                     connections.produce(self.mirror.client(to), &self.id, piece.written_by(copier)).await;
-                Produced::of(result, piece, limit).map(Some)
+                CopyOutcome::of(result, piece, limit).map(Some)
             }
             Copies::InWorker(member, handle) => {
                 let timestamp_ms = read.batches[index].timestamp_ms;
@@ -163,7 +163,7 @@ pub(super) struct ReadJob {
 impl Job for ReadJob {
     const KIND: &'static str = "read-direct-writes";
     const RETAINS: bool = true;
-    type Output = Result<Selected, PartitionError>;
+    type Output = Result<SelectedWrites, PartitionError>;
 
     async fn run(self, context: Context) -> Result<Self::Output, Failure> {
         let ReadJob { cluster, id, selection } = self;
@@ -199,7 +199,7 @@ struct LeasedConnections(Mutex<BTreeMap<String, Arc<Connections>>>);
 
 impl Job for WriteJob {
     const KIND: &'static str = "write-copy";
-    type Output = Result<Produced, PartitionError>;
+    type Output = Result<CopyOutcome, PartitionError>;
 
     fn produced_timestamp_ms(&self) -> Option<i64> {
         Some(self.timestamp_ms)
@@ -222,7 +222,7 @@ impl Job for WriteJob {
         };
         let result = connections.produce_on(leader, connection, &client, &id, piece.written_by(copier)).await;
         context.count_written(piece.batch.size_bytes() as u64);
-        match Produced::of(result, piece, limit) {
+        match CopyOutcome::of(result, piece, limit) {
             Ok(produced) => Ok(Ok(produced)),
             Err(error) => PartitionError::of(error, &cluster, "write").map(Err),
         }

@@ -35,13 +35,13 @@ const POLL: Duration = Duration::from_millis(500);
 const SHORT_POLL: Duration = Duration::from_millis(20);
 /// A fetch returns at once while the link waits for the acknowledgement of a batch that precedes a direct
 /// write.
-const FETCHES_APART_MIN: Duration = Duration::from_millis(2);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_millis(2);
 /// Each poll that finds direct writes causes several jobs, whose messages must stay small beside the records.
-const JOBS_APART_MIN: Duration = Duration::from_millis(50);
+const JOB_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-struct Watched {
+struct WatchedPartition {
     high_watermark: i64,
     /// A partition with an error is left out for a while, because the broker would end every poll at once.
     not_before: Duration,
@@ -60,7 +60,7 @@ struct Poll {
 
 /// Identifies partitions by their indexes in the [`Poll`].
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Polled {
+pub(super) struct PollResult {
     /// Only those after the requested offsets.
     high_watermarks: Vec<(usize, i64)>,
     error_codes: Vec<(usize, i16)>,
@@ -97,7 +97,7 @@ impl Mirror {
             let changed = async {
                 while leaders().keys().eq(watched.keys()) {
                     tokio::select! {
-                        () = self.direct_writes.turned.notified() => {}
+                        () = self.direct_writes.direction_changed.notified() => {}
                         () = self.next_poll(POLL) => {}
                     }
                 }
@@ -144,8 +144,8 @@ impl Mirror {
             Some(member) => Poller::InWorker(member.clone(), member.worker.channel()),
             None => Poller::InService(self.client(side).connection(To::Broker(broker)).await?),
         };
-        let apart_min = if route.worker.is_some() { JOBS_APART_MIN } else { FETCHES_APART_MIN };
-        let mut watched: HashMap<TopicPartition, Watched> = HashMap::new();
+        let interval_min = if route.worker.is_some() { JOB_INTERVAL_MIN } else { FETCH_INTERVAL_MIN };
+        let mut watched: HashMap<TopicPartition, WatchedPartition> = HashMap::new();
         loop {
             let began = self.env.elapsed();
             let (mut requested, mut poll) = (Vec::new(), POLL);
@@ -186,7 +186,7 @@ impl Mirror {
             for (index, _) in polled.error_codes {
                 let Some((replicator, _)) = requested.get(index) else { continue };
                 let not_before = self.env.elapsed() + BACKOFF;
-                watched.insert(replicator.id.clone(), Watched { high_watermark: 0, not_before });
+                watched.insert(replicator.id.clone(), WatchedPartition { high_watermark: 0, not_before });
             }
             let mut grown = Vec::new();
             for (index, high_watermark) in polled.high_watermarks {
@@ -197,7 +197,7 @@ impl Mirror {
             self.reconcile_grown_tails(side, grown).await?;
             let latency = self.env.elapsed() - began;
             let wait =
-                polled.throttle.max(rest(requested.len(), latency)).max(apart_min.saturating_sub(latency));
+                polled.throttle.max(rest(requested.len(), latency)).max(interval_min.saturating_sub(latency));
             if !wait.is_zero() {
                 self.env.sleep(wait).await;
             }
@@ -206,16 +206,16 @@ impl Mirror {
 }
 
 impl Poll {
-    async fn send(&self, connection: &Connection, session: &mut Session) -> Result<Polled, ClientError> {
+    async fn send(&self, connection: &Connection, session: &mut Session) -> Result<PollResult, ClientError> {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let request = self.request(session);
         let response = connection.begin(&request, version).await?.wait_within(RESPONSE_TIMEOUT).await?;
         if session.is_lost(response.error_code) {
-            return Ok(Polled::default());
+            return Ok(PollResult::default());
         }
         ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-        let mut polled = Polled { throttle, ..Polled::default() };
+        let mut polled = PollResult { throttle, ..PollResult::default() };
         for (index, data) in session.answered(response) {
             polled.bytes += data.records.as_ref().map_or(0, |records| records.len());
             if data.error_code != 0 {
@@ -256,9 +256,9 @@ pub(super) struct WatchJob {
 
 impl Job for WatchJob {
     const KIND: &'static str = "watch";
-    type Output = Polled;
+    type Output = PollResult;
 
-    async fn run(self, mut context: Context) -> Result<Polled, Failure> {
+    async fn run(self, mut context: Context) -> Result<PollResult, Failure> {
         let connection = channel_connection(&mut context, &self.cluster, self.broker).await?;
         let polled = self.poll.send(&connection, &mut Session::single()).await?;
         if polled.error_codes.iter().any(|(_, code)| is_denial(*code)) {
