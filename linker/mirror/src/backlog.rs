@@ -11,7 +11,7 @@ use towpath_wire::client::TopicPartition;
 
 use crate::budget::Account;
 use crate::budget::live::LiveWrites;
-use crate::pace::PaidUntil;
+use crate::pace::ThrottledUntil;
 
 /// Unused bandwidth is kept for this long, so that the time of the fetches themselves does not lower the
 /// rate.
@@ -26,7 +26,7 @@ pub(crate) struct Backlog {
     /// The plan's limit for the backlog alone; 0 means unlimited.
     bytes_per_s: u64,
     /// When the backlog that was read so far is within that limit.
-    paid_until: PaidUntil,
+    throttled_until: ThrottledUntil,
     charged_at: Duration,
     partitions: HashMap<TopicPartition, Partition>,
     /// The partitions that race against retention, each with the bytes that it still has to read. See
@@ -48,7 +48,7 @@ impl Backlog {
         Backlog {
             account,
             bytes_per_s,
-            paid_until: PaidUntil::default(),
+            throttled_until: ThrottledUntil::default(),
             charged_at: Duration::ZERO,
             partitions: HashMap::new(),
             racing: HashMap::new(),
@@ -56,12 +56,12 @@ impl Backlog {
         }
     }
 
-    pub fn sharing(self, paid_until: PaidUntil) -> Backlog {
-        Backlog { paid_until, ..self }
+    pub fn sharing(self, throttled_until: ThrottledUntil) -> Backlog {
+        Backlog { throttled_until, ..self }
     }
 
-    fn paid_until(&self) -> Duration {
-        *self.paid_until.lock()
+    fn throttled_until(&self) -> Duration {
+        *self.throttled_until.lock()
     }
 
     /// Whether partitions may begin of which nothing is mirrored, and whose oldest records are deleted.
@@ -106,7 +106,7 @@ impl Backlog {
 
     /// The limit that currently defers the backlog.
     pub fn deferred_by(&self, now: Duration) -> Option<Bottleneck> {
-        if now < self.paid_until() {
+        if now < self.throttled_until() {
             Some(Bottleneck::LinkBandwidth)
         } else if self.account.debt_bytes() > 0 {
             Some(Bottleneck::Budget)
@@ -148,8 +148,8 @@ impl Backlog {
         self.charged_at = now;
         if self.bytes_per_s > 0 {
             let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
-            let mut paid_until = self.paid_until.lock();
-            *paid_until = now.saturating_sub(BURST).max(*paid_until) + cost;
+            let mut throttled_until = self.throttled_until.lock();
+            *throttled_until = now.saturating_sub(BURST).max(*throttled_until) + cost;
         }
     }
 
@@ -158,12 +158,12 @@ impl Backlog {
     /// broker, so the time grows with the wait.
     pub fn poll_time(&self, now: Duration) -> Duration {
         let waited = now.saturating_sub(self.charged_at);
-        self.paid_until().saturating_sub(now).max(waited / 4).max(POLL_MIN)
+        self.throttled_until().saturating_sub(now).max(waited / 4).max(POLL_MIN)
     }
 
     /// Resolves when the backlog is no longer deferred.
     pub async fn turn(&self, env: &Env) {
-        env.sleep(self.paid_until().saturating_sub(env.elapsed())).await;
+        env.sleep(self.throttled_until().saturating_sub(env.elapsed())).await;
         self.account.settled().await;
     }
 }

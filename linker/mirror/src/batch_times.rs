@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_is_looked_up_once_for_all_groups_that_stand_in_it() {
+    async fn a_batch_is_looked_up_once_for_all_groups_with_an_offset_in_it() {
         let (env, times, fetches) = (Env::seeded(1, 0), BatchTimes::default(), AtomicUsize::new(0));
         let fetch = |offset: i64| {
             let fetches = &fetches;
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waited_for_a_look_that_failed_does_not_try_again_and_a_later_one_does() {
+    async fn only_a_later_caller_retries_a_failed_lookup() {
         let (env, times, fetches) = (Env::seeded(1, 0), BatchTimes::default(), AtomicUsize::new(0));
         let fetch = |offset: i64| {
             let fetches = &fetches;

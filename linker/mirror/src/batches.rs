@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_out_of_order_or_below_the_fetch_offset_are_refused() {
+    fn batches_out_of_order_or_below_the_fetch_offset_are_rejected() {
         let response = [batch(13, 2), batch(10, 3)].concat();
         assert!(CompleteBatches::of(response.into(), 10).unwrap_err().contains("offset 10"));
         assert!(CompleteBatches::of(batch(10, 3).freeze(), 13).unwrap_err().contains("below offset 13"));

@@ -24,7 +24,7 @@ use towpath_wire::client::admin::{
 };
 use towpath_wire::client::{Client, ClientError, Connection, To, TopicPartition};
 
-use crate::padding::EPOCH_EVERY;
+use crate::padding::EPOCH_INTERVAL;
 
 /// Transactions that run at the same time. Each has its own connection, because Kafka processes a
 /// connection's requests one by one.
@@ -104,7 +104,7 @@ impl Producer {
         let identity = match self
             .identity
             .take()
-            .filter(|_| self.client.env().elapsed() < self.initialized_at + EPOCH_EVERY)
+            .filter(|_| self.client.env().elapsed() < self.initialized_at + EPOCH_INTERVAL)
         {
             Some(identity) => identity,
             None => self.initialize().await?,

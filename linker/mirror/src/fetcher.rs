@@ -386,7 +386,7 @@ impl Fetcher<'_> {
         ClientError::check("Fetch", what, response.error_code, None)?;
         let throttled = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
         let mut responses = Vec::new();
-        for (index, data) in session.answered(response) {
+        for (index, data) in session.complete_response(response) {
             let Requested { placed, at } = &requested[index];
             let in_worker =
                 connected.remote.as_mut().and_then(|it| it.take(&placed.replicator.id, at.topic_id));
@@ -567,13 +567,13 @@ impl Fetcher<'_> {
         let request = MetadataRequest::default()
             .with_topics(Some(topics.collect()))
             .with_allow_auto_topic_creation(false);
-        let answer = self.own_connection(connection).await?.send(request).await?;
+        let epoch_response = self.own_connection(connection).await?.send(request).await?;
         requested.retain(|requested| {
             let id = &requested.placed.replicator.id;
             if requested.at.topic_id.is_nil() || self.identified.contains(&id.topic) {
                 return true;
             }
-            let found = answer.topics.iter().find(|found| {
+            let found = epoch_response.topics.iter().find(|found| {
                 found.name.as_ref().is_some_and(|name| name.as_str() == id.topic) && found.error_code == 0
             });
             let same = found.is_some_and(|found| found.topic_id == requested.at.topic_id);

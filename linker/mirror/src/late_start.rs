@@ -14,7 +14,7 @@ use crate::Mirror;
 use crate::replicator::CopiedLog;
 
 /// The leader of a new topic may not have opened its partition yet.
-const OPENED_WITHIN: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_MS: i32 = 30_000;
 
 impl Mirror {
@@ -46,7 +46,7 @@ impl Mirror {
         };
         let leader = To::Leader(id.topic.clone(), id.partition);
         let what = format!("begin {id} at offset {start}");
-        retry(&self.env, RetryPolicy::within(OPENED_WITHIN), || async {
+        retry(&self.env, RetryPolicy::within(OPEN_TIMEOUT), || async {
             let response = self.target.mirror_append(leader.clone(), &request).await;
             let response = response.map_err(LinkerError::cluster(Side::Target, what.clone()));
             let topics = response.map_err(Failure::Permanent)?.topics;

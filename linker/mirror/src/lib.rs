@@ -201,7 +201,7 @@ pub struct Mirror {
     /// The results of [`Mirror::placed_on`]. Locked before `partitions`, and cleared after each change of them.
     by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<Placed>>>,
     stale: Notify,
-    refusals: Notify,
+    rejections: Notify,
     running: Mutex<Running>,
 }
 
@@ -261,7 +261,7 @@ impl Mirror {
             partitions: RwLock::default(),
             by_broker: Mutex::default(),
             stale: Notify::new(),
-            refusals: Notify::new(),
+            rejections: Notify::new(),
             running: Mutex::default(),
         })
     }
@@ -563,12 +563,12 @@ impl Mirror {
 
     /// Reports that the source has returned an authorization error.
     pub fn report_denial(&self) {
-        self.refusals.notify_one();
+        self.rejections.notify_one();
     }
 
     /// Resolves when the source returns an authorization error.
     pub async fn refused(&self) {
-        self.refusals.notified().await;
+        self.rejections.notified().await;
     }
 
     /// Waits until `bytes` more may be in flight. A chunk larger than the limit takes all of it.
@@ -797,25 +797,25 @@ impl Mirror {
                 self.fix_in_status().text,
             ));
         }
-        let held = if self.produces() {
+        let mirrored_end = if self.produces() {
             self.forget_loss(replicator).await?;
             replicator.positions().copied_to()
         } else {
             writer::lift_halt(self, &placed).await?
         };
         let (first, end) = self.range_at_origin(id).await.map_err(on_source("list offsets"))?;
-        if end < held {
+        if end < mirrored_end {
             return Err(LinkerError::refused(
                 format!(
-                    "{id}: the source ends at offset {end} and the target at {held}; mirroring cannot continue until \
+                    "{id}: the source ends at offset {end} and the target at {mirrored_end}; mirroring cannot continue until \
                      the source passes that offset"
                 ),
                 self.fix_in_status().text,
             ));
         }
         self.skip_to(replicator, first);
-        replicator.clear_from(first.max(held));
-        Ok(held..first.max(held))
+        replicator.clear_from(first.max(mirrored_end));
+        Ok(mirrored_end..first.max(mirrored_end))
     }
 
     pub fn is_repartition_topic(&self, topic: &str) -> bool {
@@ -880,9 +880,9 @@ fn lost(id: &TopicPartition, origin: Side, from: i64, first: i64) -> String {
 }
 
 /// The reason of a halt because the log of `origin` ends before its copy.
-fn ahead(id: &TopicPartition, origin: Side, held: i64, end: i64) -> String {
+fn ahead(id: &TopicPartition, origin: Side, mirrored_end: i64, end: i64) -> String {
     format!(
-        "{id}: the {origin} ends at offset {end}, but the mirror already reaches {held}: the {origin} lost records \
+        "{id}: the {origin} ends at offset {end}, but the mirror already reaches {mirrored_end}: the {origin} lost records \
          (unclean leader election, restore, or re-created topic)"
     )
 }

@@ -31,7 +31,7 @@ impl Mirror {
         let mut suspects: BTreeMap<TopicPartition, i64> =
             ids.iter().filter(|_| self.produces()).filter_map(mapped_end).collect();
         let mut ends = BTreeMap::new();
-        // Only the leader returns the high watermark. Its log end offset then tells a loss from replicas that
+        // Only the leader returns the high watermark. Its log end offset then distinguishes a loss from replicas that
         // are behind.
         for spec in [OffsetSpec::Latest, OffsetSpec::LogEnd] {
             if suspects.is_empty() {

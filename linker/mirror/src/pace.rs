@@ -12,13 +12,13 @@ const SLOW_FACTOR: u32 = 4;
 const SMOOTHING: u32 = 16;
 
 /// When the bytes read so far are within a bandwidth limit.
-pub(crate) type PaidUntil = Arc<Mutex<Duration>>;
+pub(crate) type ThrottledUntil = Arc<Mutex<Duration>>;
 
 /// What a family's fetchers have used of the plan's limits for one broker.
 #[derive(Clone, Default)]
 pub(crate) struct BrokerLimits {
-    pub total: PaidUntil,
-    pub backlog: PaidUntil,
+    pub total: ThrottledUntil,
+    pub backlog: ThrottledUntil,
 }
 
 /// The pace of one fetcher. Times are durations since any fixed start.
@@ -27,18 +27,23 @@ pub struct Pace {
     bytes_per_s: u64,
     /// A latency up to this never counts as slow.
     slow_latency_threshold: Duration,
-    paid_until: PaidUntil,
+    throttled_until: ThrottledUntil,
     usual_latency: Option<Duration>,
 }
 
 impl Pace {
     /// At most `bytes_per_s` bytes per second; 0: no limit.
     pub fn new(bytes_per_s: u64, slow_latency_threshold: Duration) -> Pace {
-        Pace { bytes_per_s, slow_latency_threshold, paid_until: PaidUntil::default(), usual_latency: None }
+        Pace {
+            bytes_per_s,
+            slow_latency_threshold,
+            throttled_until: ThrottledUntil::default(),
+            usual_latency: None,
+        }
     }
 
-    pub(crate) fn sharing(self, paid_until: PaidUntil) -> Pace {
-        Pace { paid_until, ..self }
+    pub(crate) fn sharing(self, throttled_until: ThrottledUntil) -> Pace {
+        Pace { throttled_until, ..self }
     }
 
     /// How long to wait at `now` before the next fetch, after one that returned `bytes` within `latency`
@@ -52,7 +57,7 @@ impl Pace {
 
     /// Whether the bandwidth limit accounts for a wait that ends at `end`.
     pub fn limits_until(&self, end: Duration) -> bool {
-        end <= *self.paid_until.lock()
+        end <= *self.throttled_until.lock()
     }
 
     /// The usual latency of a fetch that brought data, once known.
@@ -65,9 +70,9 @@ impl Pace {
             return Duration::ZERO;
         }
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
-        let mut paid_until = self.paid_until.lock();
-        *paid_until = now.max(*paid_until) + cost;
-        paid_until.saturating_sub(now + cost.min(BURST))
+        let mut throttled_until = self.throttled_until.lock();
+        *throttled_until = now.max(*throttled_until) + cost;
+        throttled_until.saturating_sub(now + cost.min(BURST))
     }
 
     /// The backoff after a fetch that returned records within `latency`.

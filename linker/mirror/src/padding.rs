@@ -40,7 +40,7 @@ pub(crate) const MARKERS_MAX: i64 = 100;
 const PRODUCER_IDS: Range<i64> = (1 << 62) - (1 << 20)..1 << 62;
 /// Compaction never removes the markers of a producer without records while they have its current epoch. It
 /// keeps them as empty batches, on which some clients fail. So padding gets a new epoch this often.
-pub(crate) const EPOCH_EVERY: Duration = Duration::from_secs(600);
+pub(crate) const EPOCH_INTERVAL: Duration = Duration::from_secs(600);
 /// With this epoch, DescribeProducers does not report the producers of padding as transactional.
 const NO_COORDINATOR_EPOCH: i32 = -1;
 /// How long after a denial the link tries to pad again.
@@ -73,7 +73,7 @@ pub(crate) struct Denials {
 /// The first producer ID and the epoch of the markers at this time. When the epochs are exhausted, other IDs
 /// follow.
 fn producers_at(now_ms: i64) -> (i64, i16) {
-    let (period, epochs) = (now_ms.max(0) / EPOCH_EVERY.as_millis() as i64, i64::from(i16::MAX));
+    let (period, epochs) = (now_ms.max(0) / EPOCH_INTERVAL.as_millis() as i64, i64::from(i16::MAX));
     (PRODUCER_IDS.start + period / epochs * MARKERS_MAX, (period % epochs) as i16)
 }
 
@@ -384,15 +384,15 @@ impl Mirror {
         let mut is_level = true;
         for (id, target_end) in ends {
             let Some(mapping) = self.maps.get(id) else { continue };
-            let (end, flight, strays) = {
+            let (end, flight, uncopied) = {
                 let mapping = mapping.lock();
                 (mapping.end(), mapping.flight(), mapping.strays(Side::Source))
             };
-            if let Some(strays) = strays {
+            if let Some(uncopied) = uncopied {
                 return Err(LinkerError::refused(
                     format!(
                         "another producer writes directly to {id} on the source, from offset {}",
-                        strays.start
+                        uncopied.start
                     ),
                     format!("stop that producer (see `towpath strays list {}`)", self.link),
                 ));
@@ -432,7 +432,7 @@ mod tests {
 
     #[test]
     fn the_epoch_of_a_producer_id_grows_with_each_period() {
-        let period_ms = EPOCH_EVERY.as_millis() as i64;
+        let period_ms = EPOCH_INTERVAL.as_millis() as i64;
         for now_ms in (0..70_000).map(|period| 1_800_000_000_000 + period * period_ms) {
             let ((id, epoch), (next_id, next_epoch)) =
                 (producers_at(now_ms), producers_at(now_ms + period_ms));

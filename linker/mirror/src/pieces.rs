@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_times_of_the_broker_are_encoded_anew() {
+    fn batches_with_gaps_or_log_append_time_are_re_encoded() {
         let mut compacted = BatchBuilder::new(2);
         assert!(compacted.append_at(3, 5, None, None) && compacted.append_at(7, 6, None, None));
         let by_broker = batch(BatchBuilder::new(2).timestamp_type(TimestampType::LogAppendTime), &["a", "b"]);

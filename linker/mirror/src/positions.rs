@@ -154,11 +154,11 @@ impl HighWatermarkHistory {
 
     /// Updates the time at which the copy was complete, after its end offset has changed.
     pub fn reached(&mut self, positions: &mut Positions) {
-        while let Some(&(high_watermark, heard_ms)) = self.0.front() {
+        while let Some(&(high_watermark, observed_ms)) = self.0.front() {
             if positions.copied_to() < high_watermark {
                 return;
             }
-            positions.caught_up_ms = positions.caught_up_ms.max(heard_ms);
+            positions.caught_up_ms = positions.caught_up_ms.max(observed_ms);
             self.0.pop_front();
         }
     }
@@ -177,14 +177,14 @@ mod tests {
             self.1.record_origin(&mut self.0, now_ms);
         }
 
-        fn held(&mut self, log_end: i64) {
+        fn mirror_up_to(&mut self, log_end: i64) {
             self.0.target_log_end = log_end;
             self.1.reached(&mut self.0);
         }
     }
 
     #[test]
-    fn lag_in_ms_is_zero_only_while_the_source_answers() {
+    fn lag_in_ms_is_zero_only_while_the_source_responds() {
         let mut both = Both::default();
         assert_eq!(both.0.lag_ms(500, 1_000), None);
         both.record_origin(0, 1_000);
@@ -207,7 +207,7 @@ mod tests {
         // Each response comes before the one before it is acknowledged, 50 ms apart.
         for round in 1..1_000 {
             both.record_origin(round * 10 + 3, round * 50);
-            both.held(round * 10 - 10);
+            both.mirror_up_to(round * 10 - 10);
         }
         assert_eq!(both.0.lag_ms(999 * 50 + 20, 1_000), Some(120));
         assert!(both.1.0.len() <= HIGH_WATERMARKS_MAX);
@@ -219,11 +219,11 @@ mod tests {
         for round in 1..=1_000 {
             both.record_origin(round * 10, round * 100);
         }
-        both.held(100);
+        both.mirror_up_to(100);
         // It holds what the source had when it responded for the 10th time.
         assert_eq!(both.0.lag_ms(100_000, 1_000), Some(100_000 - 1_000));
         assert!(both.1.0.len() <= HIGH_WATERMARKS_MAX);
-        both.held(10_000);
+        both.mirror_up_to(10_000);
         assert_eq!(both.0.lag_ms(100_000, 1_000), Some(0));
     }
 }

@@ -61,9 +61,9 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The leader is assumed to keep the producer's state for this long after an acknowledgement.
 pub(crate) const PRODUCER_STATE_KEPT_FOR: Duration = Duration::from_secs(1);
 /// How long the responses of the other connections are awaited after one connection has failed.
-const REMAINING_RESPONSES_WITHIN: Duration = Duration::from_secs(2);
+const REMAINING_RESPONSES_TIMEOUT: Duration = Duration::from_secs(2);
 /// Within this time, [`crate::tail`] finds a batch that the broker has read.
-const LATE_BATCH_FOUND_WITHIN: Duration = Duration::from_secs(2);
+const LATE_BATCH_DETECTION_TIME: Duration = Duration::from_secs(2);
 
 /// Writes what arrives on `chunks` until `stop`.
 pub(crate) async fn run(
@@ -604,7 +604,7 @@ impl Writer<'_> {
     /// and would then be written twice.
     async fn await_remaining_responses(&mut self) {
         let mirror = self.mirror;
-        let deadline = mirror.env.elapsed() + REMAINING_RESPONSES_WITHIN;
+        let deadline = mirror.env.elapsed() + REMAINING_RESPONSES_TIMEOUT;
         while self.connections.awaits_responses() {
             tokio::select! {
                 biased;
@@ -672,7 +672,7 @@ impl Writer<'_> {
     fn delay_resends(&self, appended_by: Duration) {
         for sent in self.old_batches_in_flight() {
             let Some(queue) = self.partition_queues.get(&sent.id) else { continue };
-            queue.replicator.delay_resends(appended_by + LATE_BATCH_FOUND_WITHIN);
+            queue.replicator.delay_resends(appended_by + LATE_BATCH_DETECTION_TIME);
             // The rejection of an earlier batch has already made the outcome unknown.
             if queue.mapping.lock().flight().round != sent.round {
                 queue.replicator.rewind_to_resend();

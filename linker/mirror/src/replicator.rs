@@ -718,8 +718,8 @@ mod tests {
 
     fn replicator(log_end: i64) -> Replicator {
         let id = TopicPartition::new("views", 0);
-        let held = CopiedLog { log_start: 0, log_end, last_epoch: 2 };
-        Replicator::new(id, Uuid::nil(), Direction::Forward, held)
+        let copied_log = CopiedLog { log_start: 0, log_end, last_epoch: 2 };
+        Replicator::new(id, Uuid::nil(), Direction::Forward, copied_log)
     }
 
     fn response(high_watermark: i64, end: Option<(i64, i32)>) -> FetchedPartition {
@@ -737,7 +737,7 @@ mod tests {
         }
     }
 
-    fn held(log_end: i64) -> Acknowledgement {
+    fn acknowledgement_at(log_end: i64) -> Acknowledgement {
         Acknowledgement { log_start: 0, log_end, timestamp_ms: -1, last_epoch: 3, bytes: 1 }
     }
 
@@ -789,7 +789,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_answers_among_others_never_prove_a_gap() {
+    fn empty_responses_among_others_never_prove_a_gap() {
         let replicator = replicator(10);
         for round in 0..20 {
             let at = FetchAt { alone: false, ..next(&replicator) };
@@ -799,21 +799,21 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_comes_back_empty_is_asked_alone_before_a_gap_is_believed() {
+    fn a_partition_with_an_empty_response_is_fetched_alone_to_confirm_a_gap() {
         let replicator = replicator(10);
-        let mut asked_alone = 0;
+        let mut fetched_alone = 0;
         let (at, end) = loop {
             let at = next(&replicator);
-            asked_alone += u32::from(at.alone);
+            fetched_alone += u32::from(at.alone);
             if let FetchOutcome::Gap { end } =
-                replicator.fetched(at, response(12 + i64::from(asked_alone), None), 1)
+                replicator.fetched(at, response(12 + i64::from(fetched_alone), None), 1)
             {
                 break (at, end);
             }
             assert_eq!(next(&replicator).offset, 10);
         };
         // The gap ends at the high watermark of the first empty response.
-        assert_eq!((asked_alone, end), (EMPTY_ALONE_MAX, 12));
+        assert_eq!((fetched_alone, end), (EMPTY_ALONE_MAX, 12));
         let range = replicator.pass_gap(at, end).unwrap();
         assert_eq!((range.from, range.to), (10, 12));
         assert_eq!((next(&replicator).offset, next(&replicator).alone), (12, false));
@@ -845,7 +845,7 @@ mod tests {
         assert!(matches!(replicator.fetched(next(&replicator), idle, 1), FetchOutcome::Nothing));
         replicator.rewind(range.generation);
         sent(replicator.fetched(next(&replicator), idle, 1));
-        replicator.acknowledged(Acknowledgement { log_start: 4, ..held(10) });
+        replicator.acknowledged(Acknowledgement { log_start: 4, ..acknowledgement_at(10) });
         assert!(matches!(replicator.fetched(next(&replicator), idle, 3), FetchOutcome::Nothing));
     }
 
@@ -862,7 +862,7 @@ mod tests {
             waits.push(env.elapsed() - since);
         }
         assert!(waits[0] < Duration::from_millis(80) && waits[7] > Duration::from_secs(1), "{waits:?}");
-        replicator.acknowledged(held(20));
+        replicator.acknowledged(acknowledgement_at(20));
         let since = env.elapsed();
         replicator.back_off(&env);
         assert!(replicator.fetch_at(since + Duration::from_millis(80)).is_some());
@@ -873,7 +873,7 @@ mod tests {
         let replicator = replicator(10);
         let before = next(&replicator);
         sent(replicator.fetched(before, response(20, Some((20, 3))), 1));
-        replicator.acknowledged(held(20));
+        replicator.acknowledged(acknowledgement_at(20));
         let ends = OffsetMapping::new(
             crate::maps::incarnation(Uuid::nil(), Uuid::nil()),
             crate::maps::Both { source: 20, target: 20 },
@@ -885,7 +885,7 @@ mod tests {
         sent(replicator.fetched(at, response(35, Some((25, 8))), 7));
         let positions = replicator.positions();
         assert_eq!((positions.target_log_end, positions.source_high_watermark), (35, 20));
-        replicator.acknowledged(held(25));
+        replicator.acknowledged(acknowledgement_at(25));
         assert_eq!(replicator.positions().source_high_watermark, 25);
         replicator.rewind_all();
         assert_eq!(next(&replicator).offset, 25);

@@ -1,7 +1,7 @@
 //! Fetch sessions (KIP-227): the broker remembers a fetcher's partitions, so that a request names only those
 //! whose parameters changed, and a response only those with new data.
 //!
-//! [`Session::request`] builds a request, and [`Session::answered`] completes its response, so that callers
+//! [`Session::request`] builds a request, and [`Session::complete_response`] completes its response, so that callers
 //! get one entry for each partition that they requested. A broker may evict a session, and grants none while
 //! its cache is full: requests then name all partitions.
 
@@ -178,10 +178,10 @@ impl Session {
 
     /// Returns the data of every requested partition with its index in `wanted`. The response must have no
     /// top-level error. A partition that an incremental response omits has no batches and unchanged offsets.
-    pub(crate) fn answered(&mut self, response: FetchResponse) -> Vec<(usize, PartitionData)> {
+    pub(crate) fn complete_response(&mut self, response: FetchResponse) -> Vec<(usize, PartitionData)> {
         // A broker that throttles sends an empty response at once, without reading any partition.
         let unread = response.throttle_time_ms > 0 && response.responses.is_empty();
-        let mut answers = Vec::with_capacity(self.known.len());
+        let mut partition_responses = Vec::with_capacity(self.known.len());
         for topic in response.responses {
             let name = match self.by_id {
                 true => self.names.get(&topic.topic_id).cloned(),
@@ -198,7 +198,7 @@ impl Session {
                     data.high_watermark,
                     data.last_stable_offset,
                 ));
-                answers.push((known.index, data));
+                partition_responses.push((known.index, data));
             }
         }
         let is_incremental = self.epoch > FIRST_EPOCH;
@@ -214,7 +214,7 @@ impl Session {
                     .with_log_start_offset(log_start)
                     .with_last_stable_offset(stable)
                     .with_high_watermark(high_watermark);
-                answers.push((known.index, data));
+                partition_responses.push((known.index, data));
             }
         }
         self.id = response.session_id;
@@ -227,7 +227,7 @@ impl Session {
             // Partitions missing from the first response are not in the session.
             self.known.retain(|_, known| known.last_response_round == self.round);
         }
-        answers
+        partition_responses
     }
 }
 
@@ -296,7 +296,7 @@ mod tests {
 
     impl Broker {
         /// The response, and the offsets that it was read from.
-        fn answer(&mut self, request: &FetchRequest) -> (FetchResponse, BTreeMap<i32, i64>) {
+        fn respond(&mut self, request: &FetchRequest) -> (FetchResponse, BTreeMap<i32, i64>) {
             let named: BTreeMap<i32, i64> = request
                 .topics
                 .iter()
@@ -387,19 +387,20 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_what_changed_and_an_answer_is_completed() {
+    fn a_request_names_what_changed_and_a_response_is_completed() {
         let (mut session, mut broker) = (Session::default(), broker(3));
         let all = partitions(&[(0, 0), (1, 0), (2, 0)]);
         let first = session.request(wanted(&all), true);
         assert_eq!((first.session_id, first.session_epoch, named(&first)), (0, 0, vec![0, 1, 2]));
-        assert_eq!(session.answered(broker.answer(&first).0).len(), 3);
+        assert_eq!(session.complete_response(broker.respond(&first).0).len(), 3);
 
         broker.logs.insert(1, (0, 5));
         let quiet = session.request(wanted(&all), true);
         assert_eq!((quiet.session_epoch, named(&quiet)), (1, vec![]));
-        let mut answers = session.answered(broker.answer(&quiet).0);
-        answers.sort_by_key(|(index, _)| *index);
-        let reported: Vec<_> = answers.iter().map(|(index, data)| (*index, data.high_watermark)).collect();
+        let mut partition_responses = session.complete_response(broker.respond(&quiet).0);
+        partition_responses.sort_by_key(|(index, _)| *index);
+        let reported: Vec<_> =
+            partition_responses.iter().map(|(index, data)| (*index, data.high_watermark)).collect();
         assert_eq!(reported, [(0, 0), (1, 5), (2, 0)]);
 
         let fewer = partitions(&[(1, 5), (2, 0)]);
@@ -415,7 +416,7 @@ mod tests {
         let all = partitions(&[(0, 0)]);
         let first = session.request(wanted(&all), true);
         assert!(!session.is_lost(E::InvalidFetchSessionEpoch.code()));
-        session.answered(broker.answer(&first).0);
+        session.complete_response(broker.respond(&first).0);
         session.request(wanted(&all), true);
         assert!(!session.is_lost(0) && !session.is_lost(E::UnknownServerError.code()));
         assert!(session.is_lost(E::FetchSessionTopicIdError.code()));
@@ -429,7 +430,7 @@ mod tests {
         let (mut session, mut broker) = (Session::default(), broker(1));
         let all = partitions(&[(0, 0)]);
         let first = session.request(wanted(&all), true);
-        session.answered(broker.answer(&first).0);
+        session.complete_response(broker.respond(&first).0);
         let by_name = session.request(wanted(&all), false);
         assert_eq!((by_name.session_id, by_name.session_epoch), (1, 0));
         assert_eq!(by_name.topics[0].topic.as_str(), "views");
@@ -445,7 +446,7 @@ mod tests {
         Evict,
         Full(bool),
         Throttle(bool),
-        LoseAnswer,
+        LoseResponse,
     }
 
     fn event() -> impl Strategy<Value = Event> {
@@ -458,14 +459,14 @@ mod tests {
             1 => Just(Event::Evict),
             1 => any::<bool>().prop_map(Event::Full),
             1 => any::<bool>().prop_map(Event::Throttle),
-            1 => Just(Event::LoseAnswer),
+            1 => Just(Event::LoseResponse),
         ]
     }
 
     proptest! {
         /// Whatever happens, the caller sees what a request for all partitions would have returned.
         #[test]
-        fn answers_are_those_of_a_fetch_without_a_session(events in prop::collection::vec(event(), 1..60)) {
+        fn responses_equal_those_of_a_fetch_without_a_session(events in prop::collection::vec(event(), 1..60)) {
             let (mut session, mut broker) = (Session::default(), broker(4));
             let mut offsets: BTreeMap<i32, i64> = (0..4).map(|id| (id, 0)).collect();
             let mut wants: BTreeMap<i32, bool> = (0..4).map(|id| (id, true)).collect();
@@ -482,7 +483,7 @@ mod tests {
                     Event::Evict => broker.sessions.clear(),
                     Event::Full(full) => broker.full = full,
                     Event::Throttle(throttles) => broker.throttles = throttles,
-                    Event::LoseAnswer => lose = true,
+                    Event::LoseResponse => lose = true,
                 }
                 let ids: Vec<_> =
                     offsets.iter().filter(|(id, _)| wants[id]).map(|(id, offset)| (*id, *offset)).collect();
@@ -491,24 +492,24 @@ mod tests {
                 }
                 let all = partitions(&ids);
                 let mut request = session.request(wanted(&all), true);
-                let (mut response, mut polled) = broker.answer(&request);
+                let (mut response, mut polled) = broker.respond(&request);
                 if lose {
                     session.restart();
                     continue;
                 }
                 if session.is_lost(response.error_code) {
                     request = session.request(wanted(&all), true);
-                    (response, polled) = broker.answer(&request);
+                    (response, polled) = broker.respond(&request);
                 }
                 prop_assert_eq!(response.error_code, 0);
-                let mut answers = session.answered(response);
-                answers.sort_by_key(|(index, _)| *index);
+                let mut partition_responses = session.complete_response(response);
+                partition_responses.sort_by_key(|(index, _)| *index);
                 if broker.throttles {
-                    prop_assert!(answers.is_empty());
+                    prop_assert!(partition_responses.is_empty());
                     continue;
                 }
                 prop_assert_eq!(polled, ids.iter().copied().collect::<BTreeMap<_, _>>());
-                let reported: Vec<_> = answers
+                let reported: Vec<_> = partition_responses
                     .iter()
                     .map(|(index, data)| (ids[*index].0, (data.log_start_offset, data.high_watermark)))
                     .collect();

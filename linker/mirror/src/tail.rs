@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval, because many partitions request a check at once when a broker fails.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Partitions whose tails one process reads at the same time.
-const READ_AT_ONCE: usize = 16;
+const CONCURRENT_READS_MAX: usize = 16;
 
 /// The state of a partition without batches in flight, from before its end offset was requested.
 struct IdlePartition {
@@ -122,7 +122,7 @@ impl Mirror {
                 reads.push(async move { self.reconcile_tail(&idle, side, end).await });
             }
         }
-        let read: Vec<_> = stream::iter(reads).buffer_unordered(READ_AT_ONCE).collect().await;
+        let read: Vec<_> = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX).collect().await;
         read.into_iter().collect()
     }
 
@@ -162,7 +162,7 @@ impl Mirror {
             checks.extend(end.map(|end| self.reconcile_tail(one, side, *end)));
         }
         let polled: Vec<_> =
-            stream::iter(checks).buffer_unordered(self.concurrency(READ_AT_ONCE)).collect().await;
+            stream::iter(checks).buffer_unordered(self.concurrency(CONCURRENT_READS_MAX)).collect().await;
         let is_short = |one: &&IdlePartition| {
             !one.flight.is_unknown && readable.get(&one.replicator.id).is_some_and(|end| *end < one.from)
         };

@@ -50,9 +50,10 @@ impl Translator {
             Side::Source => counterpart(SourceOffset, offset, known),
             Side::Target => counterpart(TargetOffset, offset, known),
         };
-        let mapped = self.mapped(id, |mapping, held| {
-            let start = mapping.start()[side].max(held.of(side).start);
-            within(LogRange { start, end: held.mirrored_to(side) }).map(|_| mapping.position(side, offset))
+        let mapped = self.mapped(id, |mapping, positions| {
+            let start = mapping.start()[side].max(positions.of(side).start);
+            within(LogRange { start, end: positions.mirrored_to(side) })
+                .map(|_| mapping.position(side, offset))
         });
         let found =
             mapped.unwrap_or_else(|| within(self.held(id).map_err(|error| error.to_string())?.copy()));
@@ -71,14 +72,15 @@ impl Translator {
             return Ok(offset);
         }
         let exact = self.position(side, id, offset);
-        let mapped = self.mapped(id, |mapping, held| {
+        let mapped = self.mapped(id, |mapping, positions| {
             // If the log is fully mirrored, an offset beyond its end keeps its distance from the end.
-            let is_whole = held.lag_messages() == 0
-                && held.origin_answered_ms > 0
+            let is_whole = positions.lag_messages() == 0
+                && positions.origin_answered_ms > 0
                 && !mapping.flight().is_unknown
                 && !mapping.flight().has_padding();
-            let (there, LogRange { start, end }) = (mapping.position(side, offset), held.of(side.other()));
-            (offset <= held.mirrored_to(side) || is_whole).then_some(if is_whole && start >= end {
+            let (there, LogRange { start, end }) =
+                (mapping.position(side, offset), positions.of(side.other()));
+            (offset <= positions.mirrored_to(side) || is_whole).then_some(if is_whole && start >= end {
                 there.max(end)
             } else {
                 there
@@ -87,8 +89,8 @@ impl Translator {
         if let Some(mapped) = mapped {
             return mapped.map_or(exact, Ok);
         }
-        let Ok(held) = self.held(id) else { return exact };
-        match (exact, fallback_offset(side, offset, &held)) {
+        let Ok(positions) = self.held(id) else { return exact };
+        match (exact, fallback_offset(side, offset, &positions)) {
             // Records that this side still holds may be deleted on the other, up to its end.
             (Ok(there), Some(carried)) => Ok(there.max(carried)),
             (Err(_), Some(carried)) => Ok(carried),
@@ -108,11 +110,11 @@ impl Translator {
         offset: i64,
     ) -> Result<i64, Untranslatable> {
         let is_mapped = self.mapped(id, |_, _| ()).is_some();
-        let is_behind = |held: &Positions| {
-            side == Side::Target && held.direction.origin() == side && held.lag_messages() > 0
+        let is_behind = |positions: &Positions| {
+            side == Side::Target && positions.direction.origin() == side && positions.lag_messages() > 0
         };
-        let held = self.held(id).ok().filter(|held| is_mapped || is_behind(held));
-        let offset = held.map_or(offset, |held| offset.min(held.mirrored_to(side)));
+        let positions = self.held(id).ok().filter(|positions| is_mapped || is_behind(positions));
+        let offset = positions.map_or(offset, |positions| offset.min(positions.mirrored_to(side)));
         self.resumes_at(side, id, offset)
     }
 
@@ -182,14 +184,14 @@ fn counterpart<O: Display>(
 
 /// The translation of a committed offset without an exact counterpart, or `None` if the mirror has not
 /// reached that offset yet. Offsets are identical on both sides.
-fn fallback_offset(side: Side, offset: i64, held: &Positions) -> Option<i64> {
-    let mirrored = held.lag_messages() == 0;
+fn fallback_offset(side: Side, offset: i64, positions: &Positions) -> Option<i64> {
+    let mirrored = positions.lag_messages() == 0;
     // Until the origin has responded, the copy's end offset is only a lower bound of the origin's.
-    let known = held.origin_answered_ms > 0;
-    if side == held.direction.origin() && !(mirrored && known) && offset > held.copy().end {
+    let known = positions.origin_answered_ms > 0;
+    if side == positions.direction.origin() && !(mirrored && known) && offset > positions.copy().end {
         return None;
     }
-    let LogRange { start, end } = held.of(side.other());
+    let LogRange { start, end } = positions.of(side.other());
     let nothing_to_read = mirrored && start >= end;
     Some(if nothing_to_read { offset.max(end) } else { offset })
 }
@@ -199,7 +201,10 @@ mod tests {
     use super::*;
     use crate::positions::Direction;
 
-    fn held((source_start, source_end): (i64, i64), (target_start, target_end): (i64, i64)) -> Positions {
+    fn with_logs(
+        (source_start, source_end): (i64, i64),
+        (target_start, target_end): (i64, i64),
+    ) -> Positions {
         Positions {
             source_log_start: source_start,
             source_high_watermark: source_end,
@@ -212,17 +217,17 @@ mod tests {
 
     #[test]
     fn an_offset_is_its_own_counterpart_from_the_log_start_to_the_end_of_the_mirror() {
-        let held = held((0, 4_000), (1_000, 3_000));
+        let positions = with_logs((0, 4_000), (1_000, 3_000));
         for offset in [1_000, 2_999, 3_000] {
-            assert_eq!(counterpart(SourceOffset, offset, held.copy()), Ok(offset));
-            assert_eq!(counterpart(TargetOffset, offset, held.copy()), Ok(offset));
+            assert_eq!(counterpart(SourceOffset, offset, positions.copy()), Ok(offset));
+            assert_eq!(counterpart(TargetOffset, offset, positions.copy()), Ok(offset));
         }
         assert_eq!(
-            counterpart(SourceOffset, 999, held.copy()).unwrap_err(),
+            counterpart(SourceOffset, 999, positions.copy()).unwrap_err(),
             "before the log start, source offset 1000"
         );
         assert_eq!(
-            counterpart(TargetOffset, 3_001, held.copy()).unwrap_err(),
+            counterpart(TargetOffset, 3_001, positions.copy()).unwrap_err(),
             "past the end of the mirrored records, target offset 3000"
         );
     }
@@ -230,32 +235,32 @@ mod tests {
     #[test]
     fn a_committed_offset_outside_the_log_is_copied_as_it_is() {
         for side in [Side::Source, Side::Target] {
-            assert_eq!(fallback_offset(side, 500, &held((1_000, 3_000), (1_000, 3_000))), Some(500));
-            assert_eq!(fallback_offset(side, 9_000, &held((0, 3_000), (0, 3_000))), Some(9_000));
+            assert_eq!(fallback_offset(side, 500, &with_logs((1_000, 3_000), (1_000, 3_000))), Some(500));
+            assert_eq!(fallback_offset(side, 9_000, &with_logs((0, 3_000), (0, 3_000))), Some(9_000));
         }
         // The mirror lags a little; what retention deleted stays deleted.
-        assert_eq!(fallback_offset(Side::Source, 500, &held((1_000, 3_001), (1_000, 3_000))), Some(500));
-        assert_eq!(fallback_offset(Side::Source, 500, &held((1_000, 3_000), (1_000, 1_000))), Some(500));
+        assert_eq!(fallback_offset(Side::Source, 500, &with_logs((1_000, 3_001), (1_000, 3_000))), Some(500));
+        assert_eq!(fallback_offset(Side::Source, 500, &with_logs((1_000, 3_000), (1_000, 1_000))), Some(500));
     }
 
     #[test]
     fn where_nothing_is_left_to_read_the_committed_offset_is_the_end() {
         for side in [Side::Source, Side::Target] {
-            assert_eq!(fallback_offset(side, 500, &held((1_000, 1_000), (1_000, 1_000))), Some(1_000));
+            assert_eq!(fallback_offset(side, 500, &with_logs((1_000, 1_000), (1_000, 1_000))), Some(1_000));
         }
         // The other side still has what this one deleted.
-        assert_eq!(fallback_offset(Side::Target, 500, &held((400, 1_000), (1_000, 1_000))), Some(500));
+        assert_eq!(fallback_offset(Side::Target, 500, &with_logs((400, 1_000), (1_000, 1_000))), Some(500));
     }
 
     #[test]
     fn an_offset_that_is_not_mirrored_yet_is_not_translated() {
-        assert_eq!(fallback_offset(Side::Source, 500, &held((0, 1_000), (0, 0))), None);
-        assert_eq!(fallback_offset(Side::Source, 1_001, &held((0, 1_000), (0, 900))), None);
+        assert_eq!(fallback_offset(Side::Source, 500, &with_logs((0, 1_000), (0, 0))), None);
+        assert_eq!(fallback_offset(Side::Source, 1_001, &with_logs((0, 1_000), (0, 900))), None);
     }
 
     #[test]
     fn while_the_target_is_written_first_the_source_is_its_copy() {
-        let back = Positions { direction: Direction::Back, ..held((0, 900), (0, 1_000)) };
+        let back = Positions { direction: Direction::Back, ..with_logs((0, 900), (0, 1_000)) };
         assert_eq!(counterpart(TargetOffset, 900, back.copy()), Ok(900));
         assert!(counterpart(TargetOffset, 901, back.copy()).is_err());
         assert_eq!(fallback_offset(Side::Target, 901, &back), None);
@@ -263,8 +268,8 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_has_not_answered_yet_may_have_more_than_the_mirror() {
-        let silent = Positions { origin_answered_ms: 0, ..held((0, 1_000), (0, 1_000)) };
+    fn a_source_that_has_not_responded_yet_may_have_more_than_the_mirror() {
+        let silent = Positions { origin_answered_ms: 0, ..with_logs((0, 1_000), (0, 1_000)) };
         assert_eq!(fallback_offset(Side::Source, 1_001, &silent), None);
         // What the mirror holds is known without a response.
         assert_eq!(fallback_offset(Side::Source, 1_000, &silent), Some(1_000));

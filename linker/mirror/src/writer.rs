@@ -120,8 +120,8 @@ impl Writer<'_> {
     async fn run(&mut self, chunks: &mut mpsc::Receiver<Chunk>) -> Result<(), ClientError> {
         let result = self.write_chunks(chunks).await;
         // Requests still in flight fail with the connection: their chunks are fetched again.
-        while let Some(answered) = self.waiting.next().await {
-            let _ = self.settle(answered);
+        while let Some(completed) = self.waiting.next().await {
+            let _ = self.settle(completed);
         }
         result
     }
@@ -133,7 +133,7 @@ impl Writer<'_> {
             let may_send = wait.is_zero() && self.waiting.len() < REQUESTS_IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.settle(answered)?,
+                Some(completed) = self.waiting.next(), if !self.waiting.is_empty() => self.settle(completed)?,
                 () = env.sleep(wait), if !wait.is_zero() => {}
                 chunk = chunks.recv(), if may_send => match chunk {
                     Some(chunk) => self.append(chunk, chunks).await?,
@@ -178,7 +178,11 @@ impl Writer<'_> {
         };
         match connection.begin_raw("MirrorAppend", MIRROR_APPEND, 0, request.encode()).await {
             Ok(pending) => {
-                self.waiting.push_back(Box::pin(answer(connection.address().to_owned(), chunks, pending)));
+                self.waiting.push_back(Box::pin(await_response(
+                    connection.address().to_owned(),
+                    chunks,
+                    pending,
+                )));
                 Ok(())
             }
             Err(error) => {
@@ -188,8 +192,8 @@ impl Writer<'_> {
         }
     }
 
-    fn settle(&mut self, answered: Completed) -> Result<(), ClientError> {
-        let Completed { chunks, result } = answered;
+    fn settle(&mut self, completed: Completed) -> Result<(), ClientError> {
+        let Completed { chunks, result } = completed;
         let mut response = match result {
             Ok(response) => response,
             Err(error) => {
@@ -224,7 +228,7 @@ impl Writer<'_> {
     }
 }
 
-async fn answer(address: String, chunks: Vec<Chunk>, pending: PendingRaw) -> Completed {
+async fn await_response(address: String, chunks: Vec<Chunk>, pending: PendingRaw) -> Completed {
     let result = match pending.wait().await {
         Ok(frame) => MirrorAppendResponse::decode(frame).map_err(|error| ClientError::Malformed {
             address,
@@ -276,38 +280,38 @@ fn request(mirror: &Mirror, chunks: &[Chunk]) -> MirrorAppendRequest {
     }
 }
 
-fn settle_one(mirror: &Mirror, chunk: &Chunk, answer: MirrorAppendPartitionResponse) {
+fn settle_one(mirror: &Mirror, chunk: &Chunk, response: MirrorAppendPartitionResponse) {
     let replicator = &chunk.replicator;
-    if answer.error_code == 0 {
+    if response.error_code == 0 {
         let bytes = chunk.batches.size_bytes() as u64;
         mirror.metrics.mirrored_bytes.inc_by(bytes);
         let timestamp_ms = chunk.timestamp_ms;
         let last_epoch = chunk.range.last_epoch;
-        let (log_start, log_end) = (answer.log_start, answer.log_end);
+        let (log_start, log_end) = (response.log_start, response.log_end);
         let target = Acknowledgement { log_start, log_end, timestamp_ms, last_epoch, bytes };
         replicator.acknowledged(target);
         mirror.acknowledged.send_modify(|count| *count += 1);
         return;
     }
-    let said = answer.error_message.unwrap_or_else(|| name(answer.error_code));
-    if is_final(answer.error_code) {
+    let said = response.error_message.unwrap_or_else(|| name(response.error_code));
+    if is_final(response.error_code) {
         let reason = format!(
             "{} at offset {}: the target rejected the append: {said}",
             replicator.id, chunk.range.from
         );
-        let (kind, fix) = halt_of(mirror, &replicator.id, answer.error_code);
+        let (kind, fix) = halt_of(mirror, &replicator.id, response.error_code);
         mirror.halt(replicator, kind, reason, fix);
     } else {
         tracing::info!(partition = %replicator.id, offset = chunk.range.from, said, "the target rejected an append; fetching again");
         mirror.metrics.target_errors.inc();
-        if answer.error_code != code::MIRROR_GAP {
+        if response.error_code != code::MIRROR_GAP {
             mirror.request_metadata_refresh();
         }
         // Later chunks of the same generation fail because of this one: back off once for all of them.
         if replicator.is_current(chunk.range.generation) {
             replicator.back_off(&mirror.env);
         }
-        match answer.log_end {
+        match response.log_end {
             log_end if log_end >= 0 => replicator.rewind_to(chunk.range.generation, log_end),
             _ => replicator.rewind(chunk.range.generation),
         }
@@ -341,10 +345,10 @@ pub async fn lift_halt(mirror: &Mirror, placed: &Placed) -> Result<i64, LinkerEr
     };
     let leader = To::Leader(id.topic.clone(), id.partition);
     mirror.target.forget_route(&leader);
-    let answer = mirror.target.mirror_append(leader, &request).await;
-    let answer =
-        answer.map_err(LinkerError::cluster(Side::Target, format!("resume the halted partition {id}")))?;
-    let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let response = mirror.target.mirror_append(leader, &request).await;
+    let response =
+        response.map_err(LinkerError::cluster(Side::Target, format!("resume the halted partition {id}")))?;
+    let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     match partition {
         Some(partition) if partition.error_code == 0 => Ok(partition.log_end),
         partition => {

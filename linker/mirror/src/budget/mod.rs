@@ -257,10 +257,10 @@ impl Queue {
         let mut is_remainder = false;
         while let Some((index, debt)) = self.take_next() {
             let owed = *debt.bytes.borrow();
-            let paid = owed.min((self.unspent.as_secs_f64() * debt.share.bytes_per_s as f64) as u64);
-            self.unspent = self.unspent.saturating_sub(debt.share.time_for(paid));
-            debt.bytes.send_replace(owed - paid);
-            if paid < owed {
+            let granted = owed.min((self.unspent.as_secs_f64() * debt.share.bytes_per_s as f64) as u64);
+            self.unspent = self.unspent.saturating_sub(debt.share.time_for(granted));
+            debt.bytes.send_replace(owed - granted);
+            if granted < owed {
                 // The remainder of a slice may be next to nothing, so it must not cost the reader its turn.
                 let place = if is_remainder { index } else { self.debts.len() };
                 self.debts.insert(place, debt);

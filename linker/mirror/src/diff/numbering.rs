@@ -180,7 +180,7 @@ impl PartitionNumbering {
     ) -> Result<Option<i64>, LinkerError> {
         let Some(mapping) = self.0.as_ref().map(|mapping| mapping.lock()) else { return Ok(Some(offset)) };
         match (side, mapping.record(side, offset)) {
-            (_, None) if mapping.is_stray(side, offset) => Ok(None),
+            (_, None) if mapping.is_direct_write_or_copy(side, offset) => Ok(None),
             (Side::Source, _) => Ok(Some(offset)),
             (Side::Target, Some(at_source)) => Ok(Some(at_source)),
             (Side::Target, None) => Err(LinkerError::Answer {

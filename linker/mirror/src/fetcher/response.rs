@@ -84,13 +84,13 @@ pub(super) async fn take(
     {
         return None;
     }
-    let answer = FetchedPartition {
+    let fetched_partition = FetchedPartition {
         log_start: data.log_start_offset,
         high_watermark: data.high_watermark,
         readable_end,
         end,
     };
-    let range: FetchedRange = match replicator.fetched(at, answer, mirror.env.now_ms()) {
+    let range: FetchedRange = match replicator.fetched(at, fetched_partition, mirror.env.now_ms()) {
         FetchOutcome::Range(range) => {
             let now_ms = mirror.env.now_ms();
             match &mut batches {

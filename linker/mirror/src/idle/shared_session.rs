@@ -1,7 +1,7 @@
 //! One long poll of a broker for the idle partitions of all families.
 //!
 //! The session copies nothing. It compares each response with what its members expect. A member whose
-//! partitions are unchanged is told so, which keeps its observations recent. Any other member is woken and
+//! partitions are unchanged is notified, which keeps its observations recent. Any other member is woken and
 //! removed, so an error of one topic ends one poll and disturbs no other family. If the session fails, it wakes
 //! all members, and they handle the failure with their own requests.
 
@@ -267,7 +267,7 @@ impl Poller {
             }
             ClientError::check("Fetch", || format!("broker {broker}"), response.error_code, None)?;
             let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-            let responses = session.answered(response);
+            let responses = session.complete_response(response);
             let now = env.elapsed();
             // A throttled response without partitions says nothing about them.
             if throttle.is_zero() || !responses.is_empty() {

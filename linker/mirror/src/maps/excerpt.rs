@@ -85,7 +85,7 @@ mod tests {
                 prop_assert_eq!(excerpt.unmapped(side, offsets.clone()), map.unmapped(side, offsets.clone()));
                 for offset in offsets.start..=offsets.end {
                     prop_assert_eq!(excerpt.record(side, offset), map.record(side, offset));
-                    prop_assert_eq!(excerpt.is_stray(side, offset), map.is_stray(side, offset));
+                    prop_assert_eq!(excerpt.is_direct_write_or_copy(side, offset), map.is_direct_write_or_copy(side, offset));
                     prop_assert_eq!(excerpt.next_counterpart(side, offset), map.next_counterpart(side, offset));
                     prop_assert_eq!(excerpt.last_counterpart(side, offset), map.last_counterpart(side, offset));
                 }

@@ -717,13 +717,13 @@ impl OffsetMapping {
     }
 
     /// Whether an unmapped record at this offset is a direct write or its copy.
-    pub fn is_stray(&self, side: Side, offset: i64) -> bool {
+    pub fn is_direct_write_or_copy(&self, side: Side, offset: i64) -> bool {
         self.strays(side).is_some_and(|strays| strays.contains(&offset))
             || self.copying(side.other()).is_some_and(|copying| offset >= copying.lands_from)
             || self.crossings().iter().any(|crossing| crossing.offsets[side].contains(&offset))
     }
 
-    /// Only the notes that [`OffsetMapping::is_stray`] depends on. Their size is bounded.
+    /// Only the notes that [`OffsetMapping::is_direct_write_or_copy`] depends on. Their size is bounded.
     pub(super) fn direct_write_notes(&self) -> Notes {
         let mut notes = Notes { crossings: self.notes.crossings.clone(), ..Notes::default() };
         for side in [Side::Source, Side::Target] {

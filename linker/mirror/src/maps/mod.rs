@@ -56,7 +56,7 @@ pub struct Maps {
     mappings: RwLock<BTreeMap<TopicPartition, SharedOffsetMapping>>,
     /// The topics whose removal is not saved yet.
     removed: Mutex<BTreeSet<String>>,
-    /// Index of the next entry; held while one is written.
+    /// Index of the next entry; locked while one is written.
     next: tokio::sync::Mutex<u64>,
     wanted: Notify,
     saves: watch::Sender<()>,

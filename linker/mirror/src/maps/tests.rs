@@ -129,7 +129,7 @@ fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
 }
 
 #[test]
-fn among_endless_strays_a_group_repeats_less_than_it_lags() {
+fn among_endless_direct_writes_a_group_repeats_less_than_it_lags() {
     let mut mapping = mapping();
     for at in 0..10_000 {
         mapping
@@ -208,12 +208,12 @@ proptest! {
                     logs.target.push(Some(number));
                     tail.push(TailBatch { offsets: end.target..end.target + 1, sequence: None, is_padding: false });
                 }
-                3 => if let Some(strays) = mapping.strays(Target) {
-                    let unmapped = strays.clone().filter(|at| mapping.record(Target, *at).is_none());
+                3 => if let Some(uncopied) = mapping.strays(Target) {
+                    let unmapped = uncopied.clone().filter(|at| mapping.record(Target, *at).is_none());
                     logs.source.extend(unmapped.map(|at| logs.target[at as usize]));
                     let copies = end.source..logs.source.len() as i64;
                     mapping.skip(Source, copies.clone());
-                    mapping.end_copy(Target, strays.end, copies);
+                    mapping.end_copy(Target, uncopied.end, copies);
                     saved = mapping.clone();
                 },
                 4 => {

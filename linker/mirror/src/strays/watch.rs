@@ -216,7 +216,7 @@ impl Poll {
         ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
         let mut polled = PollResult { throttle, ..PollResult::default() };
-        for (index, data) in session.answered(response) {
+        for (index, data) in session.complete_response(response) {
             polled.bytes += data.records.as_ref().map_or(0, |records| records.len());
             if data.error_code != 0 {
                 polled.error_codes.push((index, data.error_code));

@@ -24,10 +24,10 @@ use crate::maps::Both;
 use crate::{Mirror, Placed};
 
 /// Each worker of a family needs its own fetch sessions, of which a broker allows 1,000. Further families
-/// therefore use one worker each, until they fetch [`BUSY_BYTES`] within [`BUSY_WITHIN`].
+/// therefore use one worker each, until they fetch [`BUSY_BYTES`] within [`BUSY_WINDOW`].
 const SPREAD_FAMILIES_MAX: usize = 16;
 const BUSY_BYTES: u64 = 20_000_000;
-const BUSY_WITHIN: Duration = Duration::from_secs(10);
+const BUSY_WINDOW: Duration = Duration::from_secs(10);
 /// The first suspension. Each further failure doubles it.
 const SUSPENSION_MIN: Duration = Duration::from_secs(1);
 const SUSPENSION_MAX: Duration = Duration::from_secs(60);
@@ -159,7 +159,7 @@ impl FamilyWorkers {
 
     pub(crate) fn count_fetched(&self, bytes: u64, now: Duration) {
         let mut state = self.state.lock();
-        if now > state.fetched_since + BUSY_WITHIN {
+        if now > state.fetched_since + BUSY_WINDOW {
             state.fetched_since = now;
             state.fetched_bytes = 0;
         }

@@ -61,7 +61,7 @@ pub struct Worker {
 
 #[derive(Default)]
 struct Reports {
-    heard_at: Duration,
+    last_message_at: Duration,
     requests_unread_until: Duration,
     load: WorkerLoad,
     /// The names of the clusters whose misconfiguration was sent to the worker.
@@ -161,7 +161,7 @@ impl Workers {
             outbox,
             calls: Mutex::default(),
             removed: CancellationToken::new(),
-            reports: Mutex::new(Reports { heard_at: env.elapsed(), ..Reports::default() }),
+            reports: Mutex::new(Reports { last_message_at: env.elapsed(), ..Reports::default() }),
         });
         tracing::info!(worker = worker.name, principal, "a worker has joined");
         self.members.send_modify(|members| members.push(worker.clone()));
@@ -173,7 +173,7 @@ impl Workers {
         loop {
             let (message, body) = protocol::read(&mut stream).await?;
             let now = worker.env.elapsed();
-            worker.reports.lock().heard_at = now;
+            worker.reports.lock().last_message_at = now;
             match message {
                 ToService::Hello { .. } => return Err(io::Error::other("it sent a second Hello")),
                 ToService::Cluster { name, id, principal } => {
@@ -227,7 +227,7 @@ impl Worker {
 
     /// By this time on the monotonic clock, the worker has stopped or has read what the service has sent so far.
     pub(crate) fn lease_end(&self) -> Duration {
-        self.reports.lock().heard_at + SILENCE_MAX
+        self.reports.lock().last_message_at + SILENCE_MAX
     }
 
     /// See [`crate::producer::quota::unread_for`].
@@ -276,11 +276,11 @@ impl Worker {
 
     pub(super) async fn silent_for(&self, limit: Duration) {
         loop {
-            let heard_at = self.reports.lock().heard_at;
-            self.env.sleep((heard_at + limit).saturating_sub(self.env.elapsed() + READ_DELAY)).await;
+            let last_message_at = self.reports.lock().last_message_at;
+            self.env.sleep((last_message_at + limit).saturating_sub(self.env.elapsed() + READ_DELAY)).await;
             // If the service itself was stalled, the heartbeats are waiting in its socket.
             self.env.sleep(READ_DELAY).await;
-            if self.reports.lock().heard_at == heard_at {
+            if self.reports.lock().last_message_at == last_message_at {
                 return;
             }
         }

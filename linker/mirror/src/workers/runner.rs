@@ -76,7 +76,7 @@ pub(crate) async fn run(
         read_bytes: AtomicU64::new(0),
         written_bytes: AtomicU64::new(0),
     });
-    let _ending = Ending(&session);
+    let _guard = SessionGuard(&session);
     session.outbox.send(&ToService::Hello {
         name: spec.name.clone(),
         version: VERSION.to_owned(),
@@ -100,9 +100,9 @@ pub(crate) async fn run(
 }
 
 /// Ends the session, also if its future is dropped.
-struct Ending<'a>(&'a Session);
+struct SessionGuard<'a>(&'a Session);
 
-impl Drop for Ending<'_> {
+impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
         self.0.lease.end();
         let jobs = std::mem::take(&mut *self.0.jobs.lock());

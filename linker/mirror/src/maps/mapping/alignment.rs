@@ -82,7 +82,7 @@ impl OffsetMapping {
     pub(super) fn is_identical_at(&self, offset: i64) -> bool {
         let is_settled = |side: Side| {
             (self.start()[side]..=self.end()[side]).contains(&offset)
-                && self.strays(side).is_none_or(|strays| offset <= strays.start)
+                && self.strays(side).is_none_or(|uncopied| offset <= uncopied.start)
                 && self.copying(side).is_none_or(|copying| offset <= copying.lands_from)
         };
         let parted = self.parted().map(|parted| hull(&parted.source, &parted.target));
