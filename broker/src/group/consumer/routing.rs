@@ -5,6 +5,7 @@
 //! learns of a change in its next heartbeat response, which also sets its heartbeat interval. The coordinator
 //! shortens that interval for a group that a link owns, and again during a move. A held member that has the
 //! shortest interval counts as **parked**.
+
 use towpath_wire::private::WITHDRAWAL_MS;
 
 use super::{ConsumerGroup, Context, Member};
