@@ -137,7 +137,7 @@ struct Fetcher<'a> {
 
 /// One partition of a request.
 struct Requested {
-    placed: Placed,
+    mirrored: Placed,
     at: FetchAt,
 }
 
@@ -203,9 +203,9 @@ impl Fetcher<'_> {
             wake = parked.wait(mirror, self.route.key()).await;
             if mirror.origin() == Side::Source {
                 // Records after a long time without a response would count as a backlog, not as live writes.
-                for QuietPartition { placed, at, log_start, .. } in partitions {
+                for QuietPartition { mirrored, at, log_start, .. } in partitions {
                     let log = log_start..at.offset;
-                    self.backlog.observe(&placed.replicator.id, at.offset, log, mirror.env.elapsed());
+                    self.backlog.observe(&mirrored.replicator.id, at.offset, log, mirror.env.elapsed());
                 }
             }
         }
@@ -387,16 +387,16 @@ impl Fetcher<'_> {
         let throttled = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
         let mut responses = Vec::new();
         for (index, data) in session.complete_response(response) {
-            let Requested { placed, at } = &requested[index];
+            let Requested { mirrored, at } = &requested[index];
             let in_worker =
-                connected.remote.as_mut().and_then(|it| it.take(&placed.replicator.id, at.topic_id));
+                connected.remote.as_mut().and_then(|it| it.take(&mirrored.replicator.id, at.topic_id));
             responses.push(PartitionResponse { index, data, in_worker });
         }
         if path.has_rack {
             for PartitionResponse { index, data, .. } in &responses {
-                let placed = &requested[*index].placed;
+                let mirrored = &requested[*index].mirrored;
                 let is_intact = data.error_code == 0 && data.diverging_epoch.epoch < 0;
-                turns.checked(&placed.replicator.id, placed.leader_epoch, is_intact);
+                turns.checked(&mirrored.replicator.id, mirrored.leader_epoch, is_intact);
             }
         }
         if may_redirect && !was_redirected && throttled.is_zero() && !requested[0].at.alone {
@@ -425,8 +425,9 @@ impl Fetcher<'_> {
     /// and always for the write-back, on which a rollback depends.
     fn may_redirect(&self, turns: &FollowerTurns, requested: &[Requested]) -> bool {
         let now = self.mirror.env.elapsed();
-        let epochs =
-            requested.iter().map(|Requested { placed, .. }| (&placed.replicator.id, placed.leader_epoch));
+        let epochs = requested
+            .iter()
+            .map(|Requested { mirrored, .. }| (&mirrored.replicator.id, mirrored.leader_epoch));
         self.mirror.origin() == Side::Source && self.mirror.awaited.is_empty() && turns.is_due(epochs, now)
     }
 
@@ -511,20 +512,20 @@ impl Fetcher<'_> {
     /// that defers them.
     fn choose(&mut self) -> (Vec<Requested>, Option<Bottleneck>) {
         let now = self.mirror.env.elapsed();
-        let placed = self.mirror.placed_on(self.route.key()).into_iter();
-        let mut requested: Vec<Requested> = placed
-            .filter_map(|placed| placed.replicator.fetch_at(now).map(|at| Requested { placed, at }))
+        let mirrored = self.mirror.partitions_on(self.route.key()).into_iter();
+        let mut requested: Vec<Requested> = mirrored
+            .filter_map(|mirrored| mirrored.replicator.fetch_at(now).map(|at| Requested { mirrored, at }))
             .collect();
         let postponed = self.backlog.postponed();
         let mut deferred_by = None;
         if !postponed.is_empty() {
-            requested.retain(|Requested { placed, .. }| !postponed.contains(&placed.replicator.id));
+            requested.retain(|Requested { mirrored, .. }| !postponed.contains(&mirrored.replicator.id));
             deferred_by = Some(Bottleneck::Budget);
         }
         if let Some(limit) = self.backlog.deferred_by(now) {
             let fetchable = requested.len();
-            requested.retain(|Requested { placed, at }| {
-                let id = &placed.replicator.id;
+            requested.retain(|Requested { mirrored, at }| {
+                let id = &mirrored.replicator.id;
                 self.backlog.admits(id, at.offset, now) || self.mirror.awaited.includes(id, at.offset)
             });
             deferred_by = (requested.len() < fetchable).then_some(limit).or(deferred_by);
@@ -537,7 +538,7 @@ impl Fetcher<'_> {
         }
         if !self.starved.is_empty() {
             requested.sort_by_cached_key(|requested| {
-                self.starved.get(&requested.placed.replicator.id).copied().unwrap_or(Duration::MAX)
+                self.starved.get(&requested.mirrored.replicator.id).copied().unwrap_or(Duration::MAX)
             });
         }
         (requested, deferred_by)
@@ -554,7 +555,7 @@ impl Fetcher<'_> {
         let mut doubtful: Vec<&str> = requested
             .iter()
             .filter(|requested| !requested.at.topic_id.is_nil())
-            .map(|requested| requested.placed.replicator.id.topic.as_str())
+            .map(|requested| requested.mirrored.replicator.id.topic.as_str())
             .filter(|topic| !self.identified.contains(*topic))
             .collect();
         doubtful.sort_unstable();
@@ -569,7 +570,7 @@ impl Fetcher<'_> {
             .with_allow_auto_topic_creation(false);
         let epoch_response = self.own_connection(connection).await?.send(request).await?;
         requested.retain(|requested| {
-            let id = &requested.placed.replicator.id;
+            let id = &requested.mirrored.replicator.id;
             if requested.at.topic_id.is_nil() || self.identified.contains(&id.topic) {
                 return true;
             }
@@ -578,13 +579,13 @@ impl Fetcher<'_> {
             });
             let same = found.is_some_and(|found| found.topic_id == requested.at.topic_id);
             if !same {
-                requested.placed.replicator.back_off(&self.mirror.env);
+                requested.mirrored.replicator.back_off(&self.mirror.env);
                 self.mirror.request_metadata_refresh();
             }
             same
         });
         let same = requested.iter().filter(|requested| !requested.at.topic_id.is_nil());
-        self.identified.extend(same.map(|requested| requested.placed.replicator.id.topic.clone()));
+        self.identified.extend(same.map(|requested| requested.mirrored.replicator.id.topic.clone()));
         Ok(())
     }
 
@@ -597,9 +598,9 @@ impl Fetcher<'_> {
     ) -> HashSet<usize> {
         let (mirror, mut due, mut unconfirmed) = (self.mirror, Vec::new(), HashSet::new());
         for response in responses {
-            let Requested { placed, at } = &requested[response.index];
+            let Requested { mirrored, at } = &requested[response.index];
             if response.size_bytes() > 0
-                && !self.compared.contains(&placed.replicator.id)
+                && !self.compared.contains(&mirrored.replicator.id)
                 && truncation::needs_comparison(mirror, *at)
             {
                 due.push(response.index);
@@ -607,11 +608,15 @@ impl Fetcher<'_> {
         }
         for indexes in due.chunks(COMPARISONS_MAX) {
             let checks = indexes.iter().map(|&index| {
-                truncation::has_last_record(mirror, &requested[index].placed.replicator, requested[index].at)
+                truncation::has_last_record(
+                    mirror,
+                    &requested[index].mirrored.replicator,
+                    requested[index].at,
+                )
             });
             for (continues, &index) in join_all(checks).await.into_iter().zip(indexes) {
                 if continues {
-                    self.compared.insert(requested[index].placed.replicator.id.clone());
+                    self.compared.insert(requested[index].mirrored.replicator.id.clone());
                 } else {
                     unconfirmed.insert(index);
                 }
@@ -633,7 +638,7 @@ impl Fetcher<'_> {
             let requested = &requested[index];
             let length = response.size_bytes();
             bytes += length as u64;
-            let id = &requested.placed.replicator.id;
+            let id = &requested.mirrored.replicator.id;
             if length == 0 && readable_end(self.mirror, data) > requested.at.offset {
                 self.starved.entry(id.clone()).or_insert(now);
             } else if !self.starved.is_empty() {
@@ -652,7 +657,7 @@ impl Fetcher<'_> {
             } else if reads_source {
                 self.backlog.end_race(id);
                 let is_out_of_range = data.error_code == ResponseError::OffsetOutOfRange.code();
-                if is_out_of_range && Box::pin(self.postpones(&requested.placed.replicator)).await {
+                if is_out_of_range && Box::pin(self.postpones(&requested.mirrored.replicator)).await {
                     continue;
                 }
             }
@@ -668,7 +673,7 @@ impl Fetcher<'_> {
 /// The producer IDs under which the link has written to these partitions of the origin.
 fn link_producers(mirror: &Mirror, requested: &[Requested]) -> BTreeSet<i64> {
     let origin = mirror.origin();
-    let mappings = requested.iter().filter_map(|requested| requested.placed.replicator.mapping());
+    let mappings = requested.iter().filter_map(|requested| requested.mirrored.replicator.mapping());
     mappings.flat_map(|mapping| mapping.lock().own_producers(origin)).collect()
 }
 
@@ -687,8 +692,8 @@ fn all_quiet(
     }
     let mut quiet = vec![None; requested.len()];
     for PartitionResponse { index, data, .. } in responses {
-        let Requested { placed, at } = &requested[*index];
-        quiet[*index] = QuietPartition::of(placed, *at, data, readable_end(mirror, data));
+        let Requested { mirrored, at } = &requested[*index];
+        quiet[*index] = QuietPartition::of(mirrored, *at, data, readable_end(mirror, data));
     }
     quiet.into_iter().collect()
 }
@@ -718,13 +723,13 @@ fn request(
     // An older controller advertises stale epochs during a reassignment (KAFKA-9212), for which leaders would
     // reject every fetch.
     let has_epochs = connection.versions().offers(Capability::LeaderEpochs);
-    let wanted = requested.iter().map(|Requested { placed, at }| Wanted {
-        id: &placed.replicator.id,
+    let wanted = requested.iter().map(|Requested { mirrored, at }| Wanted {
+        id: &mirrored.replicator.id,
         topic_id: at.topic_id,
         parameters: FetchParameters {
             offset: at.offset,
             last_epoch: at.last_epoch,
-            leader_epoch: if has_epochs { placed.leader_epoch } else { -1 },
+            leader_epoch: if has_epochs { mirrored.leader_epoch } else { -1 },
             bytes_max: partition_bytes_max(at) as i32,
         },
     });

@@ -26,8 +26,8 @@ use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition}
 use crate::Mirror;
 use crate::empty_transactions::Producer;
 use crate::identical::{SLOTS, slot_of};
+use crate::outgoing_batches::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::padding;
-use crate::pieces::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::producer::{ACKS, RESPONSE_TIMEOUT};
 
 /// Kafka keeps an object for each record of a compressed batch while it validates the batch: about 10 MB of

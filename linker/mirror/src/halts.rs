@@ -40,9 +40,9 @@ impl Mirror {
     /// Sorted by topic and partition.
     pub fn halted_partitions(&self) -> Vec<HaltedPartition> {
         let mut halted = Vec::new();
-        for (id, placed) in self.partitions.read().iter() {
-            if let Some(kind) = placed.replicator.halt_kind()
-                && let Some(halt) = placed.replicator.halted()
+        for (id, mirrored) in self.partitions.read().iter() {
+            if let Some(kind) = mirrored.replicator.halt_kind()
+                && let Some(halt) = mirrored.replicator.halted()
             {
                 halted.push(HaltedPartition { id: id.clone(), kind, halt });
             }

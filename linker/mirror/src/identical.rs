@@ -103,7 +103,7 @@ impl Mirror {
             is_due.then_some(end)
         };
         let mut behind = self.partitions();
-        behind.retain(|placed| due(&placed.replicator).is_some());
+        behind.retain(|mirrored| due(&mirrored.replicator).is_some());
         let mut rounds = Vec::new();
         for Placed { replicator, .. } in &behind {
             rounds.push(async move {

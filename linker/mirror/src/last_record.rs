@@ -7,7 +7,7 @@ use towpath_wire::batch::RecordView;
 use towpath_wire::client::admin::first_batch;
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-use crate::pieces::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::outgoing_batches::DECOMPRESSED_BATCH_BYTES_MAX;
 
 /// The distances from the end that are tried. A log can end with a marker of each transactional producer.
 const DISTANCES: [i64; 9] = [1, 2, 3, 4, 8, 16, 32, 64, 128];

@@ -33,9 +33,9 @@ pub mod last_record;
 mod late_start;
 mod loss;
 pub mod maps;
+mod outgoing_batches;
 pub mod pace;
 pub mod padding;
-mod pieces;
 pub mod positions;
 mod producer;
 pub mod replicator;
@@ -81,7 +81,7 @@ use crate::pace::BrokerLimits;
 use crate::route::{BrokerRoute, RouteKey};
 use crate::workers::{FamilyWorkers, Workers};
 use chunk::Chunk;
-pub use pieces::committed;
+pub use outgoing_batches::committed;
 use replicator::{Direction, FetchAt, HaltKind, Replicator};
 pub use source_topic::SourceTopic;
 
@@ -198,7 +198,7 @@ pub struct Mirror {
     /// One permit for each core, which the merges of all writers share.
     merge_threads: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
-    /// The results of [`Mirror::placed_on`]. Locked before `partitions`, and cleared after each change of them.
+    /// The results of [`Mirror::partitions_on`]. Locked before `partitions`, and cleared after each change of them.
     by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<Placed>>>,
     stale: Notify,
     rejections: Notify,
@@ -366,27 +366,27 @@ impl Mirror {
         if self.identical_offsets {
             *self.padding_denied.lock() = padding::Denials::default();
         }
-        for placed in self.partitions.write().values_mut() {
-            placed.leader_epoch = -1;
-            let Some(mut mapping) = placed.replicator.mapping().map(|mapping| mapping.lock()) else {
+        for mirrored in self.partitions.write().values_mut() {
+            mirrored.leader_epoch = -1;
+            let Some(mut mapping) = mirrored.replicator.mapping().map(|mapping| mapping.lock()) else {
                 continue;
             };
             mapping.reset_in_flight(self.produces());
-            placed.replicator.turn(direction, &mapping, self.env.now_ms());
+            mirrored.replicator.turn(direction, &mapping, self.env.now_ms());
         }
         self.by_broker.lock().clear();
         self.outcome_unknown.notify_one();
     }
 
     /// Adds a partition, or updates the brokers that lead it.
-    pub fn place(self: &Arc<Self>, placed: Placed) {
+    pub fn place(self: &Arc<Self>, mirrored: Placed) {
         let origin = self.origin();
-        let target_broker = placed.target_broker;
+        let target_broker = mirrored.target_broker;
         let mut partitions = self.partitions.write();
-        placed.replicator.added_ms.get_or_init(|| self.env.now_ms());
-        self.workers.assign(&placed);
-        let route = placed.route(origin);
-        let before = partitions.insert(placed.replicator.id.clone(), placed);
+        mirrored.replicator.added_ms.get_or_init(|| self.env.now_ms());
+        self.workers.assign(&mirrored);
+        let route = mirrored.route(origin);
+        let before = partitions.insert(mirrored.replicator.id.clone(), mirrored);
         drop(partitions);
         self.by_broker.lock().clear();
         self.grown.send_if_modified(|()| before.is_none());
@@ -425,9 +425,9 @@ impl Mirror {
             let Ok(target) = self.target.metadata(&topics).await else { continue };
             for (name, topic) in &target.topics {
                 for partition in &topic.partitions {
-                    let placed = self.partition(&TopicPartition::new(name.as_str(), partition.index));
-                    if let (Some(placed), Some(target_broker)) = (placed, partition.leader) {
-                        self.place(Placed { target_broker, ..placed });
+                    let mirrored = self.partition(&TopicPartition::new(name.as_str(), partition.index));
+                    if let (Some(mirrored), Some(target_broker)) = (mirrored, partition.leader) {
+                        self.place(Placed { target_broker, ..mirrored });
                     }
                 }
             }
@@ -450,8 +450,8 @@ impl Mirror {
         let tasks = self.running.lock().tasks.clone();
         tasks.close();
         tasks.wait().await;
-        for placed in self.partitions.read().values() {
-            placed.replicator.rewind_all();
+        for mirrored in self.partitions.read().values() {
+            mirrored.replicator.rewind_all();
         }
     }
 
@@ -460,14 +460,14 @@ impl Mirror {
         *self.running.lock() = Running::default();
         self.is_flushing.send_replace(false);
         let all: Vec<Placed> = self.partitions.read().values().cloned().collect();
-        for placed in all {
-            self.place(placed);
+        for mirrored in all {
+            self.place(mirrored);
         }
     }
 
     /// The topics that have partitions here.
     pub fn topics(&self) -> BTreeSet<String> {
-        self.partitions().into_iter().map(|placed| placed.replicator.id.topic.clone()).collect()
+        self.partitions().into_iter().map(|mirrored| mirrored.replicator.id.topic.clone()).collect()
     }
 
     /// Every partition, in order of topic and index.
@@ -518,15 +518,15 @@ impl Mirror {
         ends: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Option<TopicPartition>, LinkerError> {
         for (id, end) in ends {
-            let Some(placed) = self.partition(id) else {
+            let Some(mirrored) = self.partition(id) else {
                 return Err(LinkerError::refused(
                     format!("{id} is not mirrored"),
                     format!("check `towpath status {}`", self.link),
                 ));
             };
-            let is_behind = placed.replicator.positions().mirrored_to(side) < *end;
+            let is_behind = mirrored.replicator.positions().mirrored_to(side) < *end;
             // A halt does not matter for records that were produced to the destination itself.
-            if let Some(halt) = placed.replicator.halted().filter(|_| is_behind || side == self.origin()) {
+            if let Some(halt) = mirrored.replicator.halted().filter(|_| is_behind || side == self.origin()) {
                 return Err(LinkerError::refused(format!("{id} has halted: {}", halt.reason), halt.fix));
             }
             if is_behind {
@@ -537,18 +537,18 @@ impl Mirror {
     }
 
     /// The partitions that one fetcher reads.
-    pub(crate) fn placed_on(&self, key: RouteKey) -> Vec<Placed> {
+    pub(crate) fn partitions_on(&self, key: RouteKey) -> Vec<Placed> {
         let origin = self.origin();
         let mut by_broker = self.by_broker.lock();
-        let placed = by_broker.entry((origin, key)).or_insert_with(|| {
+        let mirrored = by_broker.entry((origin, key)).or_insert_with(|| {
             self.partitions
                 .read()
                 .values()
-                .filter(|placed| placed.route(origin).key() == key)
+                .filter(|mirrored| mirrored.route(origin).key() == key)
                 .cloned()
                 .collect()
         });
-        placed.clone()
+        mirrored.clone()
     }
 
     /// Requests a comparison of the clusters' metadata, because a leader or a topic may have changed.
@@ -594,9 +594,9 @@ impl Mirror {
 
     /// Queues a chunk for the broker that leads its partition on the other side.
     pub(crate) async fn send(self: &Arc<Self>, chunk: Chunk) {
-        let Some(placed) = self.partition(&chunk.replicator.id) else { return };
+        let Some(mirrored) = self.partition(&chunk.replicator.id) else { return };
         let route =
-            BrokerRoute { broker: placed.broker(self.origin().other()), worker: chunk.worker.clone() };
+            BrokerRoute { broker: mirrored.broker(self.origin().other()), worker: chunk.worker.clone() };
         let queue = {
             let mut running = self.running.lock();
             let running = &mut *running;
@@ -626,7 +626,7 @@ impl Mirror {
     pub(crate) fn retire_fetcher(&self, key: RouteKey) -> bool {
         // `place` adds the partition before it looks for a fetcher under this lock.
         let mut running = self.running.lock();
-        let idle = self.placed_on(key).is_empty();
+        let idle = self.partitions_on(key).is_empty();
         if idle {
             running.fetchers.remove(&key);
         }
@@ -638,9 +638,9 @@ impl Mirror {
     pub fn observe(&self) -> i64 {
         let (now_ms, fresh_ms) = (self.env.now_ms(), self.fresh_ms());
         let (mut halted, mut messages, mut oldest) = (0, 0, Some(0));
-        for placed in self.partitions.read().values() {
-            halted += i64::from(placed.replicator.halted().is_some());
-            let positions = placed.replicator.positions();
+        for mirrored in self.partitions.read().values() {
+            halted += i64::from(mirrored.replicator.halted().is_some());
+            let positions = mirrored.replicator.positions();
             messages += positions.lag_messages();
             // `None` means that a partition has never caught up, which is worse than any lag.
             oldest = oldest.and_then(|worst: i64| Some(worst.max(positions.lag_ms(now_ms, fresh_ms)?)));
@@ -769,13 +769,13 @@ impl Mirror {
     /// The partition is not mirrored or not halted, or a cluster does not respond. The partition stays
     /// halted.
     pub async fn accept_loss(&self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
-        let Some(placed) = self.partition(id) else {
+        let Some(mirrored) = self.partition(id) else {
             return Err(LinkerError::refused(
                 format!("{id} is not mirrored"),
                 "specify a topic and partition that `towpath status` lists",
             ));
         };
-        let replicator = &placed.replicator;
+        let replicator = &mirrored.replicator;
         if replicator.halted().is_none() {
             return Err(LinkerError::refused(
                 format!("{id} is not halted"),
@@ -801,7 +801,7 @@ impl Mirror {
             self.forget_loss(replicator).await?;
             replicator.positions().copied_to()
         } else {
-            writer::lift_halt(self, &placed).await?
+            writer::lift_halt(self, &mirrored).await?
         };
         let (first, end) = self.range_at_origin(id).await.map_err(on_source("list offsets"))?;
         if end < mirrored_end {

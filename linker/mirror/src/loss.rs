@@ -41,10 +41,10 @@ impl Mirror {
             suspects.retain(|id, mapped| ends.get(id).is_some_and(|end| *end < *mapped));
         }
         for (id, end) in ends.into_iter().filter(|(id, _)| suspects.contains_key(id)) {
-            if let Some(placed) = self.partition(&id)
-                && let Some(mapping) = placed.replicator.mapping()
+            if let Some(mirrored) = self.partition(&id)
+                && let Some(mapping) = mirrored.replicator.mapping()
             {
-                self.record_loss(&placed.replicator, &mut mapping.lock(), side, end);
+                self.record_loss(&mirrored.replicator, &mut mapping.lock(), side, end);
             }
         }
         Ok(())

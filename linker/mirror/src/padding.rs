@@ -265,8 +265,8 @@ impl Mirror {
             return None;
         }
         let side = self.origin().other();
-        let is_awaited = self.partitions().iter().any(|placed| {
-            placed.replicator.mapping().is_some_and(|mapping| mapping.lock().padding_missing(side) > 0)
+        let is_awaited = self.partitions().iter().any(|mirrored| {
+            mirrored.replicator.mapping().is_some_and(|mapping| mapping.lock().padding_missing(side) > 0)
         });
         if !is_awaited {
             return None;
@@ -301,8 +301,8 @@ impl Mirror {
 
     fn unpadded(&self) -> Vec<Placed> {
         let mut all = self.partitions();
-        all.retain(|placed| {
-            placed
+        all.retain(|mirrored| {
+            mirrored
                 .replicator
                 .mapping()
                 .is_some_and(|mapping| mapping.lock().padding_due(self.origin().other()) > 0)
@@ -347,7 +347,7 @@ impl Mirror {
         }
         self.partitions()
             .iter()
-            .map(|placed| placed.replicator.positions().shift.max(0).unsigned_abs())
+            .map(|mirrored| mirrored.replicator.positions().shift.max(0).unsigned_abs())
             .max()
             .unwrap_or(0)
     }

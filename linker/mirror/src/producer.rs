@@ -41,8 +41,8 @@ use self::results::{Appended, PartitionResponses, Rejection};
 use crate::chunk::{Batches, Chunk};
 use crate::empty_transactions::{self, EmptyTransactions};
 use crate::maps::{OffsetMapping, SharedOffsetMapping};
+use crate::outgoing_batches::{Merging, OutgoingBatch, SizeLimit, committed, to_mirror};
 use crate::padding::Method;
-use crate::pieces::{Merging, Piece, SizeLimit, committed, to_mirror};
 use crate::replicator::{Acknowledgement, FetchedRange, Replicator};
 use crate::rival::OUTAGE_DELAY;
 use crate::route::BrokerRoute;
@@ -179,35 +179,35 @@ struct PartitionQueue {
 }
 
 enum QueuedRecords {
-    InService(Piece),
+    InService(OutgoingBatch),
     InWorker(RetainedRecords, RecordRun),
 }
 
 impl QueuedRecords {
     fn offsets(&self) -> &Range<i64> {
         match self {
-            QueuedRecords::InService(piece) => &piece.offsets,
+            QueuedRecords::InService(outgoing) => &outgoing.offsets,
             QueuedRecords::InWorker(_, run) => &run.offsets,
         }
     }
 
     fn size_bytes(&self) -> usize {
         match self {
-            QueuedRecords::InService(piece) => piece.batch.size_bytes(),
+            QueuedRecords::InService(outgoing) => outgoing.batch.size_bytes(),
             QueuedRecords::InWorker(_, run) => run.bytes,
         }
     }
 
     fn timestamp_ms(&self) -> i64 {
         match self {
-            QueuedRecords::InService(piece) => piece.batch.max_timestamp_ms(),
+            QueuedRecords::InService(outgoing) => outgoing.batch.max_timestamp_ms(),
             QueuedRecords::InWorker(_, run) => run.timestamp_ms,
         }
     }
 
-    fn piece(&self) -> Option<&Piece> {
+    fn outgoing(&self) -> Option<&OutgoingBatch> {
         match self {
-            QueuedRecords::InService(piece) => Some(piece),
+            QueuedRecords::InService(outgoing) => Some(outgoing),
             QueuedRecords::InWorker(..) => None,
         }
     }
@@ -228,7 +228,7 @@ struct QueueEntry {
 struct InFlightBatch {
     id: TopicPartition,
     /// `None` for a grant.
-    piece: Option<Piece>,
+    outgoing: Option<OutgoingBatch>,
     round: u64,
     queue_entries: Vec<QueueEntry>,
 }
@@ -330,7 +330,9 @@ impl Writer<'_> {
         let limit =
             self.partition_queues.get(&replicator.id).map(|queue| queue.size_limit).unwrap_or_default();
         match to_mirror(batches.into_iter(), range.from..range.to, origin, limit, mapping) {
-            Ok(pieces) => Some(pieces.into_iter().map(QueuedRecords::InService).collect()),
+            Ok(outgoing_batches) => {
+                Some(outgoing_batches.into_iter().map(QueuedRecords::InService).collect())
+            }
             Err((offset, error)) => {
                 let what = format!("the batch at offset {offset} of the {origin} is corrupt: {error}");
                 let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
@@ -349,7 +351,9 @@ impl Writer<'_> {
             return;
         }
         let end = mapping.end();
-        let Some(pieces) = self.select_records(&replicator, &mut mapping, &range, batches) else { return };
+        let Some(outgoing_batches) = self.select_records(&replicator, &mut mapping, &range, batches) else {
+            return;
+        };
         if mapping.end() != end {
             replicator.sync_with_mapping(&mapping);
             self.mirror.progressed();
@@ -374,13 +378,13 @@ impl Writer<'_> {
         queue.high_watermark = high_watermark;
         queue.unfetched_bytes = ((high_watermark - range.to).max(0) as u64).saturating_mul(bytes_per_offset);
         self.congestion.produced(new_offsets.saturating_mul(bytes_per_offset));
-        if !queue.is_scheduled && (!pieces.is_empty() || self.mirror.pads()) {
+        if !queue.is_scheduled && (!outgoing_batches.is_empty() || self.mirror.pads()) {
             queue.is_scheduled = true;
             self.send_order.push_back(replicator.id.clone());
         }
         let (generation, write_ahead, permit) = (range.generation, mapping.write_ahead(), Arc::new(permit));
         let queued_at = self.mirror.env.elapsed();
-        queue.waiting.extend(pieces.into_iter().map(|records| QueueEntry {
+        queue.waiting.extend(outgoing_batches.into_iter().map(|records| QueueEntry {
             records,
             generation,
             write_ahead,
@@ -433,8 +437,8 @@ impl Writer<'_> {
                 if let Some(oldest) = next.queue_entries.first() {
                     self.congestion.sent(sent_at.saturating_sub(oldest.queued_at));
                 }
-                bytes += match &next.piece {
-                    Some(piece) => piece.batch.size_bytes(),
+                bytes += match &next.outgoing {
+                    Some(outgoing) => outgoing.batch.size_bytes(),
                     None => next.queue_entries.iter().map(|run| run.records.size_bytes()).sum(),
                 };
                 sent.push(next);
@@ -593,7 +597,7 @@ impl Writer<'_> {
     fn measure_congestion(&mut self, bytes: usize, sent_at: Duration) {
         let route = BrokerRoute { broker: self.broker, worker: self.worker.clone() };
         let is_led = |id: &TopicPartition| {
-            self.mirror.partition(id).is_some_and(|placed| placed.route(self.side).key() == route.key())
+            self.mirror.partition(id).is_some_and(|mirrored| mirrored.route(self.side).key() == route.key())
         };
         let now = self.mirror.env.elapsed();
         self.congestion.acknowledged(bytes, sent_at, now, || backlog_bytes(&self.partition_queues, is_led));
@@ -649,9 +653,9 @@ impl Writer<'_> {
     fn handle_produce_response(&mut self, index: usize, response: &ProduceResponse) -> Duration {
         let responses = PartitionResponses::of(response);
         for sent in self.connections.open[index].sent.pop_front().unwrap_or_default() {
-            if let (Some(queue), Some(piece)) = (self.partition_queues.get_mut(&sent.id), &sent.piece) {
+            if let (Some(queue), Some(outgoing)) = (self.partition_queues.get_mut(&sent.id), &sent.outgoing) {
                 queue.route.responded();
-                let result = responses.result(&sent.id, piece, sent.queue_entries.len(), queue.size_limit);
+                let result = responses.result(&sent.id, outgoing, sent.queue_entries.len(), queue.size_limit);
                 queue.handle_response(self.mirror, self.side, sent.round, result);
             }
         }
@@ -818,29 +822,32 @@ impl PartitionQueue {
         let side = origin.other();
         let round = mapping.flight().round;
         let first = self.ready(0, mirror, side, &mapping).next()?;
-        let (piece, count) = match &first.merge {
-            None => (first.records.piece()?.clone(), 1),
+        let (outgoing, count) = match &first.merge {
+            None => (first.records.outgoing()?.clone(), 1),
             Some(Merge { count, result }) => {
                 let is_ready = self.ready(0, mirror, side, &mapping).nth(count - 1).is_some();
                 // The partition waits for a job that is running.
                 match result.get()? {
                     Some(merged) if is_ready => (merged.clone(), *count),
-                    Some(_) | None => (first.records.piece()?.clone(), 1),
+                    Some(_) | None => (first.records.outgoing()?.clone(), 1),
                 }
             }
         };
         let queue_entries = self.waiting.drain(..count).collect();
-        let Some(author) = mapping.send(origin, &piece.offsets, piece.records()) else {
+        let Some(author) = mapping.send(origin, &outgoing.offsets, outgoing.records()) else {
             // Earlier batches are still queued for the previous leader.
             mirror.mark_outcome_unknown(replicator, &mut mapping);
             return None;
         };
-        replicator.sending(piece.offsets.end);
+        replicator.sending(outgoing.offsets.end);
         drop(mapping);
         let id = replicator.id.clone();
-        let records =
-            Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(author) };
-        Some((InFlightBatch { id, piece: Some(piece), round, queue_entries }, records))
+        let records = Records {
+            topic: id.topic.clone(),
+            partition: id.partition,
+            batches: outgoing.written_by(author),
+        };
+        Some((InFlightBatch { id, outgoing: Some(outgoing), round, queue_entries }, records))
     }
 
     fn handle_response(

@@ -70,8 +70,8 @@ impl Mirror {
     /// # Errors
     /// A cluster does not return the record.
     pub async fn has_other_last_record(&self, topic: &str) -> Result<bool, LinkerError> {
-        for placed in self.partitions() {
-            let replicator = &placed.replicator;
+        for mirrored in self.partitions() {
+            let replicator = &mirrored.replicator;
             if replicator.id.topic != topic {
                 continue;
             }

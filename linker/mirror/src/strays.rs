@@ -37,7 +37,7 @@ use self::transfer::{Copies, CopyOutcome};
 use crate::Mirror;
 use crate::awaited::Awaited;
 use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
-use crate::pieces::SizeLimit;
+use crate::outgoing_batches::SizeLimit;
 use crate::replicator::{HaltKind, Replicator};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::job::Handler;
@@ -118,7 +118,7 @@ impl Mirror {
         // No offset map is locked while the partitions are locked.
         let mapped: Vec<Arc<Replicator>> = {
             let partitions = self.partitions.read();
-            let replicators = partitions.values().map(|placed| &placed.replicator);
+            let replicators = partitions.values().map(|mirrored| &mirrored.replicator);
             replicators.filter(|replicator| replicator.mapping().is_some()).cloned().collect()
         };
         let mut logs = Vec::new();
@@ -284,7 +284,7 @@ impl<'a> DirectWriteLog<'a> {
         if first > requested.start {
             match self.mirror.partition(&self.id).filter(|_| self.mirror.is_repartition_topic(&self.id.topic))
             {
-                Some(placed) => placed.replicator.note_purge(self.side, first),
+                Some(mirrored) => mirrored.replicator.note_purge(self.side, first),
                 None => {
                     self.mirror
                         .strays_lost

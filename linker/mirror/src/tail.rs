@@ -104,7 +104,7 @@ impl Mirror {
 
     fn resting(&self, side: Side) -> Vec<IdlePartition> {
         let all = if self.produces() { self.partitions() } else { Vec::new() };
-        all.iter().filter_map(|placed| IdlePartition::of(&placed.replicator, side)).collect()
+        all.iter().filter_map(|mirrored| IdlePartition::of(&mirrored.replicator, side)).collect()
     }
 
     /// Extends the offset maps of idle partitions to these high watermarks of the written side.

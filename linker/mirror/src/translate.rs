@@ -155,13 +155,13 @@ impl Translator {
     /// # Errors
     /// The partition is not mirrored.
     pub fn held(&self, id: &TopicPartition) -> Result<Positions, LinkerError> {
-        let placed = self.mirror.partition(id).ok_or_else(|| {
+        let mirrored = self.mirror.partition(id).ok_or_else(|| {
             LinkerError::refused(
                 format!("family {} does not mirror {id}", self.family),
                 "specify a topic and partition that `towpath status` lists",
             )
         })?;
-        Ok(placed.replicator.positions())
+        Ok(mirrored.replicator.positions())
     }
 }
 

@@ -322,8 +322,8 @@ fn settle_one(mirror: &Mirror, chunk: &Chunk, response: MirrorAppendPartitionRes
 ///
 /// # Errors
 /// The target does not respond, or its topic is not this link's mirror of the source topic.
-pub async fn lift_halt(mirror: &Mirror, placed: &Placed) -> Result<i64, LinkerError> {
-    let id = &placed.replicator.id;
+pub async fn lift_halt(mirror: &Mirror, mirrored: &Placed) -> Result<i64, LinkerError> {
+    let id = &mirrored.replicator.id;
     let partition = MirrorAppendPartition {
         index: id.partition,
         from_offset: MirrorAppendPartition::LIFT_HALT,
@@ -339,7 +339,7 @@ pub async fn lift_halt(mirror: &Mirror, placed: &Placed) -> Result<i64, LinkerEr
         timeout_ms: APPEND_TIMEOUT_MS,
         topics: vec![MirrorAppendTopic {
             name: id.topic.clone(),
-            source_topic_id: placed.replicator.source_topic_id(),
+            source_topic_id: mirrored.replicator.source_topic_id(),
             partitions: vec![partition],
         }],
     };

@@ -161,8 +161,8 @@ impl Diff {
     /// The partitions that can make progress.
     fn backlogs(&self) -> Vec<PartitionOffsets> {
         let mut observed = Vec::new();
-        for placed in self.link.mirror.partitions() {
-            let replicator = &placed.replicator;
+        for mirrored in self.link.mirror.partitions() {
+            let replicator = &mirrored.replicator;
             let positions = replicator.positions();
             let is_unknown = positions.origin_answered_ms == 0 && positions.lag_messages() == 0;
             if is_unknown || replicator.halted().is_some() {

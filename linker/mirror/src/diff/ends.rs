@@ -17,8 +17,8 @@ impl Diff {
     pub(super) fn on_both_sides(&self, source_ends: &BTreeMap<TopicPartition, i64>) -> BothEnds {
         let both = |(id, &end): (&TopicPartition, &i64)| {
             let mut ends = Both { source: end, target: self.comparison.numbering.of(id).on_target(end) };
-            if let Some(placed) = self.link.mirror.partition(id) {
-                let positions = placed.replicator.positions();
+            if let Some(mirrored) = self.link.mirror.partition(id) {
+                let positions = mirrored.replicator.positions();
                 let copy = positions.direction.origin().other();
                 ends[copy] = ends[copy].min(positions.copy().end);
             }
@@ -52,7 +52,7 @@ impl Diff {
     }
 
     pub(super) fn is_running(&self, id: &TopicPartition) -> bool {
-        self.link.mirror.partition(id).is_some_and(|placed| placed.replicator.halted().is_none())
+        self.link.mirror.partition(id).is_some_and(|mirrored| mirrored.replicator.halted().is_none())
     }
 
     /// The loaded partitions in which an offset before `ends` has no class yet.

@@ -125,8 +125,8 @@ impl Diff {
             return Urgency::Later;
         }
         let log_start = match self.link.mirror.partition(id) {
-            Some(placed) if placed.replicator.halted().is_none() => {
-                let positions = placed.replicator.positions_as_source();
+            Some(mirrored) if mirrored.replicator.halted().is_none() => {
+                let positions = mirrored.replicator.positions_as_source();
                 positions.source_log_start.max(positions.target_log_start)
             }
             // The topic may be deleted, and then no restart loads its ranges from the cache.

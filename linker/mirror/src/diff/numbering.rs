@@ -86,7 +86,7 @@ impl Numbering {
         PartitionNumbering(match self {
             Numbering::Identical => None,
             Numbering::Live(mirror) => {
-                let replicator = mirror.partition(id).map(|placed| placed.replicator);
+                let replicator = mirror.partition(id).map(|mirrored| mirrored.replicator);
                 replicator.filter(|one| one.displaced().is_some()).and_then(|one| one.mapping().cloned())
             }
             Numbering::Snapshot { partitions, .. } => partitions.get(id).and_then(|it| it.mapping.clone()),

@@ -92,7 +92,7 @@ impl Diff {
         let began_ms = self.link.env.now_ms();
         let began = self.link.env.elapsed();
         let brokers =
-            BTreeSet::from_iter(self.link.mirror.partitions().iter().map(|placed| placed.source_broker));
+            BTreeSet::from_iter(self.link.mirror.partitions().iter().map(|mirrored| mirrored.source_broker));
         let limit = Limit::of(&self.link.plan, brokers.len());
         let limits = Terms { bytes_per_s: self.bytes_per_s(&comparable, limit), stop: cancel_round.clone() };
         let (mut partition_ranges, is_complete) = self.partition_ranges(&comparable, limit);
@@ -137,10 +137,11 @@ impl Diff {
         // A broker without candidates is included, so that its reservation is cancelled.
         let mut by_broker = BTreeMap::from_iter(allowances.keys().map(|broker| (*broker, Vec::new())));
         for range in ranges.iter_mut() {
-            if let (Some(placed), Some(partition)) = (mirror.partition(&range.id), partitions.get(&range.id))
+            if let (Some(mirrored), Some(partition)) =
+                (mirror.partition(&range.id), partitions.get(&range.id))
             {
                 by_broker
-                    .entry(placed.source_broker)
+                    .entry(mirrored.source_broker)
                     .or_default()
                     .push(Candidate { range, traffic: &partition.traffic });
             }
@@ -163,8 +164,8 @@ impl Diff {
         let mut bytes = 0_u64;
         for range in ranges {
             let Some(Partition { checkpoint, traffic, .. }) = partitions.get_mut(&range.id) else { continue };
-            if let Some(placed) = self.link.mirror.partition(&range.id)
-                && let Some(allowance) = allowances.get_mut(&placed.source_broker)
+            if let Some(mirrored) = self.link.mirror.partition(&range.id)
+                && let Some(allowance) = allowances.get_mut(&mirrored.source_broker)
             {
                 allowance.spend(traffic.take_backlog_bytes());
             }
@@ -257,9 +258,9 @@ impl Diff {
         &self,
         only: Option<&BTreeMap<TopicPartition, i64>>,
     ) -> BTreeMap<TopicPartition, (Uuid, Positions)> {
-        let placed = self.link.mirror.partitions().into_iter();
-        let comparable = placed.filter_map(|placed| {
-            let replicator = &placed.replicator;
+        let mirrored = self.link.mirror.partitions().into_iter();
+        let comparable = mirrored.filter_map(|mirrored| {
+            let replicator = &mirrored.replicator;
             let positions = replicator.positions_as_source();
             // The origin's offsets are unknown until its first response. The start of the comparison is
             // unknown until the mirror has copied a record, unless the partition is empty.
@@ -309,14 +310,14 @@ impl Diff {
         // The source may have given the topic an id since.
         let cached = cached
             .filter(|checkpoint| [topic_ids, (Uuid::nil(), topic_ids.1)].contains(&checkpoint.topic_ids));
-        let Some(placed) = self.link.mirror.partition(id) else { return Ok(None) };
-        let positions = placed.replicator.positions();
-        let mapping = placed.replicator.mapping().map(|mapping| mapping.lock());
+        let Some(mirrored) = self.link.mirror.partition(id) else { return Ok(None) };
+        let positions = mirrored.replicator.positions();
+        let mapping = mirrored.replicator.mapping().map(|mapping| mapping.lock());
         if let Some(checkpoint) = cached.and_then(|checkpoint| checkpoint.upgraded(mapping.as_deref())) {
             return Ok(Some(Checkpoint { topic_ids, ..checkpoint }));
         }
         // The offsets before the plan's start have not expired. The evidence lists them separately.
-        let source = positions.source_log_start.max(placed.replicator.start);
+        let source = positions.source_log_start.max(mirrored.replicator.start);
         // The target's offsets before the map belong to a topic that the source has deleted.
         let target = positions.target_log_start.max(mapping.as_ref().map_or(0, |it| it.start().target));
         let log_start = Both { source, target };

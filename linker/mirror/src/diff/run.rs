@@ -197,13 +197,13 @@ impl Diff {
         let now_ms = self.link.env.now_ms();
         let partitions = self.partitions.lock();
         let mut observed = Vec::new();
-        for placed in self.link.mirror.partitions() {
-            let id = &placed.replicator.id;
+        for mirrored in self.link.mirror.partitions() {
+            let id = &mirrored.replicator.id;
             if !topics.contains(&id.topic) {
                 continue;
             }
-            let end = placed.replicator.positions_as_source().origin().end;
-            let added_ms = placed.replicator.added_ms.get().copied().unwrap_or_default();
+            let end = mirrored.replicator.positions_as_source().origin().end;
+            let added_ms = mirrored.replicator.added_ms.get().copied().unwrap_or_default();
             let since_ms = added_ms.max(self.opened_ms);
             observed.push(match partitions.get(id) {
                 Some(partition) => partition.observed(end, now_ms, since_ms),
@@ -225,14 +225,14 @@ impl Diff {
     /// What has been compared so far. A partition that was once compared to its end passes while it keeps up.
     pub fn report(&self) -> DiffReport {
         let partitions = self.partitions.lock();
-        let ends = self.link.mirror.partitions().into_iter().map(|placed| {
-            let end = match partitions.get(&placed.replicator.id) {
+        let ends = self.link.mirror.partitions().into_iter().map(|mirrored| {
+            let end = match partitions.get(&mirrored.replicator.id) {
                 Some(partition) if partition.checkpoint.reached_ms.is_some() => {
                     partition.checkpoint.progress.through
                 }
-                _ => placed.replicator.positions_as_source().origin().end,
+                _ => mirrored.replicator.positions_as_source().origin().end,
             };
-            (placed.replicator.id.clone(), end)
+            (mirrored.replicator.id.clone(), end)
         });
         report_of(&self.link.plan, &partitions, &ends.collect(), &BothEnds::new())
     }

@@ -39,7 +39,7 @@ pub(super) async fn verify(
     operation: &Operation,
 ) -> Result<DiffReport, LinkerError> {
     let ids: Vec<TopicPartition> =
-        diff.link.mirror.partitions().into_iter().map(|placed| placed.replicator.id.clone()).collect();
+        diff.link.mirror.partitions().into_iter().map(|mirrored| mirrored.replicator.id.clone()).collect();
     let listed_ms = diff.link.env.now_ms();
     let origin = diff.link.mirror.origin();
     let mut ends = offsets(diff.link.mirror.client(origin), origin, &ids, OffsetSpec::Latest).await?;
@@ -50,8 +50,8 @@ pub(super) async fn verify(
         ends = diff.link.translator.source_ends(ends);
     } else {
         // ListOffsets names the topic, so it has returned the end of the new one.
-        for placed in diff.link.mirror.partitions() {
-            let replicator = &placed.replicator;
+        for mirrored in diff.link.mirror.partitions() {
+            let replicator = &mirrored.replicator;
             if replicator.halt_kind() == Some(HaltKind::TopicRecreated) {
                 ends.insert(replicator.id.clone(), replicator.positions().source_high_watermark);
             }
@@ -339,8 +339,8 @@ fn unmirrored_topics(diff: &Diff) -> BTreeSet<String> {
             }
         }
     });
-    for placed in diff.link.mirror.partitions() {
-        topics.remove(&placed.replicator.id.topic);
+    for mirrored in diff.link.mirror.partitions() {
+        topics.remove(&mirrored.replicator.id.topic);
     }
     topics
 }

@@ -41,7 +41,7 @@ pub(super) async fn take(
     response: PartitionResponse,
 ) -> Option<Chunk> {
     let PartitionResponse { data, in_worker, .. } = response;
-    let (replicator, at) = (&requested.placed.replicator, requested.at);
+    let (replicator, at) = (&requested.mirrored.replicator, requested.at);
     if let Some(error) = ResponseError::try_from_code(data.error_code) {
         on_error(mirror, requested, error).await;
         return None;
@@ -129,7 +129,7 @@ pub(super) async fn take(
         batches,
         worker: route.worker.clone(),
         timestamp_ms,
-        leader_epoch: requested.placed.leader_epoch.max(end.map_or(-1, |(_, epoch)| epoch)),
+        leader_epoch: requested.mirrored.leader_epoch.max(end.map_or(-1, |(_, epoch)| epoch)),
         log_start: data.log_start_offset,
         high_watermark: data.high_watermark,
         permit,
@@ -144,7 +144,7 @@ pub(super) fn readable_end(mirror: &Mirror, data: &PartitionData) -> i64 {
 }
 
 async fn on_error(mirror: &Arc<Mirror>, requested: &Requested, error: ResponseError) {
-    let replicator = &requested.placed.replicator;
+    let replicator = &requested.mirrored.replicator;
     match error {
         ResponseError::OffsetOutOfRange => mirror.resolve_out_of_range(replicator, requested.at).await,
         // Leadership moved, or the topic was deleted or re-created: the next metadata comparison shows which.

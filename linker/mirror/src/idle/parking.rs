@@ -17,7 +17,7 @@ use crate::{Mirror, Placed};
 /// A partition that is read to its end, with the offsets of its last response.
 #[derive(Clone)]
 pub(crate) struct QuietPartition {
-    pub placed: Placed,
+    pub mirrored: Placed,
     pub at: FetchAt,
     pub log_start: i64,
     high_watermark: i64,
@@ -27,7 +27,7 @@ pub(crate) struct QuietPartition {
 impl QuietPartition {
     /// `None` if the response leaves the fetcher anything to do.
     pub fn of(
-        placed: &Placed,
+        mirrored: &Placed,
         at: FetchAt,
         data: &PartitionData,
         readable_end: i64,
@@ -38,7 +38,7 @@ impl QuietPartition {
             && readable_end == at.offset
             && !at.alone;
         is_quiet.then(|| QuietPartition {
-            placed: placed.clone(),
+            mirrored: mirrored.clone(),
             at,
             log_start: data.log_start_offset,
             high_watermark: data.high_watermark,
@@ -46,20 +46,20 @@ impl QuietPartition {
         })
     }
 
-    fn is_fetched_as(&self, placed: &Placed, at: FetchAt) -> bool {
-        Arc::ptr_eq(&self.placed.replicator, &placed.replicator)
-            && self.placed.leader_epoch == placed.leader_epoch
+    fn is_fetched_as(&self, mirrored: &Placed, at: FetchAt) -> bool {
+        Arc::ptr_eq(&self.mirrored.replicator, &mirrored.replicator)
+            && self.mirrored.leader_epoch == mirrored.leader_epoch
             && self.at == at
     }
 
     fn watched(&self, has_epochs: bool) -> Watched {
         Watched {
-            id: self.placed.replicator.id.clone(),
+            id: self.mirrored.replicator.id.clone(),
             topic_id: self.at.topic_id,
             parameters: FetchParameters {
                 offset: self.at.offset,
                 last_epoch: self.at.last_epoch,
-                leader_epoch: if has_epochs { self.placed.leader_epoch } else { -1 },
+                leader_epoch: if has_epochs { self.mirrored.leader_epoch } else { -1 },
                 bytes_max: ONE_BATCH_BYTES,
             },
             high_watermark: self.high_watermark,
@@ -71,7 +71,7 @@ impl QuietPartition {
 
 impl PartialEq for QuietPartition {
     fn eq(&self, other: &QuietPartition) -> bool {
-        self.is_fetched_as(&other.placed, other.at)
+        self.is_fetched_as(&other.mirrored, other.at)
             && self.log_start == other.log_start
             && self.high_watermark == other.high_watermark
             && self.last_stable == other.last_stable
@@ -149,9 +149,9 @@ impl Parked {
 fn record_unchanged(mirror: &Mirror, route: RouteKey, partitions: &[QuietPartition]) -> bool {
     let (now, now_ms) = (mirror.env.elapsed(), mirror.env.now_ms());
     let mut parked = partitions.iter();
-    for placed in mirror.placed_on(route) {
-        let Some(at) = placed.replicator.fetch_at(now) else { continue };
-        let Some(quiet) = parked.next().filter(|quiet| quiet.is_fetched_as(&placed, at)) else {
+    for mirrored in mirror.partitions_on(route) {
+        let Some(at) = mirrored.replicator.fetch_at(now) else { continue };
+        let Some(quiet) = parked.next().filter(|quiet| quiet.is_fetched_as(&mirrored, at)) else {
             return false;
         };
         let response = FetchedPartition {
@@ -160,12 +160,12 @@ fn record_unchanged(mirror: &Mirror, route: RouteKey, partitions: &[QuietPartiti
             readable_end: at.offset,
             end: None,
         };
-        if !matches!(placed.replicator.fetched(at, response, now_ms), FetchOutcome::Nothing) {
+        if !matches!(mirrored.replicator.fetched(at, response, now_ms), FetchOutcome::Nothing) {
             // Only the fetcher can send a range to the writer.
-            placed.replicator.rewind(at.generation);
+            mirrored.replicator.rewind(at.generation);
             return false;
         }
-        placed.replicator.record_idle(now);
+        mirrored.replicator.record_idle(now);
     }
     parked.next().is_none()
 }

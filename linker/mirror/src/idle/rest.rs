@@ -133,7 +133,7 @@ impl Mirror {
             return Some(Vec::new());
         }
         let side = self.origin().other();
-        let brokers = BTreeSet::from_iter(self.partitions().iter().map(|placed| placed.broker(side)));
+        let brokers = BTreeSet::from_iter(self.partitions().iter().map(|mirrored| mirrored.broker(side)));
         let mut by_broker = Vec::new();
         for &broker in &brokers {
             by_broker.push((broker, self.written_ends(side, broker)?));
@@ -168,8 +168,8 @@ impl Mirror {
     fn written_ends(&self, side: Side, broker: i32) -> Option<WrittenEnds> {
         let pads = self.pads();
         let mut ends = Vec::new();
-        for placed in self.partitions().into_iter().filter(|placed| placed.broker(side) == broker) {
-            let replicator = &placed.replicator;
+        for mirrored in self.partitions().into_iter().filter(|mirrored| mirrored.broker(side) == broker) {
+            let replicator = &mirrored.replicator;
             if replicator.halt_kind().is_some() {
                 return None;
             }

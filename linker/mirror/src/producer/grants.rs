@@ -13,7 +13,7 @@ use super::connections::Slot;
 use super::{InFlightBatch, PartitionQueue, QueuedRecords, Response, Writer};
 use crate::Mirror;
 use crate::maps::OffsetMapping;
-use crate::pieces::Merging;
+use crate::outgoing_batches::Merging;
 use crate::replicator::{FetchedRange, Replicator};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::outline::{Outline, RetainedRecords, runs_to_mirror};
@@ -88,7 +88,7 @@ impl PartitionQueue {
         let id = self.replicator.id.clone();
         let queue_entries = self.waiting.drain(..runs.len()).collect();
         let sent =
-            InFlightBatch { id: id.clone(), piece: None, round: mapping.flight().round, queue_entries };
+            InFlightBatch { id: id.clone(), outgoing: None, round: mapping.flight().round, queue_entries };
         Some((
             sent,
             Grant {

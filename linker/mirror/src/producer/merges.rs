@@ -1,6 +1,6 @@
 //! Merges the queued batches of a partition before they are due, on other threads and without the map's lock.
 //!
-//! A job is [`Piece::merged`]: it gets the batches of an offset range, and returns one batch. It has no producer
+//! A job is [`OutgoingBatch::merged`]: it gets the batches of an offset range, and returns one batch. It has no producer
 //! ID and changes no state. The batches stay in their queue, so a result can always be discarded.
 
 use std::sync::{Arc, OnceLock};
@@ -11,7 +11,7 @@ use towpath_env::simulation::spawn_blocking;
 use towpath_linker_base::error::Side;
 
 use super::PartitionQueue;
-use crate::pieces::{Merging, Piece};
+use crate::outgoing_batches::{Merging, OutgoingBatch};
 use crate::{Mirror, cores};
 
 /// The merge of a queued batch with those that follow it.
@@ -19,7 +19,7 @@ pub(super) struct Merge {
     /// The number of batches, including the first.
     pub(super) count: usize,
     /// Set when the job has ended; to `None` if it has failed.
-    pub(super) result: Arc<OnceLock<Option<Piece>>>,
+    pub(super) result: Arc<OnceLock<Option<OutgoingBatch>>>,
 }
 
 /// The jobs of one writer. Each is a task, so that a throttled writer withholds no permit from other writers.
@@ -33,11 +33,11 @@ impl Merges {
         Merges { jobs: JoinSet::new(), threads }
     }
 
-    fn begin(&mut self, group: Vec<Piece>) -> Merge {
+    fn begin(&mut self, group: Vec<OutgoingBatch>) -> Merge {
         let count = group.len();
         // Copying uncompressed records takes less time than waking a thread.
-        if !group.iter().any(Piece::is_compressed) {
-            return Merge { count, result: Arc::new(OnceLock::from(Piece::merged(&group))) };
+        if !group.iter().any(OutgoingBatch::is_compressed) {
+            return Merge { count, result: Arc::new(OnceLock::from(OutgoingBatch::merged(&group))) };
         }
         let result = Arc::new(OnceLock::new());
         let merge = Merge { count, result: result.clone() };
@@ -48,7 +48,7 @@ impl Merges {
             if Arc::strong_count(&result) == 1 {
                 return;
             }
-            let merged = spawn_blocking(move || Piece::merged(&group)).await;
+            let merged = spawn_blocking(move || OutgoingBatch::merged(&group)).await;
             let _ = result.set(merged.ok().flatten());
         });
         merge
@@ -65,7 +65,7 @@ impl PartitionQueue {
         busy_partitions: usize,
         merges: &mut Merges,
     ) {
-        let Some(first) = self.waiting.front().and_then(|first| first.records.piece()) else { return };
+        let Some(first) = self.waiting.front().and_then(|first| first.records.outgoing()) else { return };
         if self.waiting.len() < 2 || !merging.applies_to(first) {
             return;
         }
@@ -82,7 +82,11 @@ impl PartitionQueue {
                 let mapping = self.mapping.lock();
                 let unmerged =
                     self.ready(from, mirror, side, &mapping).take_while(|next| next.merge.is_none());
-                Piece::group(unmerged.map_while(|next| next.records.piece()), self.size_limit, merging)
+                OutgoingBatch::group(
+                    unmerged.map_while(|next| next.records.outgoing()),
+                    self.size_limit,
+                    merging,
+                )
             };
             let count = group.len();
             // A group at the end of the queue may grow before it is due.
@@ -103,10 +107,13 @@ mod tests {
 
     use super::*;
 
-    fn piece(offset: i64) -> Piece {
+    fn outgoing(offset: i64) -> OutgoingBatch {
         let mut builder = BatchBuilder::new(offset).codec(Codec::Zstd);
         builder.append(5, None, Some(b"value"), &[]);
-        Piece { offsets: offset..offset + 1, batch: Batch::new(builder.build().unwrap().freeze()).unwrap() }
+        OutgoingBatch {
+            offsets: offset..offset + 1,
+            batch: Batch::new(builder.build().unwrap().freeze()).unwrap(),
+        }
     }
 
     #[tokio::test]
@@ -114,14 +121,14 @@ mod tests {
         let threads = Arc::new(Semaphore::new(0));
         let mut throttled = Merges::new(threads.clone());
         let mut active = Merges::new(threads.clone());
-        let first = throttled.begin(vec![piece(0), piece(1)]);
-        let second = active.begin(vec![piece(7), piece(8)]);
+        let first = throttled.begin(vec![outgoing(0), outgoing(1)]);
+        let second = active.begin(vec![outgoing(7), outgoing(8)]);
         tokio::task::yield_now().await;
         assert!(first.result.get().is_none() && second.result.get().is_none());
 
         threads.add_permits(1);
         active.jobs.join_next().await.unwrap().unwrap();
-        let offsets = |merge: &Merge| merge.result.get().cloned().flatten().map(|piece| piece.offsets);
+        let offsets = |merge: &Merge| merge.result.get().cloned().flatten().map(|outgoing| outgoing.offsets);
         assert_eq!((offsets(&first), offsets(&second)), (Some(0..2), Some(7..9)));
     }
 }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use serde::{Deserialize, Serialize};
 use towpath_wire::client::TopicPartition;
 
-use crate::pieces::{Piece, SizeLimit};
+use crate::outgoing_batches::{OutgoingBatch, SizeLimit};
 
 /// Records that a broker has appended at consecutive offsets.
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,28 +62,28 @@ impl<'a> PartitionResponses<'a> {
         PartitionResponses(partitions)
     }
 
-    /// The result for `piece`, which was merged from this many batches under `limit`.
+    /// The result for `outgoing`, which was merged from this many batches under `limit`.
     pub fn result(
         &self,
         id: &TopicPartition,
-        piece: &Piece,
+        outgoing: &OutgoingBatch,
         merged_batches: usize,
         mut limit: SizeLimit,
     ) -> Result<Appended, Rejection> {
         let missing =
             PartitionProduceResponse::default().with_error_code(ResponseError::RequestTimedOut.code());
         let response = self.0.get(&(id.topic.as_str(), id.partition)).copied().unwrap_or(&missing);
-        let from = piece.offsets.start;
+        let from = outgoing.offsets.start;
         let Some(error) = ResponseError::try_from_code(response.error_code) else {
             return Ok(Appended {
                 from,
-                offsets: response.base_offset..response.base_offset + piece.records(),
-                bytes: piece.batch.size_bytes() as u64,
-                timestamp_ms: piece.batch.max_timestamp_ms(),
+                offsets: response.base_offset..response.base_offset + outgoing.records(),
+                bytes: outgoing.batch.size_bytes() as u64,
+                timestamp_ms: outgoing.batch.max_timestamp_ms(),
                 log_start: response.log_start_offset,
             });
         };
-        let can_split = limit.lower(error, piece);
+        let can_split = limit.lower(error, outgoing);
         Err(Rejection {
             from,
             error_code: response.error_code,
@@ -91,7 +91,7 @@ impl<'a> PartitionResponses<'a> {
             merged_batches,
             lower_limit: can_split.then_some(limit),
             stored_bytes_max: if error == ResponseError::MessageTooLarge {
-                piece.stored_bytes_max()
+                outgoing.stored_bytes_max()
             } else {
                 0
             },

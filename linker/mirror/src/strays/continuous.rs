@@ -140,7 +140,7 @@ impl Mirror {
         }
         self.maps.request_save();
         for log in &logs {
-            if leaders.insert(self.partition(&log.id).map(|placed| placed.broker(origin))) {
+            if leaders.insert(self.partition(&log.id).map(|mirrored| mirrored.broker(origin))) {
                 let connections = &self.direct_writes.connections[origin];
                 connections.open(self.client(origin), &log.id).await.map_err(log.failed(origin))?;
             }

@@ -12,7 +12,7 @@ use towpath_wire::client::TopicPartition;
 use super::jobs::{LogReader, PartitionError};
 use super::key_history::{KeyHistory, Writer};
 use crate::maps::{KeyOrder, UncheckedCopies};
-use crate::pieces::{DECOMPRESSED_BATCH_BYTES_MAX, record_bytes};
+use crate::outgoing_batches::{DECOMPRESSED_BATCH_BYTES_MAX, record_bytes};
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
 
 /// The memory for the keys of one pass, and on a compacted topic for a record of each. Further copies need

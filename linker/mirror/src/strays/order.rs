@@ -22,7 +22,7 @@ use super::key_history::Writer;
 use super::key_scan::{KeyScan, KeyState, OrderJob, ScanResult, ScanScope};
 use crate::Mirror;
 use crate::maps::{Author, KeyOrder, UncheckedCopies};
-use crate::pieces::append;
+use crate::outgoing_batches::append;
 
 /// A batch of repairs ends with the record that reaches this size.
 const REPAIR_BYTES_MAX: usize = 256 << 10;

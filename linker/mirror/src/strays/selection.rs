@@ -11,7 +11,7 @@ use towpath_wire::client::admin::ReadBatches;
 
 use super::FORWARDED_PRODUCER_IDS;
 use crate::maps::Author;
-use crate::pieces::{Gaps, Merging, Piece, SizeLimit};
+use crate::outgoing_batches::{Gaps, Merging, OutgoingBatch, SizeLimit};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum ReadPurpose {
@@ -58,20 +58,21 @@ pub(super) struct RecordRun {
 }
 
 impl BatchOutline {
-    fn of(pieces: &[Piece], bytes: usize) -> BatchOutline {
+    fn of(outgoing_batches: &[OutgoingBatch], bytes: usize) -> BatchOutline {
         let mut parts: Vec<RecordRun> = Vec::new();
-        for piece in pieces {
+        for outgoing in outgoing_batches {
             match parts.last_mut() {
-                Some(last) if last.offsets.end == piece.offsets.start => {
-                    last.offsets.end = piece.offsets.end;
-                    last.records += piece.records();
+                Some(last) if last.offsets.end == outgoing.offsets.start => {
+                    last.offsets.end = outgoing.offsets.end;
+                    last.records += outgoing.records();
                 }
                 Some(_) | None => {
-                    parts.push(RecordRun { offsets: piece.offsets.clone(), records: piece.records() })
+                    parts.push(RecordRun { offsets: outgoing.offsets.clone(), records: outgoing.records() })
                 }
             }
         }
-        let timestamp_ms = pieces.iter().map(|piece| piece.batch.max_timestamp_ms()).max().unwrap_or(-1);
+        let timestamp_ms =
+            outgoing_batches.iter().map(|outgoing| outgoing.batch.max_timestamp_ms()).max().unwrap_or(-1);
         BatchOutline { bytes, timestamp_ms, parts }
     }
 
@@ -87,7 +88,10 @@ impl BatchOutline {
 
 impl Selection {
     /// For a copy, also returns the batch of each outline. `read` is `None` if all offsets were deleted.
-    pub fn apply(&self, read: Option<ReadBatches>) -> Result<(SelectedWrites, Vec<Piece>), BatchError> {
+    pub fn apply(
+        &self,
+        read: Option<ReadBatches>,
+    ) -> Result<(SelectedWrites, Vec<OutgoingBatch>), BatchError> {
         let end = self.offsets.end;
         let Some(read) = read else {
             return Ok((
@@ -103,16 +107,17 @@ impl Selection {
             mirrored.map(|batch| batch.base_offset()).find(|offset| self.is_unmapped(*offset))
         });
         let ReadPurpose::Copy(limit) = self.purpose else {
-            let all = BatchOutline::of(&self.pieces(read, SizeLimit::default())?, 0);
+            let all = BatchOutline::of(&self.outgoing_batches(read, SizeLimit::default())?, 0);
             return Ok((SelectedWrites { offsets, batches: vec![all], repeated_batch }, Vec::new()));
         };
-        let pieces = self.pieces(read, limit)?;
+        let outgoing_batches = self.outgoing_batches(read, limit)?;
         let mut batches = Vec::new();
         let mut copies = Vec::new();
-        for mut mergeable in
-            pieces.chunk_by(|one, next| !self.keeps_offsets || one.offsets.end == next.offsets.start)
+        for mut mergeable in outgoing_batches
+            .chunk_by(|one, next| !self.keeps_offsets || one.offsets.end == next.offsets.start)
         {
-            while let Some((copy, count)) = Piece::together(mergeable.iter(), limit, Merging::NEAR) {
+            while let Some((copy, count)) = OutgoingBatch::merge_first(mergeable.iter(), limit, Merging::NEAR)
+            {
                 batches.push(BatchOutline::of(&mergeable[..count], copy.batch.size_bytes()));
                 copies.push(copy);
                 mergeable = &mergeable[count..];
@@ -126,20 +131,24 @@ impl Selection {
         self.unmapped.get(next).is_some_and(|range| range.contains(&offset))
     }
 
-    fn pieces(&self, read: ReadBatches, limit: SizeLimit) -> Result<Vec<Piece>, BatchError> {
+    fn outgoing_batches(
+        &self,
+        read: ReadBatches,
+        limit: SizeLimit,
+    ) -> Result<Vec<OutgoingBatch>, BatchError> {
         let from = read.from;
         let gaps = if self.keeps_offsets { Gaps::Kept } else { Gaps::Closed };
         let is_direct_write = |records: Range<i64>| {
             from <= records.start && records.end <= self.offsets.end && self.is_unmapped(records.start)
         };
-        let mut pieces = Vec::new();
+        let mut outgoing_batches = Vec::new();
         for batch in read.into_committed().take_while(|batch| batch.base_offset() < self.offsets.end) {
             let is_forwarded = self.skips_forwarded && batch.producer_id() >= FORWARDED_PRODUCER_IDS;
             if !is_forwarded && !self.own_producers.contains(&batch.producer_id()) {
-                pieces.extend(Piece::of(&batch, limit, gaps, is_direct_write)?);
+                outgoing_batches.extend(OutgoingBatch::of(&batch, limit, gaps, is_direct_write)?);
             }
         }
-        Ok(pieces)
+        Ok(outgoing_batches)
     }
 }
 

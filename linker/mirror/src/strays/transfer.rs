@@ -19,7 +19,7 @@ use super::jobs::{LogReader, PartitionError};
 use super::selection::{ReadPurpose, SelectedWrites, Selection};
 use super::{DirectWriteLog, FetchedWrites};
 use crate::maps::Author;
-use crate::pieces::{Piece, SizeLimit};
+use crate::outgoing_batches::{OutgoingBatch, SizeLimit};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::call::Handle;
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
@@ -29,7 +29,7 @@ const JOB_RANGES_MAX: usize = 512;
 
 /// The batches of a [`SelectedWrites`].
 pub(super) enum Copies {
-    InService(Vec<Piece>),
+    InService(Vec<OutgoingBatch>),
     InWorker(Arc<FamilyWorker>, Handle),
 }
 
@@ -44,11 +44,11 @@ pub(crate) enum CopyOutcome {
 impl CopyOutcome {
     fn of(
         result: Result<i64, ClientError>,
-        piece: &Piece,
+        outgoing: &OutgoingBatch,
         mut limit: SizeLimit,
     ) -> Result<CopyOutcome, ClientError> {
         let code = result.as_ref().err().and_then(ClientError::code);
-        if code.is_some_and(|code| limit.lower(code, piece)) {
+        if code.is_some_and(|code| limit.lower(code, outgoing)) {
             return Ok(CopyOutcome::TooLarge(limit));
         }
         result.map(CopyOutcome::At)
@@ -125,12 +125,12 @@ impl DirectWriteLog<'_> {
     ) -> Result<Option<CopyOutcome>, ClientError> {
         let to = self.side.other();
         match &read.copies {
-            Copies::InService(pieces) => {
-                let piece = &pieces[index];
+            Copies::InService(outgoing_batches) => {
+                let outgoing = &outgoing_batches[index];
                 let connections = &self.mirror.direct_writes.connections[to];
                 let result =
-                    connections.produce(self.mirror.client(to), &self.id, piece.written_by(copier)).await;
-                CopyOutcome::of(result, piece, limit).map(Some)
+                    connections.produce(self.mirror.client(to), &self.id, outgoing.written_by(copier)).await;
+                CopyOutcome::of(result, outgoing, limit).map(Some)
             }
             Copies::InWorker(member, handle) => {
                 let timestamp_ms = read.batches[index].timestamp_ms;
@@ -207,8 +207,8 @@ impl Job for WriteJob {
 
     async fn run(self, context: Context) -> Result<Self::Output, Failure> {
         let WriteJob { cluster, id, read_job, index, copier, limit, .. } = self;
-        let copies = context.retained::<Vec<Piece>>(read_job)?;
-        let piece = copies.get(index).ok_or_else(|| Failure::bug("a batch was not read"))?;
+        let copies = context.retained::<Vec<OutgoingBatch>>(read_job)?;
+        let outgoing = copies.get(index).ok_or_else(|| Failure::bug("a batch was not read"))?;
         let client = context.cluster(&cluster)?.client;
         let leased = context.shared::<LeasedConnections>();
         let connections = leased.0.lock().entry(cluster.name.clone()).or_default().clone();
@@ -220,9 +220,10 @@ impl Job for WriteJob {
             Some(connection) => connection,
             None => context.connect(&cluster, To::Leader(id.topic.clone(), id.partition)).await?,
         };
-        let result = connections.produce_on(leader, connection, &client, &id, piece.written_by(copier)).await;
-        context.count_written(piece.batch.size_bytes() as u64);
-        match CopyOutcome::of(result, piece, limit) {
+        let result =
+            connections.produce_on(leader, connection, &client, &id, outgoing.written_by(copier)).await;
+        context.count_written(outgoing.batch.size_bytes() as u64);
+        match CopyOutcome::of(result, outgoing, limit) {
             Ok(produced) => Ok(Ok(produced)),
             Err(error) => PartitionError::of(error, &cluster, "write").map(Err),
         }

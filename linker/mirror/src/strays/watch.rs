@@ -73,7 +73,7 @@ impl Mirror {
         let leaders = || {
             let side = self.origin().other();
             let partitions = if !self.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
-            let routes = partitions.iter().map(|placed| placed.route(side));
+            let routes = partitions.iter().map(|mirrored| mirrored.route(side));
             routes.map(|route| ((side, route.key()), route)).collect::<BTreeMap<_, _>>()
         };
         let mut sessions: BTreeMap<(Side, RouteKey), Session> = BTreeMap::new();
@@ -149,10 +149,10 @@ impl Mirror {
         loop {
             let began = self.env.elapsed();
             let (mut requested, mut poll) = (Vec::new(), POLL);
-            for placed in
-                self.partitions().into_iter().filter(|placed| placed.route(side).key() == route.key())
+            for mirrored in
+                self.partitions().into_iter().filter(|mirrored| mirrored.route(side).key() == route.key())
             {
-                let replicator = placed.replicator;
+                let replicator = mirrored.replicator;
                 let known = watched.entry(replicator.id.clone()).or_default();
                 if began < known.not_before || replicator.halted().is_some() {
                     continue;

@@ -133,9 +133,9 @@ impl FamilyWorkers {
     }
 
     /// Chooses the partition's worker, and rewinds the partition if it had another one.
-    pub(crate) fn assign(&self, placed: &Placed) {
+    pub(crate) fn assign(&self, mirrored: &Placed) {
         let mut state = self.state.lock();
-        let mut assignment = placed.replicator.assignment.lock();
+        let mut assignment = mirrored.replicator.assignment.lock();
         let is_new = assignment.number.is_none();
         let number = *assignment.number.get_or_insert(state.numbered_partitions);
         if is_new {
@@ -148,11 +148,11 @@ impl FamilyWorkers {
         }
         let position = if state.is_spread { state.first_number + number } else { state.first_number };
         let member = position.checked_rem(state.members.len()).map(|index| state.members[index].clone());
-        let member = member.filter(|member| !member.is_suspended_for(placed));
+        let member = member.filter(|member| !member.is_suspended_for(mirrored));
         if member.as_ref().map(Arc::as_ptr) != assignment.worker.as_ref().map(Arc::as_ptr) {
             assignment.worker = member;
             if !is_new {
-                placed.replicator.rewind_all();
+                mirrored.replicator.rewind_all();
             }
         }
     }
@@ -172,9 +172,9 @@ impl FamilyWorkers {
 }
 
 impl FamilyWorker {
-    fn is_suspended_for(&self, placed: &Placed) -> bool {
+    fn is_suspended_for(&self, mirrored: &Placed) -> bool {
         let failures = self.failures.lock();
-        leaders(placed).iter().any(|leader| failures.get(leader).is_some_and(|it| it.resumed_at.is_none()))
+        leaders(mirrored).iter().any(|leader| failures.get(leader).is_some_and(|it| it.resumed_at.is_none()))
     }
 }
 
@@ -188,8 +188,8 @@ impl Failures {
     }
 }
 
-fn leaders(placed: &Placed) -> [BrokerId; 2] {
-    [(Side::Source, placed.source_broker), (Side::Target, placed.target_broker)]
+fn leaders(mirrored: &Placed) -> [BrokerId; 2] {
+    [(Side::Source, mirrored.source_broker), (Side::Target, mirrored.target_broker)]
 }
 
 impl Mirror {
@@ -200,8 +200,8 @@ impl Mirror {
             return Vec::new();
         }
         let mut partitions = BTreeMap::new();
-        for placed in self.partitions() {
-            *partitions.entry(placed.replicator.worker_id()).or_default() += 1;
+        for mirrored in self.partitions() {
+            *partitions.entry(mirrored.replicator.worker_id()).or_default() += 1;
         }
         let now = self.env.elapsed();
         let share = |member: Arc<FamilyWorker>| {
@@ -270,9 +270,9 @@ impl Mirror {
         let mut fetchers = BTreeMap::new();
         let origin = self.origin();
         // The lock keeps a concurrent change of a leader from being assigned by the former leader.
-        for placed in self.partitions.read().values() {
-            self.workers.assign(placed);
-            let route = placed.route(origin);
+        for mirrored in self.partitions.read().values() {
+            self.workers.assign(mirrored);
+            let route = mirrored.route(origin);
             fetchers.insert(route.key(), route);
         }
         self.by_broker.lock().clear();
@@ -292,7 +292,8 @@ impl Mirror {
         loop {
             let suspension = member.failures.lock().get(&leader).map(Failures::suspension);
             self.env.sleep(suspension.unwrap_or(SUSPENSION_MIN)).await;
-            let is_leader = self.partitions.read().values().any(|placed| leaders(placed).contains(&leader));
+            let is_leader =
+                self.partitions.read().values().any(|mirrored| leaders(mirrored).contains(&leader));
             if member.worker.has_left() || !is_leader {
                 member.failures.lock().remove(&leader);
                 return;

@@ -25,7 +25,7 @@ use crate::arrivals::Sampler;
 use crate::batches::CompleteBatches;
 use crate::fetcher::{FETCH_BY_TOPIC_ID, FETCH_TIMEOUT_MARGIN, FETCH_VERSION_MAX};
 use crate::followers::{Followers, Spliced};
-use crate::pieces::committed;
+use crate::outgoing_batches::committed;
 use crate::session::NO_SESSION_EPOCH;
 
 /// A partition as a fetch names it. Depending on the version, either the topic's name or its ID is empty.

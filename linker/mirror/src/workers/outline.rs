@@ -13,7 +13,7 @@ use towpath_wire::batch::{Batch, BatchError};
 use super::call::Handle;
 use crate::arrivals::ArrivalEvent;
 use crate::maps::OffsetMapping;
-use crate::pieces::DECOMPRESSED_BATCH_BYTES_MAX;
+use crate::outgoing_batches::DECOMPRESSED_BATCH_BYTES_MAX;
 
 /// A grant consists of whole runs, so longer runs would leave room for few partitions in a job.
 const RUN_BYTES_MAX: usize = 256 << 10;
@@ -107,7 +107,7 @@ pub(super) fn runs_of(
     Ok(runs)
 }
 
-/// As [`crate::pieces::to_mirror`]: the parts of `runs` to produce. The offset map skips the rest of `offsets`.
+/// As [`crate::outgoing_batches::to_mirror`]: the parts of `runs` to produce. The offset map skips the rest of `offsets`.
 pub(crate) fn runs_to_mirror(
     runs: &[RecordRun],
     offsets: Range<i64>,
@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
     use crate::maps::{Author, Both, incarnation};
-    use crate::pieces::{Piece, SizeLimit, to_mirror};
+    use crate::outgoing_batches::{OutgoingBatch, SizeLimit, to_mirror};
 
     const LINK_PRODUCER: i64 = 2;
 
@@ -156,9 +156,12 @@ mod tests {
         Batch::new(bytes.freeze()).unwrap()
     }
 
-    fn original_offsets(piece: &Piece) -> Vec<i64> {
-        let values =
-            piece.batch.records(DECOMPRESSED_BATCH_BYTES_MAX).unwrap().map(|it| it.unwrap().value.unwrap());
+    fn original_offsets(outgoing: &OutgoingBatch) -> Vec<i64> {
+        let values = outgoing
+            .batch
+            .records(DECOMPRESSED_BATCH_BYTES_MAX)
+            .unwrap()
+            .map(|it| it.unwrap().value.unwrap());
         values.map(|value| i64::from_be_bytes(value[..].try_into().unwrap())).collect()
     }
 
@@ -187,9 +190,9 @@ mod tests {
             // Another partition of the fetch has the link's producer ID 3.
             let runs = runs_of(&batches, &BTreeSet::from([LINK_PRODUCER, 3])).unwrap();
             let runs = runs_to_mirror(&runs, from..end, Side::Source, &mut remote);
-            let pieces = to_mirror(batches.into_iter(), from..end, Side::Source, SizeLimit::default(), &mut local);
+            let outgoing_batches = to_mirror(batches.into_iter(), from..end, Side::Source, SizeLimit::default(), &mut local);
 
-            let expected: Vec<i64> = pieces.unwrap().iter().flat_map(original_offsets).collect();
+            let expected: Vec<i64> = outgoing_batches.unwrap().iter().flat_map(original_offsets).collect();
             prop_assert_eq!(Vec::from_iter(runs.into_iter().flat_map(|run| run.offsets)), expected);
             for offset in 0..end {
                 let [local, remote] = [&local, &remote].map(|it| it.is_any_skipped_or_mirrored(Side::Source, &(offset..offset + 1)));

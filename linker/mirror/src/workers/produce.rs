@@ -18,7 +18,7 @@ use super::fetch::{FetchedBatches, denied};
 use super::job::{ClusterRef, Context, Failure, Job};
 use super::outline::RecordsId;
 use crate::maps::Author;
-use crate::pieces::{Gaps, Merging, Piece, SizeLimit};
+use crate::outgoing_batches::{Gaps, Merging, OutgoingBatch, SizeLimit};
 use crate::producer::results::{Appended, PartitionResponses, Rejection};
 use crate::producer::{ACKS, PRODUCER_STATE_KEPT_FOR, RESPONSE_TIMEOUT, quota};
 
@@ -67,7 +67,7 @@ pub(crate) struct GrantOutcome {
 /// A grant in progress.
 struct Partition {
     grant: Grant,
-    pieces: VecDeque<Piece>,
+    outgoing_batches: VecDeque<OutgoingBatch>,
     batches_in_flight: usize,
     acknowledged_at: Option<Duration>,
     outcome: GrantOutcome,
@@ -76,7 +76,7 @@ struct Partition {
 struct SentBatch {
     /// The index of its partition.
     index: usize,
-    piece: Piece,
+    outgoing: OutgoingBatch,
     merged_batches: usize,
 }
 
@@ -155,13 +155,13 @@ async fn next_request(
 
 fn settle(partitions: &mut [Partition], sent: Vec<SentBatch>, response: &ProduceResponse, now: Duration) {
     let responses = PartitionResponses::of(response);
-    for SentBatch { index, piece, merged_batches } in sent {
+    for SentBatch { index, outgoing, merged_batches } in sent {
         let Partition { grant, batches_in_flight, acknowledged_at, outcome, .. } = &mut partitions[index];
         *batches_in_flight -= 1;
         if outcome.rejection.is_some() {
             continue;
         }
-        match responses.result(&grant.id, &piece, merged_batches, grant.size_limit) {
+        match responses.result(&grant.id, &outgoing, merged_batches, grant.size_limit) {
             Ok(appended) => {
                 *acknowledged_at = Some(now);
                 if !outcome.appended.last_mut().is_some_and(|last| last.extend(&appended)) {
@@ -175,7 +175,7 @@ fn settle(partitions: &mut [Partition], sent: Vec<SentBatch>, response: &Produce
 
 impl Partition {
     fn open(grant: Grant, context: &Context) -> Result<Partition, Failure> {
-        let mut pieces = VecDeque::new();
+        let mut outgoing_batches = VecDeque::new();
         for runs in grant.runs.chunk_by(|one, next| one.0 == next.0) {
             let (Some((id, first)), Some((_, last))) = (runs.first(), runs.last()) else { continue };
             let fetched = context.retained::<Vec<FetchedBatches>>(id.job)?;
@@ -187,8 +187,8 @@ impl Partition {
             let earlier = batches.partition_point(|batch| batch.next_offset() <= first.start);
             for batch in batches[earlier..].iter().take_while(|batch| batch.base_offset() < last.end) {
                 // A grant has gaps only where they need no padding.
-                let granted = Piece::of(batch, grant.size_limit, Gaps::Closed, is_granted);
-                pieces.extend(granted.map_err(|error| {
+                let granted = OutgoingBatch::of(batch, grant.size_limit, Gaps::Closed, is_granted);
+                outgoing_batches.extend(granted.map_err(|error| {
                     Failure::new(
                         format!("{}: {error}", grant.id),
                         "check that partition's log (kafka-dump-log)",
@@ -198,13 +198,13 @@ impl Partition {
         }
         // Each sequence number must belong to the record that the offset map expects.
         let granted: i64 = grant.runs.iter().map(|(_, run)| run.end - run.start).sum();
-        let found: i64 = pieces.iter().map(Piece::records).sum();
+        let found: i64 = outgoing_batches.iter().map(OutgoingBatch::records).sum();
         if found != granted {
             return Err(Failure::bug(format!("found {found} of {granted} granted records of {}", grant.id)));
         }
         Ok(Partition {
             grant,
-            pieces,
+            outgoing_batches,
             batches_in_flight: 0,
             acknowledged_at: None,
             outcome: GrantOutcome::default(),
@@ -214,7 +214,7 @@ impl Partition {
     /// Follows the rules of the service's own writer: see [`crate::producer`] and [`Author::is_exhausted`].
     fn may_send(&self, now: Duration) -> bool {
         let is_known = self.acknowledged_at.is_some_and(|at| now < at + PRODUCER_STATE_KEPT_FOR);
-        !self.pieces.is_empty()
+        !self.outgoing_batches.is_empty()
             && self.outcome.rejection.is_none()
             && (self.batches_in_flight == 0 || is_known)
             && !self.grant.author.is_exhausted()
@@ -222,19 +222,26 @@ impl Partition {
 
     async fn next_batch(&mut self, index: usize, merging: Merging) -> Option<(SentBatch, Records)> {
         let Grant { id, author, size_limit, merged_batches_max, .. } = &mut self.grant;
-        let group = Piece::group(self.pieces.iter().take(*merged_batches_max), *size_limit, merging);
+        let group = OutgoingBatch::group(
+            self.outgoing_batches.iter().take(*merged_batches_max),
+            *size_limit,
+            merging,
+        );
         let (first, count) = (group.first()?.clone(), group.len());
         let merged = if count > 1 && first.is_compressed() {
-            spawn_blocking(move || Piece::merged(&group)).await.ok().flatten()
+            spawn_blocking(move || OutgoingBatch::merged(&group)).await.ok().flatten()
         } else {
-            Piece::merged(&group)
+            OutgoingBatch::merged(&group)
         };
-        let (piece, merged_batches) = merged.map_or((first, 1), |merged| (merged, count));
-        self.pieces.drain(..merged_batches);
+        let (outgoing, merged_batches) = merged.map_or((first, 1), |merged| (merged, count));
+        self.outgoing_batches.drain(..merged_batches);
         self.batches_in_flight += 1;
-        let records =
-            Records { topic: id.topic.clone(), partition: id.partition, batches: piece.written_by(*author) };
-        *author = author.after(piece.records());
-        Some((SentBatch { index, piece, merged_batches }, records))
+        let records = Records {
+            topic: id.topic.clone(),
+            partition: id.partition,
+            batches: outgoing.written_by(*author),
+        };
+        *author = author.after(outgoing.records());
+        Some((SentBatch { index, outgoing, merged_batches }, records))
     }
 }

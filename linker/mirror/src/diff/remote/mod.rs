@@ -229,8 +229,8 @@ impl Diff {
                 error = failure.message,
                 "a worker's comparison has failed; the service has repeated it"
             );
-            let placed = ids.iter().filter_map(|id| mirror.partition(id));
-            for broker in BTreeSet::from_iter(placed.map(|placed| placed.source_broker)) {
+            let mirrored = ids.iter().filter_map(|id| mirror.partition(id));
+            for broker in BTreeSet::from_iter(mirrored.map(|mirrored| mirrored.source_broker)) {
                 mirror.job_failed(&member, Side::Source, broker, failure.clone());
             }
         }

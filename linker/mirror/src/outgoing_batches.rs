@@ -28,13 +28,13 @@ const HEADER_OVERHEAD_MAX: usize = 2 * 5;
 
 /// A batch that a producer could send.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct OutgoingBatch {
     /// The offsets of the records on the origin.
     pub offsets: Range<i64>,
     pub batch: Batch,
 }
 
-/// Converts `batches`, which are all batches in `offsets` on `origin`, into the pieces to produce. The offset
+/// Converts `batches`, which are all batches in `offsets` on `origin`, into outgoing batches. The offset
 /// map skips the other offsets.
 ///
 /// # Errors
@@ -45,13 +45,13 @@ pub fn to_mirror(
     origin: Side,
     limit: SizeLimit,
     mapping: &mut OffsetMapping,
-) -> Result<Vec<Piece>, (i64, BatchError)> {
-    let (mut pieces, mut next) = (Vec::new(), offsets.start);
+) -> Result<Vec<OutgoingBatch>, (i64, BatchError)> {
+    let (mut outgoing_batches, mut next) = (Vec::new(), offsets.start);
     for batch in batches {
         if mapping.is_own(origin, batch.producer_id()) {
             continue;
         }
-        let piece = Piece::of(&batch, limit, Gaps::of(mapping), |records| {
+        let outgoing = OutgoingBatch::of(&batch, limit, Gaps::of(mapping), |records| {
             let is_wanted = records.start >= next && !mapping.is_any_skipped_or_mirrored(origin, &records);
             if is_wanted {
                 mapping.skip(origin, next..records.start);
@@ -59,10 +59,10 @@ pub fn to_mirror(
             }
             is_wanted
         });
-        pieces.extend(piece.map_err(|error| (batch.base_offset(), error))?);
+        outgoing_batches.extend(outgoing.map_err(|error| (batch.base_offset(), error))?);
     }
     mapping.skip(origin, next..offsets.end);
-    Ok(pieces)
+    Ok(outgoing_batches)
 }
 
 /// Bounds the uncompressed size of a partition's batches. A cluster that recompresses checks
@@ -72,15 +72,15 @@ pub fn to_mirror(
 pub struct SizeLimit(Option<usize>);
 
 impl SizeLimit {
-    /// Lowers the limit to half of `piece` if `error` rejects it for its size and it can be split. Returns
+    /// Lowers the limit to half of `outgoing` if `error` rejects it for its size and it can be split. Returns
     /// whether it has done so.
-    pub fn lower(&mut self, error: ResponseError, piece: &Piece) -> bool {
+    pub fn lower(&mut self, error: ResponseError, outgoing: &OutgoingBatch) -> bool {
         let is_too_large =
             matches!(error, ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge);
-        if !is_too_large || piece.records() < 2 {
+        if !is_too_large || outgoing.records() < 2 {
             return false;
         }
-        let Ok(bytes) = uncompressed_bytes(&piece.batch) else { return false };
+        let Ok(bytes) = uncompressed_bytes(&outgoing.batch) else { return false };
         self.0 = Some(self.0.unwrap_or(usize::MAX).min(bytes / 2));
         true
     }
@@ -113,8 +113,9 @@ impl Merging {
     pub const DISTANT: Merging =
         Merging { small_bytes_max: 384 << 10, merged_bytes_max: 768 << 10, recompresses: true };
 
-    pub fn applies_to(self, piece: &Piece) -> bool {
-        piece.batch.size_bytes() <= self.small_bytes_max && (self.recompresses || !piece.is_compressed())
+    pub fn applies_to(self, outgoing: &OutgoingBatch) -> bool {
+        outgoing.batch.size_bytes() <= self.small_bytes_max
+            && (self.recompresses || !outgoing.is_compressed())
     }
 }
 
@@ -122,7 +123,7 @@ impl Merging {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Gaps {
     Closed,
-    /// A piece ends at each gap, so that padding can follow it.
+    /// A batch ends at each gap, so that padding can follow it.
     Kept,
 }
 
@@ -132,9 +133,9 @@ impl Gaps {
     }
 }
 
-impl Piece {
+impl OutgoingBatch {
     /// The records of `batch` that `take` accepts. `take` is called for the whole batch first, and for each
-    /// record if it declines. Only a piece with a single record can exceed `limit`.
+    /// record if it declines. Only a batch with a single record can exceed `limit`.
     ///
     /// # Errors
     /// The batch is corrupt. Producing it would hide that, because its CRC is computed again.
@@ -143,16 +144,16 @@ impl Piece {
         limit: SizeLimit,
         gaps: Gaps,
         mut take: impl FnMut(Range<i64>) -> bool,
-    ) -> Result<Vec<Piece>, BatchError> {
+    ) -> Result<Vec<OutgoingBatch>, BatchError> {
         batch.check_crc()?;
         let whole = batch.base_offset()..batch.next_offset();
         let is_as_produced = i64::from(batch.record_count()) == whole.end - whole.start
             && batch.timestamp_type() == TimestampType::CreateTime
             && !batch.has_delete_horizon();
         if is_as_produced && limit.allows(limit.counted_bytes(batch)?) && take(whole.clone()) {
-            return Ok(vec![Piece { offsets: whole, batch: batch.clone() }]);
+            return Ok(vec![OutgoingBatch { offsets: whole, batch: batch.clone() }]);
         }
-        let (mut pieces, mut open) = (Vec::new(), None::<OpenPiece>);
+        let (mut outgoing_batches, mut open) = (Vec::new(), None::<OutgoingBatchBuilder>);
         for record in batch.records(DECOMPRESSED_BATCH_BYTES_MAX)? {
             let record = record?;
             if !take(record.offset..record.offset + 1) {
@@ -162,51 +163,52 @@ impl Piece {
             if let Some(full) = open.take_if(|open| {
                 !limit.allows(open.bytes + bytes) || (gaps == Gaps::Kept && open.offsets.end < record.offset)
             }) {
-                pieces.push(full.close()?);
+                outgoing_batches.push(full.close()?);
             }
-            let piece = match &mut open {
-                Some(piece) => piece,
-                None => open.insert(OpenPiece {
+            let outgoing = match &mut open {
+                Some(outgoing) => outgoing,
+                None => open.insert(OutgoingBatchBuilder {
                     builder: BatchBuilder::new(0).codec(batch.codec()?),
                     offsets: record.offset..record.offset,
                     bytes: 0,
                 }),
             };
-            append(&mut piece.builder, &record);
-            piece.offsets.end = record.offset + 1;
-            piece.bytes += bytes;
+            append(&mut outgoing.builder, &record);
+            outgoing.offsets.end = record.offset + 1;
+            outgoing.bytes += bytes;
         }
-        pieces.extend(open.map(OpenPiece::close).transpose()?);
-        Ok(pieces)
+        outgoing_batches.extend(open.map(OutgoingBatchBuilder::close).transpose()?);
+        Ok(outgoing_batches)
     }
 
-    /// Merges the first of `pieces` with the small pieces that follow it. Also returns the number of merged
-    /// pieces.
+    /// Merges the first of `outgoing_batches` with the small batches that follow it. Also returns the number of merged
+    /// batches.
     pub fn together<'a>(
-        pieces: impl Iterator<Item = &'a Piece>,
+        outgoing_batches: impl Iterator<Item = &'a OutgoingBatch>,
         limit: SizeLimit,
         merging: Merging,
-    ) -> Option<(Piece, usize)> {
-        let group = Piece::group(pieces, limit, merging);
-        match Piece::merged(&group) {
+    ) -> Option<(OutgoingBatch, usize)> {
+        let group = OutgoingBatch::group(outgoing_batches, limit, merging);
+        match OutgoingBatch::merged(&group) {
             Some(merged) => Some((merged, group.len())),
             None => Some((group.into_iter().next()?, 1)),
         }
     }
 
-    /// The first of `pieces`, and the following ones that may be merged with it.
+    /// The first of `outgoing_batches`, and the following ones that may be merged with it.
     pub fn group<'a>(
-        mut pieces: impl Iterator<Item = &'a Piece>,
+        mut outgoing_batches: impl Iterator<Item = &'a OutgoingBatch>,
         limit: SizeLimit,
         merging: Merging,
-    ) -> Vec<Piece> {
-        let Some(first) = pieces.next() else { return Vec::new() };
+    ) -> Vec<OutgoingBatch> {
+        let Some(first) = outgoing_batches.next() else { return Vec::new() };
         if !merging.applies_to(first) {
             return vec![first.clone()];
         }
-        let counted_bytes = |piece: &Piece| limit.counted_bytes(&piece.batch).unwrap_or(usize::MAX);
+        let counted_bytes =
+            |outgoing: &OutgoingBatch| limit.counted_bytes(&outgoing.batch).unwrap_or(usize::MAX);
         let (mut size_bytes, mut weight) = (first.batch.size_bytes(), counted_bytes(first));
-        let following = pieces.take_while(|next| {
+        let following = outgoing_batches.take_while(|next| {
             size_bytes += next.batch.size_bytes();
             weight = weight.saturating_add(counted_bytes(next));
             merging.applies_to(next)
@@ -217,19 +219,19 @@ impl Piece {
         [first].into_iter().chain(following).cloned().collect()
     }
 
-    /// One piece with the records of `group`. `None` if there is only one piece, or if a piece cannot be decoded.
-    pub fn merged(group: &[Piece]) -> Option<Piece> {
+    /// One batch with the records of `group`. `None` if there is only one batch, or if a batch cannot be decoded.
+    pub fn merged(group: &[OutgoingBatch]) -> Option<OutgoingBatch> {
         let [first, .., last] = group else { return None };
-        let batches: Vec<Batch> = group.iter().map(|piece| piece.batch.clone()).collect();
+        let batches: Vec<Batch> = group.iter().map(|outgoing| outgoing.batch.clone()).collect();
         let batch = merge(&batches, first.batch.codec().ok()?, DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
-        Some(Piece { offsets: first.offsets.start..last.offsets.end, batch })
+        Some(OutgoingBatch { offsets: first.offsets.start..last.offsets.end, batch })
     }
 
     pub fn is_compressed(&self) -> bool {
         self.batch.codec() != Ok(Codec::None)
     }
 
-    /// A `max.message.bytes` that admits the piece, whether or not the cluster decompresses it.
+    /// A `max.message.bytes` that admits the batch, whether or not the cluster decompresses it.
     pub fn stored_bytes_max(&self) -> usize {
         let uncompressed = uncompressed_bytes(&self.batch).map_or(0, |bytes| HEADER_BYTES + bytes);
         self.batch.size_bytes().max(if self.is_compressed() { uncompressed } else { 0 })
@@ -247,17 +249,17 @@ impl Piece {
     }
 }
 
-/// A piece that may get more records.
-struct OpenPiece {
+/// A batch that may get more records.
+struct OutgoingBatchBuilder {
     builder: BatchBuilder,
     offsets: Range<i64>,
     /// The sum of [`record_bytes`].
     bytes: usize,
 }
 
-impl OpenPiece {
-    fn close(self) -> Result<Piece, BatchError> {
-        Ok(Piece { offsets: self.offsets, batch: Batch::new(self.builder.build()?.freeze())? })
+impl OutgoingBatchBuilder {
+    fn close(self) -> Result<OutgoingBatch, BatchError> {
+        Ok(OutgoingBatch { offsets: self.offsets, batch: Batch::new(self.builder.build()?.freeze())? })
     }
 }
 
@@ -293,12 +295,12 @@ mod tests {
         Batch::new(builder.build().unwrap().freeze()).unwrap()
     }
 
-    fn piece(batch: &Batch) -> Piece {
-        Piece::of(batch, SizeLimit::default(), Gaps::Closed, |_| true).unwrap().remove(0)
+    fn outgoing(batch: &Batch) -> OutgoingBatch {
+        OutgoingBatch::of(batch, SizeLimit::default(), Gaps::Closed, |_| true).unwrap().remove(0)
     }
 
-    fn sent(piece: &Piece) -> Batch {
-        let sent = Batch::new(piece.written_by(AUTHOR)).unwrap();
+    fn sent(outgoing: &OutgoingBatch) -> Batch {
+        let sent = Batch::new(outgoing.written_by(AUTHOR)).unwrap();
         sent.check_crc().and(sent.check_produced()).unwrap();
         sent
     }
@@ -312,9 +314,12 @@ mod tests {
         for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let at = |offset| BatchBuilder::new(offset).codec(codec);
             let batches = [batch(at(40), &["a", "b"]), batch(at(42), &[""]), batch(at(44), &["c", "d"])];
-            let (one, count) =
-                Piece::together(batches.each_ref().map(piece).iter(), SizeLimit::default(), Merging::NEAR)
-                    .unwrap();
+            let (one, count) = OutgoingBatch::merge_first(
+                batches.each_ref().map(outgoing).iter(),
+                SizeLimit::default(),
+                Merging::NEAR,
+            )
+            .unwrap();
             assert_eq!((count, &one.offsets, one.batch.codec()), (3, &(40..46), Ok(codec)));
             assert_eq!(contents(&sent(&one)), batches.iter().flat_map(contents).collect::<Vec<_>>());
         }
@@ -324,8 +329,12 @@ mod tests {
     fn without_recompression_only_uncompressed_batches_are_merged() {
         let merging = Merging { recompresses: false, ..Merging::NEAR };
         for (codec, count) in [(Codec::None, 2), (Codec::Zstd, 1)] {
-            let pieces = [0, 1].map(|offset| piece(&batch(BatchBuilder::new(offset).codec(codec), &["a"])));
-            assert_eq!(Piece::together(pieces.iter(), SizeLimit::default(), merging).unwrap().1, count);
+            let outgoing_batches =
+                [0, 1].map(|offset| outgoing(&batch(BatchBuilder::new(offset).codec(codec), &["a"])));
+            assert_eq!(
+                OutgoingBatch::merge_first(outgoing_batches.iter(), SizeLimit::default(), merging).unwrap().1,
+                count
+            );
         }
     }
 
@@ -333,8 +342,8 @@ mod tests {
     fn a_batch_of_a_transaction_changes_only_in_its_header() {
         let read =
             batch(BatchBuilder::new(40).codec(Codec::Lz4).producer(7, 0, 3).transactional(), &["a", "b"]);
-        assert_eq!(piece(&read).batch.bytes().as_ptr(), read.bytes().as_ptr());
-        let sent = sent(&piece(&read));
+        assert_eq!(outgoing(&read).batch.bytes().as_ptr(), read.bytes().as_ptr());
+        let sent = sent(&outgoing(&read));
         assert_eq!((sent.is_transactional(), sent.producer_id(), sent.base_sequence()), (false, 9, 5));
         assert_eq!(sent.records_bytes(), read.records_bytes());
     }
@@ -345,8 +354,11 @@ mod tests {
         assert!(compacted.append_at(3, 5, None, None) && compacted.append_at(7, 6, None, None));
         let by_broker = batch(BatchBuilder::new(2).timestamp_type(TimestampType::LogAppendTime), &["a", "b"]);
         for (read, offsets) in [(batch(compacted, &[]), 3..8), (by_broker, 2..4)] {
-            let sent = sent(&piece(&read));
-            assert_eq!((piece(&read).offsets, sent.timestamp_type()), (offsets, TimestampType::CreateTime));
+            let sent = sent(&outgoing(&read));
+            assert_eq!(
+                (outgoing(&read).offsets, sent.timestamp_type()),
+                (offsets, TimestampType::CreateTime)
+            );
             assert_eq!(contents(&sent), contents(&read));
         }
     }
@@ -358,14 +370,14 @@ mod tests {
             assert!(compacted.append_at(offset, 5, None, Some(&[0; 1_000])));
         }
         let (read, mut limit) = (batch(compacted, &[]), SizeLimit::default());
-        assert!(!limit.lower(ResponseError::InvalidRecord, &piece(&read)));
-        assert!(limit.lower(ResponseError::MessageTooLarge, &piece(&read)));
-        let halves = Piece::of(&read, limit, Gaps::Closed, |_| true).unwrap();
+        assert!(!limit.lower(ResponseError::InvalidRecord, &outgoing(&read)));
+        assert!(limit.lower(ResponseError::MessageTooLarge, &outgoing(&read)));
+        let halves = OutgoingBatch::of(&read, limit, Gaps::Closed, |_| true).unwrap();
         assert_eq!(halves.iter().map(|half| half.offsets.clone()).collect::<Vec<_>>(), [1..3, 5..10]);
         assert_eq!(halves.iter().flat_map(|half| contents(&sent(half))).collect::<Vec<_>>(), contents(&read));
-        assert_eq!(Piece::together(halves.iter(), limit, Merging::NEAR).unwrap().1, 1);
+        assert_eq!(OutgoingBatch::merge_first(halves.iter(), limit, Merging::NEAR).unwrap().1, 1);
         assert!(limit.lower(ResponseError::RecordListTooLarge, &halves[0]));
-        let singles = Piece::of(&read, limit, Gaps::Closed, |_| true).unwrap();
+        let singles = OutgoingBatch::of(&read, limit, Gaps::Closed, |_| true).unwrap();
         assert!(singles.len() == 4 && !limit.lower(ResponseError::MessageTooLarge, &singles[0]));
     }
 
@@ -374,8 +386,10 @@ mod tests {
         let mut bytes = batch(BatchBuilder::new(0), &["a"]).bytes().to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         assert!(
-            Piece::of(&Batch::new(bytes.into()).unwrap(), SizeLimit::default(), Gaps::Closed, |_| true)
-                .is_err()
+            OutgoingBatch::of(&Batch::new(bytes.into()).unwrap(), SizeLimit::default(), Gaps::Closed, |_| {
+                true
+            })
+            .is_err()
         );
     }
 }
