@@ -10,7 +10,7 @@ use towpath_env::Env;
 use towpath_linker_base::files;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::Verdict;
@@ -164,7 +164,7 @@ fn groups_of(running: &Running, alarms: &[Alarm]) -> Vec<GroupStatus> {
     groups
 }
 
-fn partition_status(link: &Link, placed: &Placed, now_ms: i64, fresh_ms: i64) -> PartitionStatus {
+fn partition_status(link: &Link, placed: &MirroredPartition, now_ms: i64, fresh_ms: i64) -> PartitionStatus {
     let seen = placed.replicator.positions();
     PartitionStatus {
         index: placed.replicator.id.partition,

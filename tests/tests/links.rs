@@ -80,7 +80,7 @@ use towpath_linker::link::follow::{
 };
 use towpath_linker::service::Service;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::estate::{FAMILY, LIMIT, open_service, request, service_config};
@@ -280,7 +280,7 @@ async fn the_diff_proves_the_gaps_of_many_partitions_over_the_connections_that_t
     let partition_ranges: Vec<PartitionRange> = (0..PARTITIONS)
         .map(|partition| PartitionRange { id: TopicPartition::new("gaps", partition), from: 0, to: 5 })
         .collect();
-    let (terms, mut equal) = (Terms { bytes_per_s: 0, stop: CancellationToken::new() }, 0);
+    let (terms, mut equal) = (ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() }, 0);
     let mut tell = |_: usize, outcome: Compared| match outcome {
         Compared::Range { source, target, .. } if source == target && source.records == 1 => equal += 1,
         other => panic!("{other:?}"),

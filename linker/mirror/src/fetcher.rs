@@ -40,7 +40,7 @@ use crate::replicator::{FetchAt, Replicator};
 use crate::route::BrokerRoute;
 use crate::session::{FetchParameters, Session, Wanted};
 use crate::workers::fetch::{FetchOptions, Path, RemoteFetches};
-use crate::{Mirror, Placed, truncation};
+use crate::{Mirror, MirroredPartition, truncation};
 
 /// From this Fetch version on partitions are named by topic ID, so that a re-created topic cannot be
 /// mistaken.
@@ -137,7 +137,7 @@ struct Fetcher<'a> {
 
 /// One partition of a request.
 struct Requested {
-    mirrored: Placed,
+    mirrored: MirroredPartition,
     at: FetchAt,
 }
 

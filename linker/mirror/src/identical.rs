@@ -18,7 +18,7 @@ use crate::empty_transactions::{EmptyTransactions, ROUND_MAX};
 use crate::maps::{Alignment, Both, OffsetMapping};
 use crate::padding::{self, MARKERS_MAX, RETRY_DENIED_AFTER};
 use crate::replicator::{Direction, Replicator};
-use crate::{Mirror, Placed};
+use crate::{Mirror, MirroredPartition};
 
 /// The number of partitions that are filled, or padded around direct writes, at the same time.
 pub(crate) const SLOTS: usize = 4;
@@ -105,7 +105,7 @@ impl Mirror {
         let mut behind = self.partitions();
         behind.retain(|mirrored| due(&mirrored.replicator).is_some());
         let mut rounds = Vec::new();
-        for Placed { replicator, .. } in &behind {
+        for MirroredPartition { replicator, .. } in &behind {
             rounds.push(async move {
                 let _copying = replicator.copying.lock().await;
                 if let Some(end) = due(replicator)

@@ -91,7 +91,7 @@ const LEADERS_POLL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// A mirrored partition and its leaders.
 #[derive(Clone)]
-pub struct Placed {
+pub struct MirroredPartition {
     pub replicator: Arc<Replicator>,
     /// The leader on the source.
     pub source_broker: i32,
@@ -101,7 +101,7 @@ pub struct Placed {
     pub target_broker: i32,
 }
 
-impl Placed {
+impl MirroredPartition {
     /// The partition's leader on `side`.
     fn broker(&self, side: Side) -> i32 {
         match side {
@@ -197,9 +197,9 @@ pub struct Mirror {
     in_flight: Arc<Semaphore>,
     /// One permit for each core, which the merges of all writers share.
     merge_threads: Arc<Semaphore>,
-    partitions: RwLock<BTreeMap<TopicPartition, Placed>>,
+    partitions: RwLock<BTreeMap<TopicPartition, MirroredPartition>>,
     /// The results of [`Mirror::partitions_on`]. Locked before `partitions`, and cleared after each change of them.
-    by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<Placed>>>,
+    by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<MirroredPartition>>>,
     stale: Notify,
     rejections: Notify,
     running: Mutex<Running>,
@@ -327,7 +327,7 @@ impl Mirror {
     /// sent.
     pub async fn flush(&self) {
         self.is_flushing.send_replace(true);
-        let has_landed = |Placed { replicator, .. }: &Placed| {
+        let has_landed = |MirroredPartition { replicator, .. }: &MirroredPartition| {
             let is_known = replicator.mapping().is_some_and(|mapping| {
                 let mapping = mapping.lock();
                 // The first record of a redeployed producer must follow the padding.
@@ -379,7 +379,7 @@ impl Mirror {
     }
 
     /// Adds a partition, or updates the brokers that lead it.
-    pub fn place(self: &Arc<Self>, mirrored: Placed) {
+    pub fn place(self: &Arc<Self>, mirrored: MirroredPartition) {
         let origin = self.origin();
         let target_broker = mirrored.target_broker;
         let mut partitions = self.partitions.write();
@@ -427,7 +427,7 @@ impl Mirror {
                 for partition in &topic.partitions {
                     let mirrored = self.partition(&TopicPartition::new(name.as_str(), partition.index));
                     if let (Some(mirrored), Some(target_broker)) = (mirrored, partition.leader) {
-                        self.place(Placed { target_broker, ..mirrored });
+                        self.place(MirroredPartition { target_broker, ..mirrored });
                     }
                 }
             }
@@ -459,7 +459,7 @@ impl Mirror {
     pub fn resume(self: &Arc<Self>) {
         *self.running.lock() = Running::default();
         self.is_flushing.send_replace(false);
-        let all: Vec<Placed> = self.partitions.read().values().cloned().collect();
+        let all: Vec<MirroredPartition> = self.partitions.read().values().cloned().collect();
         for mirrored in all {
             self.place(mirrored);
         }
@@ -471,7 +471,7 @@ impl Mirror {
     }
 
     /// Every partition, in order of topic and index.
-    pub fn partitions(&self) -> Vec<Placed> {
+    pub fn partitions(&self) -> Vec<MirroredPartition> {
         self.partitions.read().values().cloned().collect()
     }
 
@@ -479,7 +479,7 @@ impl Mirror {
         self.partitions.read().len()
     }
 
-    pub fn partition(&self, id: &TopicPartition) -> Option<Placed> {
+    pub fn partition(&self, id: &TopicPartition) -> Option<MirroredPartition> {
         self.partitions.read().get(id).cloned()
     }
 
@@ -537,7 +537,7 @@ impl Mirror {
     }
 
     /// The partitions that one fetcher reads.
-    pub(crate) fn partitions_on(&self, key: RouteKey) -> Vec<Placed> {
+    pub(crate) fn partitions_on(&self, key: RouteKey) -> Vec<MirroredPartition> {
         let origin = self.origin();
         let mut by_broker = self.by_broker.lock();
         let mirrored = by_broker.entry((origin, key)).or_insert_with(|| {

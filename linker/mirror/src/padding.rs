@@ -31,7 +31,7 @@ use towpath_wire::client::{Capability, Client, ClientError, To, TopicPartition};
 
 use crate::chunk::{Batches, Chunk};
 use crate::replicator::{Direction, FetchedRange};
-use crate::{Mirror, Placed};
+use crate::{Mirror, MirroredPartition};
 
 /// Markers for one partition in one request. Each has its own producer ID, because Kafka returns one result
 /// per ID.
@@ -299,7 +299,7 @@ impl Mirror {
         permission
     }
 
-    fn unpadded(&self) -> Vec<Placed> {
+    fn unpadded(&self) -> Vec<MirroredPartition> {
         let mut all = self.partitions();
         all.retain(|mirrored| {
             mirrored
@@ -315,7 +315,7 @@ impl Mirror {
         if !self.pads() || self.running.lock().stop.is_cancelled() {
             return;
         }
-        for Placed { replicator, .. } in self.unpadded() {
+        for MirroredPartition { replicator, .. } in self.unpadded() {
             let Some(at) = replicator.fetch_at(self.env.elapsed()) else { continue };
             let Ok(permit) = self.in_flight.clone().try_acquire_many_owned(0) else { continue };
             let chunk = Chunk {

@@ -26,7 +26,7 @@ use crate::chunk::Batches;
 use crate::replicator::{Acknowledgement, HaltKind};
 use crate::route::BrokerRoute;
 use crate::workers::append::RemoteAppends;
-use crate::{Chunk, Mirror, Placed};
+use crate::{Chunk, Mirror, MirroredPartition};
 
 /// Most requests in flight to one target broker.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
@@ -322,7 +322,7 @@ fn settle_one(mirror: &Mirror, chunk: &Chunk, response: MirrorAppendPartitionRes
 ///
 /// # Errors
 /// The target does not respond, or its topic is not this link's mirror of the source topic.
-pub async fn lift_halt(mirror: &Mirror, mirrored: &Placed) -> Result<i64, LinkerError> {
+pub async fn lift_halt(mirror: &Mirror, mirrored: &MirroredPartition) -> Result<i64, LinkerError> {
     let id = &mirrored.replicator.id;
     let partition = MirrorAppendPartition {
         index: id.partition,

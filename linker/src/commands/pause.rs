@@ -4,7 +4,7 @@ use towpath_api::Outcome;
 use towpath_api::outcome::LinkStateOutcome;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{LinkEvent, LinkState};
 use towpath_wire::client::TopicPartition;
@@ -24,7 +24,7 @@ pub(super) fn would_acknowledge(operation: &Operation) -> CommandResult {
 
 impl Running {
     /// Partitions that have halted at a batch which may be accepted by now.
-    pub(super) fn resumable(&self) -> Vec<Placed> {
+    pub(super) fn resumable(&self) -> Vec<MirroredPartition> {
         self.link.mirror.partitions().into_iter().filter(|placed| placed.replicator.is_resumable()).collect()
     }
 

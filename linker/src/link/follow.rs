@@ -19,7 +19,7 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
-use towpath_linker_mirror::{Mirror, Placed, SourceTopic};
+use towpath_linker_mirror::{Mirror, MirroredPartition, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::Phase;
 use towpath_plans::gates::Resource;
@@ -721,7 +721,7 @@ impl Follow {
                 };
                 self.check_map(&replicator, target_id);
                 self.check_claim(&replicator);
-                mirror.place(Placed {
+                mirror.place(MirroredPartition {
                     replicator,
                     source_broker,
                     leader_epoch: match mirror.direction() {

@@ -7,7 +7,7 @@ use rdkafka::producer::Producer as _;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_linker_mirror::diff::{
-    Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms,
+    Compared, Comparison, ComparisonLimits, ComparisonSpec, DiffMetrics, PartitionRange, Readers,
 };
 use towpath_plans::diff::{Difference, DifferenceKind, DigestKind, Field, OffsetRange, Record};
 use towpath_tests::diffing::{Clusters, WRITTEN_MAX, producer, records, send};
@@ -41,7 +41,7 @@ fn partition_range(id: TopicPartition, to: i64) -> PartitionRange {
 
 /// Compares until everything is compared: outcomes in order, of all ranges together.
 async fn compare(comparison: &Comparison, partition_ranges: &[PartitionRange]) -> Vec<Compared> {
-    let terms = Terms { bytes_per_s: 0, stop: CancellationToken::new() };
+    let terms = ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() };
     let mut outcomes = Vec::new();
     let mut rest = partition_ranges.to_vec();
     while !rest.is_empty() {

@@ -7,7 +7,7 @@ use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::Side;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::kafka::{Kafka, KafkaOptions};
 use towpath_tests::mirroring::{CAUGHT_UP_MAX, Link, LinkOptions, broker, connect, produce, same_bytes};
@@ -92,7 +92,7 @@ async fn records_come_from_the_follower_in_the_rack_unless_it_hangs_or_a_move_wa
     let comparison = comparison_of(&source, &target).unwrap();
     let compare = async |bytes_per_s: u64| {
         let ranges = [PartitionRange { id: id.clone(), from: 0, to: end }];
-        let terms = Terms { bytes_per_s, stop: Default::default() };
+        let terms = ComparisonLimits { bytes_per_s, stop: Default::default() };
         let mut records = 0;
         let mut count = |_: usize, outcome: Compared| {
             if let Compared::Range { equal, .. } = outcome {

@@ -14,7 +14,7 @@ use towpath_broker::config::{ListenerConfig, OauthConfig};
 use towpath_broker::{Broker, BrokerConfig, Limits};
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::folder::Folder;
 use towpath_tests::kafka::Tools;
@@ -192,7 +192,7 @@ async fn both_clients_of_the_linking_service_log_in_with_a_token() {
     produce(&client, &id, RECORDS).await.unwrap();
     let cluster = Cluster { name: "both".into(), id: client.cluster_id(), client, config };
     let comparison = comparison_of(&cluster, &cluster).unwrap();
-    let (terms, mut equal) = (Terms { bytes_per_s: 0, stop: CancellationToken::new() }, 0);
+    let (terms, mut equal) = (ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() }, 0);
     let mut tell = |_: usize, outcome: Compared| match outcome {
         Compared::Range { source, target, .. } if source == target => equal += source.records,
         other => panic!("{other:?}"),

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_mirror::diff::{Compared, Comparison, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, Comparison, ComparisonLimits, PartitionRange};
 use towpath_tests::authority::Authority;
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Pool, Tool};
@@ -448,7 +448,7 @@ async fn comparison_with_itself(port: &Port, security: Security) -> Comparison {
 }
 
 async fn compare_with_itself(comparison: &Comparison) {
-    let (terms, mut told) = (Terms { bytes_per_s: 0, stop: CancellationToken::new() }, Vec::new());
+    let (terms, mut told) = (ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() }, Vec::new());
     let partition_range = PartitionRange { id: at(0), from: 1, to: 2 };
     comparison.compare(&[partition_range], &terms, &mut |_, outcome| told.push(outcome)).await.unwrap();
     let [Compared::Range { source, target, .. }] = &told[..] else { panic!("{told:?}") };

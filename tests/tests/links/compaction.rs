@@ -11,7 +11,7 @@ use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SO
 use towpath_linker::producers::Direct;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_plans::diff::{Difference, DifferenceKind};
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::MoveKind;
@@ -148,7 +148,8 @@ async fn the_diff_accepts_what_a_cleaner_removes_and_nothing_else() {
     let diff = async |topic: &str, at_source: &[Entry], at_target: &[Entry]| {
         tokio::join!(lay_out(&source, topic, at_source), lay_out(&target, topic, at_target));
         let range = PartitionRange { id: TopicPartition::new(topic, 0), from: 0, to: at_target.len() as i64 };
-        let (terms, mut differences) = (Terms { bytes_per_s: 0, stop: CancellationToken::new() }, None);
+        let (terms, mut differences) =
+            (ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() }, None);
         let mut report = |_: usize, compared: Compared| match compared {
             Compared::Range { found, .. } => {
                 differences = Some(Vec::from_iter(found.into_iter().map(|one| one.difference)))

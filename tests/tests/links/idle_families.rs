@@ -5,7 +5,7 @@ use std::sync::Arc;
 use towpath_api::exit;
 use towpath_env::Env;
 use towpath_linker_base::config::Limits;
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::idle::SharedCluster;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, Positions, Replicator};
@@ -95,7 +95,7 @@ async fn a_new_partition_is_uncompared_only_since_it_was_added() {
     let empty = CopiedLog { log_start: 0, log_end: 0, last_epoch: -1 };
     let topic_id = known.replicator.source_topic_id();
     let replicator = Replicator::new(TopicPartition::new("views", 2), topic_id, Direction::Forward, empty);
-    running.link.mirror.place(Placed { replicator: Arc::new(replicator), ..known });
+    running.link.mirror.place(MirroredPartition { replicator: Arc::new(replicator), ..known });
     let observed = running.diff.observed(&["views".to_owned()]);
     let new = observed.iter().find(|observed| observed.partition == 2).unwrap();
     assert!(new.uncompared_ms as i64 <= env.now_ms() - added_ms, "{} ms", new.uncompared_ms);

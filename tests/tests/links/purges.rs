@@ -2,7 +2,7 @@
 //! repartition topic.
 
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect, produce};
 use towpath_wire::client::admin::{NewTopic, create_topic, delete_records};
@@ -29,7 +29,7 @@ async fn a_purge_does_not_fail_the_comparison_of_the_remaining_records() {
         config: ClientConfig::plaintext(&address),
     };
     let comparison = comparison_of(&cluster, &cluster).unwrap();
-    let terms = Terms { bytes_per_s: 0, stop: Default::default() };
+    let terms = ComparisonLimits { bytes_per_s: 0, stop: Default::default() };
     // Each round gives an error of the first comparison another chance to reach the second.
     for _ in 0..50 {
         let (mut next, mut compared) = ([0; PARTITIONS as usize], 0);

@@ -5,7 +5,7 @@ use towpath_broker::Broker;
 use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_mirror::diff::{Compared, PartitionRange, Terms};
+use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};
 use towpath_plans::diff::DigestKind;
 use towpath_tests::diffing::comparison_of;
 use towpath_tests::mirroring::{broker, connect};
@@ -112,7 +112,7 @@ async fn compared(source: &Cluster, target: &Cluster, fault: Fault) -> (Vec<Sum>
             sum.offsets_as_stored += source.to - source.from;
         }
     };
-    let terms = Terms { bytes_per_s: 0, stop: Default::default() };
+    let terms = ComparisonLimits { bytes_per_s: 0, stop: Default::default() };
     let result = comparison_of(source, target).unwrap().compare(&ranges, &terms, &mut report).await;
     (sums, result)
 }

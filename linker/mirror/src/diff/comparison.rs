@@ -102,7 +102,7 @@ impl Compared {
 
 /// The bandwidth limit and the cancellation of a comparison.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct ComparisonLimits {
     /// Stored bytes per second from each side; 0: no bound.
     pub bytes_per_s: u64,
     /// Cancels the comparison. Outcomes that were already reported remain valid.
@@ -168,7 +168,7 @@ impl Comparison {
     pub async fn compare(
         &self,
         partition_ranges: &[PartitionRange],
-        limits: &Terms,
+        limits: &ComparisonLimits,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let written_back = partition_ranges.iter().enumerate().filter_map(|(index, range)| {
@@ -190,7 +190,7 @@ impl Comparison {
     async fn compare_ranges(
         &self,
         partition_ranges: &[PartitionRange],
-        limits: &Terms,
+        limits: &ComparisonLimits,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let Remainder { ranges, sampled, corrupt } =
@@ -224,7 +224,7 @@ impl Comparison {
     async fn compare_decoded(
         &self,
         partition_ranges: &[PartitionRange],
-        limits: &Terms,
+        limits: &ComparisonLimits,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let partition_ranges: Arc<[PartitionRange]> = partition_ranges.into();
@@ -274,7 +274,7 @@ impl Comparison {
     async fn read(
         &self,
         partition_ranges: &Arc<[PartitionRange]>,
-        limits: &Terms,
+        limits: &ComparisonLimits,
         stop_reading: &CancellationToken,
         matcher: &mut DigestMatcher,
         report: &mut (dyn FnMut(usize, Compared) + Send),

@@ -37,7 +37,7 @@ mod verify;
 
 pub use client::check_login;
 pub use client::reader_name;
-pub use comparison::{Compared, Comparison, ComparisonSpec, Contents, Found, Terms};
+pub use comparison::{Compared, Comparison, ComparisonLimits, ComparisonSpec, Contents, Found};
 pub use login::{HAS_KERBEROS, HAS_OAUTH_EXTENSIONS};
 pub use metrics::DiffMetrics;
 pub use reader::{PartitionRange, Readers};

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::allowance::{Allowance, Candidate};
 use super::bandwidth::{self, Limit};
-use super::comparison::{Compared, Found, Terms};
+use super::comparison::{Compared, ComparisonLimits, Found};
 use super::reader::PartitionRange;
 use super::run::{Diff, ROUND_INTERVAL};
 use super::state::{Checkpoint, Partition, SampleOptions};
@@ -94,7 +94,10 @@ impl Diff {
         let brokers =
             BTreeSet::from_iter(self.link.mirror.partitions().iter().map(|mirrored| mirrored.source_broker));
         let limit = Limit::of(&self.link.plan, brokers.len());
-        let limits = Terms { bytes_per_s: self.bytes_per_s(&comparable, limit), stop: cancel_round.clone() };
+        let limits = ComparisonLimits {
+            bytes_per_s: self.bytes_per_s(&comparable, limit),
+            stop: cancel_round.clone(),
+        };
         let (mut partition_ranges, is_complete) = self.partition_ranges(&comparable, limit);
         if !partition_ranges.is_empty() {
             self.has_records.notify_one();
@@ -179,7 +182,7 @@ impl Diff {
     pub(super) async fn compare_tail(&self, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), LinkerError> {
         let _comparing = self.comparing.lock().await;
         self.load_partitions(&self.comparable_partitions(Some(ends))).await?;
-        let limits = Terms { bytes_per_s: 0, stop: CancellationToken::new() };
+        let limits = ComparisonLimits { bytes_per_s: 0, stop: CancellationToken::new() };
         for _ in 0..TAIL_ATTEMPTS_MAX {
             let tail = self.tail(ends);
             if tail.is_empty() {
@@ -393,7 +396,7 @@ impl Diff {
     pub(super) async fn compare_locally(
         &self,
         ranges: &[PartitionRange],
-        limits: &Terms,
+        limits: &ComparisonLimits,
     ) -> Result<(), LinkerError> {
         let target_ends = self.target_ends(ranges);
         let mut report = |index: usize, compared: Compared| {

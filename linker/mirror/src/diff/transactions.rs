@@ -16,7 +16,7 @@ use towpath_wire::client::admin::{ReadBatches, empty_tails, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::bandwidth::Throttle;
-use super::comparison::{Compared, Comparison, Found, Terms};
+use super::comparison::{Compared, Comparison, ComparisonLimits, Found};
 use super::decode::{Input, Undecodable};
 use super::numbering::PartitionNumbering;
 use super::reader::PartitionRange;
@@ -74,7 +74,7 @@ impl Comparison {
     pub(super) async fn confirm_transactions(
         &self,
         mut unconfirmed: Vec<UnconfirmedOutcomes>,
-        limits: &Terms,
+        limits: &ComparisonLimits,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<(), LinkerError> {
         let throttle = || Mutex::new(Throttle::new(limits.bytes_per_s));

@@ -12,12 +12,12 @@ use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Wake, Watch
 use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition};
 use crate::route::RouteKey;
 use crate::session::FetchParameters;
-use crate::{Mirror, Placed};
+use crate::{Mirror, MirroredPartition};
 
 /// A partition that is read to its end, with the offsets of its last response.
 #[derive(Clone)]
 pub(crate) struct QuietPartition {
-    pub mirrored: Placed,
+    pub mirrored: MirroredPartition,
     pub at: FetchAt,
     pub log_start: i64,
     high_watermark: i64,
@@ -27,7 +27,7 @@ pub(crate) struct QuietPartition {
 impl QuietPartition {
     /// `None` if the response leaves the fetcher anything to do.
     pub fn of(
-        mirrored: &Placed,
+        mirrored: &MirroredPartition,
         at: FetchAt,
         data: &PartitionData,
         readable_end: i64,
@@ -46,7 +46,7 @@ impl QuietPartition {
         })
     }
 
-    fn is_fetched_as(&self, mirrored: &Placed, at: FetchAt) -> bool {
+    fn is_fetched_as(&self, mirrored: &MirroredPartition, at: FetchAt) -> bool {
         Arc::ptr_eq(&self.mirrored.replicator, &mirrored.replicator)
             && self.mirrored.leader_epoch == mirrored.leader_epoch
             && self.at == at

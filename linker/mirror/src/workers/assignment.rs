@@ -21,7 +21,7 @@ use towpath_wire::client::{ClientError, To};
 use super::job::{ClusterRef, Context, Failure, Job};
 use super::pool::{Worker, Workers};
 use crate::maps::Both;
-use crate::{Mirror, Placed};
+use crate::{Mirror, MirroredPartition};
 
 /// Each worker of a family needs its own fetch sessions, of which a broker allows 1,000. Further families
 /// therefore use one worker each, until they fetch [`BUSY_BYTES`] within [`BUSY_WINDOW`].
@@ -133,7 +133,7 @@ impl FamilyWorkers {
     }
 
     /// Chooses the partition's worker, and rewinds the partition if it had another one.
-    pub(crate) fn assign(&self, mirrored: &Placed) {
+    pub(crate) fn assign(&self, mirrored: &MirroredPartition) {
         let mut state = self.state.lock();
         let mut assignment = mirrored.replicator.assignment.lock();
         let is_new = assignment.number.is_none();
@@ -172,7 +172,7 @@ impl FamilyWorkers {
 }
 
 impl FamilyWorker {
-    fn is_suspended_for(&self, mirrored: &Placed) -> bool {
+    fn is_suspended_for(&self, mirrored: &MirroredPartition) -> bool {
         let failures = self.failures.lock();
         leaders(mirrored).iter().any(|leader| failures.get(leader).is_some_and(|it| it.resumed_at.is_none()))
     }
@@ -188,7 +188,7 @@ impl Failures {
     }
 }
 
-fn leaders(mirrored: &Placed) -> [BrokerId; 2] {
+fn leaders(mirrored: &MirroredPartition) -> [BrokerId; 2] {
     [(Side::Source, mirrored.source_broker), (Side::Target, mirrored.target_broker)]
 }
 

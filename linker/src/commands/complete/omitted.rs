@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use futures::future::try_join_all;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_plans::Side;
 use towpath_plans::evidence::format_utc;
 use towpath_plans::model::format_count;
@@ -22,7 +22,7 @@ const UNLIMITED_MS: i64 = 100 * 365 * 86_400_000;
 /// The omitted offsets that the source still has, by topic.
 pub(super) fn only_on_source(link: &Link) -> BTreeMap<String, Vec<(TopicPartition, Range<i64>)>> {
     let mut by_topic: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    for Placed { replicator, .. } in link.mirror.partitions() {
+    for MirroredPartition { replicator, .. } in link.mirror.partitions() {
         if let Some(offsets) = replicator.omitted_from(0) {
             by_topic.entry(replicator.id.topic.clone()).or_default().push((replicator.id.clone(), offsets));
         }

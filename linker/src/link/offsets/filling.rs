@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::filling::Fillers;
 use towpath_linker_mirror::maps::{Alignment, Both};
 use towpath_linker_mirror::replicator::Replicator;
@@ -115,7 +115,7 @@ impl Filling<'_> {
 
     fn waiting(&self) -> BTreeMap<String, Topic> {
         let mut topics: BTreeMap<String, Topic> = BTreeMap::new();
-        for Placed { replicator, .. } in self.link.mirror.partitions() {
+        for MirroredPartition { replicator, .. } in self.link.mirror.partitions() {
             let alignment = replicator.mapping().and_then(|mapping| mapping.lock().alignment());
             if let Some(Alignment::Filling { since_ms }) = alignment {
                 let name = replicator.id.topic.clone();

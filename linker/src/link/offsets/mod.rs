@@ -20,7 +20,7 @@ use towpath_wire::client::TopicPartition;
 pub(crate) use self::filling::run;
 pub use self::searches::Searches;
 use towpath_linker_base::outage::named;
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::replicator::Replicator;
 
@@ -60,7 +60,7 @@ impl Link {
         // Whether new records get other offsets too.
         let mut stays_different = false;
         let (mut different, mut parted) = (BTreeSet::new(), Vec::new());
-        for Placed { replicator, .. } in mirror.partitions() {
+        for MirroredPartition { replicator, .. } in mirror.partitions() {
             let id = &replicator.id;
             let Some(mapping) = replicator.mapping().map(|mapping| mapping.lock()) else {
                 is_behind = true;
@@ -180,7 +180,7 @@ impl Link {
             return Vec::new();
         }
         let mut of_partitions = Vec::new();
-        for Placed { replicator, .. } in self.mirror.partitions() {
+        for MirroredPartition { replicator, .. } in self.mirror.partitions() {
             let parted = replicator.mapping().and_then(|mapping| mapping.lock().parted().cloned());
             let Some(Both { source, target }) = parted else { continue };
             let id = &replicator.id;

@@ -16,7 +16,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_api::SearchesStatus;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -125,7 +125,7 @@ async fn compare_due(link: &Link) -> Result<(), LinkerError> {
     let partitions = link.mirror.partitions();
     link.searches.probes.lock().retain(|id, _| link.mirror.partition(id).is_some());
     let mut probes = Vec::new();
-    for Placed { replicator, .. } in &partitions {
+    for MirroredPartition { replicator, .. } in &partitions {
         let Some(offsets) = common_offsets(replicator) else {
             link.searches.probes.lock().remove(&replicator.id);
             continue;
@@ -259,7 +259,7 @@ async fn list_both(
 impl Link {
     pub(super) fn searches_status(&self) -> SearchesStatus {
         let mut status = SearchesStatus::default();
-        for Placed { replicator, .. } in self.mirror.partitions() {
+        for MirroredPartition { replicator, .. } in self.mirror.partitions() {
             if common_offsets(&replicator).is_none() {
                 continue;
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::diff::Diff;
 use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::model::{GroupPlan, Uncommitted};
@@ -100,7 +100,7 @@ impl Topics {
     }
 
     /// The partitions of these topics that a running link mirrors.
-    pub fn placed_of(&self, topics: &[String]) -> Vec<Placed> {
+    pub fn placed_of(&self, topics: &[String]) -> Vec<MirroredPartition> {
         let owning_links = self.owning_links();
         let placed = owning_links.iter().flat_map(|owning_link| owning_link.link.mirror.partitions());
         let read = |topic: &String| topics.contains(topic) && self.may_read(topic);
@@ -152,20 +152,21 @@ impl Topics {
     /// The topics on the bundled broker whose offsets differ from the source's, after direct writes or
     /// unpadded transactions.
     pub fn shifted(&self) -> BTreeSet<String> {
-        let is_shifted =
-            |placed: &Placed| placed.replicator.mapping().is_some_and(|mapping| mapping.lock().is_shifted());
+        let is_shifted = |placed: &MirroredPartition| {
+            placed.replicator.mapping().is_some_and(|mapping| mapping.lock().is_shifted())
+        };
         self.written_back().filter(is_shifted).map(|placed| placed.replicator.id.topic.clone()).collect()
     }
 
     /// For each partition that is written back without a shift: the offset that both clusters have reached.
     pub fn identical_ends(&self) -> Ends {
-        let end = |placed: Placed| {
+        let end = |placed: MirroredPartition| {
             Some((placed.replicator.id.clone(), placed.replicator.mapping()?.lock().identical_end()?))
         };
         self.written_back().filter_map(end).collect()
     }
 
-    fn written_back(&self) -> impl Iterator<Item = Placed> {
+    fn written_back(&self) -> impl Iterator<Item = MirroredPartition> {
         let links =
             self.owning_links().into_iter().filter(|owner| owner.link.mirror.origin() == Side::Target);
         links
@@ -198,7 +199,7 @@ impl Topics {
     }
 
     /// The link that mirrors a partition now.
-    pub fn owning_link_of(&self, id: &TopicPartition) -> Option<(OwningLink, Placed)> {
+    pub fn owning_link_of(&self, id: &TopicPartition) -> Option<(OwningLink, MirroredPartition)> {
         let with_partition = |owning_link: OwningLink| {
             let placed = owning_link.link.mirror.partition(id)?;
             Some((owning_link, placed))
@@ -225,7 +226,7 @@ impl Topics {
     }
 
     /// The partition's mirror, if its owning link is running.
-    pub fn placed(&self, id: &TopicPartition) -> Option<Placed> {
+    pub fn placed(&self, id: &TopicPartition) -> Option<MirroredPartition> {
         self.owning_link_of(id).map(|(_, placed)| placed)
     }
 

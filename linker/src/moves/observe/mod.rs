@@ -55,7 +55,7 @@ use towpath_linker_groups::members::{self, Members};
 use towpath_linker_groups::positions::{bounds, ends};
 use towpath_linker_groups::route::{TargetGroup, held, is_forwarded};
 use towpath_linker_groups::seats::Seats;
-use towpath_linker_mirror::Placed;
+use towpath_linker_mirror::MirroredPartition;
 
 use crate::link::Link;
 use crate::link::access::Access;
@@ -556,7 +556,7 @@ impl Observer<'_> {
 
     /// The mirror lag of these topics. `None` if the lag of a partition is unknown, or if another family's
     /// owning link is not running.
-    fn lag(&self, topics: &[String], placed: &[Placed]) -> Option<Observed<Vec<LagObserved>>> {
+    fn lag(&self, topics: &[String], placed: &[MirroredPartition]) -> Option<Observed<Vec<LagObserved>>> {
         let carried = |topic: &&String| placed.iter().any(|placed| placed.replicator.id.topic == **topic);
         if let Some(topic) =
             topics.iter().filter(|topic| self.link.plan.uses.contains(topic)).find(|topic| !carried(topic))

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use towpath_linker_base::error::LinkerError;
 use towpath_wire::client::TopicPartition;
 
-use crate::diff::comparison::{Compared, Comparison, ComparisonSpec, Terms};
+use crate::diff::comparison::{Compared, Comparison, ComparisonLimits, ComparisonSpec};
 use crate::diff::metrics::{DiffMetrics, ReadCounts};
 use crate::diff::numbering::{Numbering, NumberingExcerpt};
 use crate::diff::reader::{PartitionRange, Readers};
@@ -39,7 +39,7 @@ pub(in crate::diff) struct JobSetup {
 /// The reads of one comparison in a worker. They stop when this is dropped.
 pub(in crate::diff) struct WorkerReads {
     pub spec: ComparisonSpec,
-    pub limits: Terms,
+    pub limits: ComparisonLimits,
     /// When the bandwidth limit allows further reads, at the latest.
     throttled_until: Mutex<Duration>,
     _stop: DropGuard,
@@ -58,7 +58,7 @@ impl WorkerReads {
             metrics: DiffMetrics::register(&Registry::new(), &setup.family).map_err(Failure::bug)?,
         };
         let stop = CancellationToken::new();
-        let limits = Terms { bytes_per_s: setup.bytes_per_s, stop: stop.clone() };
+        let limits = ComparisonLimits { bytes_per_s: setup.bytes_per_s, stop: stop.clone() };
         Ok(WorkerReads { spec, limits, throttled_until: Mutex::default(), _stop: stop.drop_guard() })
     }
 

@@ -16,7 +16,7 @@ use towpath_plans::evidence::WorkerIdentity;
 use towpath_wire::client::TopicPartition;
 
 use self::job::{CompareJob, End, JobSetup, Request};
-use super::comparison::Terms;
+use super::comparison::ComparisonLimits;
 use super::metrics::ReadCounts;
 use super::numbering::Extent;
 use super::reader::PartitionRange;
@@ -51,14 +51,22 @@ pub(super) struct FailedShare {
 
 impl Diff {
     /// Can return early, as `Comparison::compare` does.
-    pub(super) async fn compare(&self, ranges: &[PartitionRange], limits: &Terms) -> Result<(), LinkerError> {
+    pub(super) async fn compare(
+        &self,
+        ranges: &[PartitionRange],
+        limits: &ComparisonLimits,
+    ) -> Result<(), LinkerError> {
         if self.link.mirror.workers.is_empty() {
             return self.compare_locally(ranges, limits).await;
         }
         Box::pin(self.compare_in_shares(ranges, limits)).await
     }
 
-    async fn compare_in_shares(&self, ranges: &[PartitionRange], limits: &Terms) -> Result<(), LinkerError> {
+    async fn compare_in_shares(
+        &self,
+        ranges: &[PartitionRange],
+        limits: &ComparisonLimits,
+    ) -> Result<(), LinkerError> {
         let shares = self.shares(ranges);
         let sizes: Vec<u64> = shares.iter().map(|share| share.estimated_bytes).collect();
         if self.is_urgent() && sizes.iter().copied().fold(0, u64::saturating_add) <= LOCAL_TAIL_BYTES_MAX {
@@ -66,7 +74,8 @@ impl Diff {
         }
         let mut comparisons = Vec::new();
         for (share, bytes_per_s) in shares.into_iter().zip(divide_bandwidth(limits.bytes_per_s, &sizes)) {
-            comparisons.push(self.compare_share(share, Terms { bytes_per_s, stop: limits.stop.clone() }));
+            comparisons
+                .push(self.compare_share(share, ComparisonLimits { bytes_per_s, stop: limits.stop.clone() }));
         }
         let mut result = Ok(());
         let mut for_service = Vec::new();
@@ -102,7 +111,7 @@ impl Diff {
         shares.into_values().collect()
     }
 
-    async fn compare_share(&self, share: Share, limits: Terms) -> Result<Remaining, LinkerError> {
+    async fn compare_share(&self, share: Share, limits: ComparisonLimits) -> Result<Remaining, LinkerError> {
         let Some(member) = &share.member else {
             self.compare_locally(&share.ranges, &limits).await?;
             return Ok(Remaining::default());
@@ -121,7 +130,7 @@ impl Diff {
         member: &Arc<FamilyWorker>,
         mut ranges: Vec<PartitionRange>,
         extent: Extent,
-        limits: &Terms,
+        limits: &ComparisonLimits,
     ) -> Remaining {
         let requested = ranges.clone();
         let collecting = self.collect_outcomes(member, &mut ranges, extent, limits.bytes_per_s);
@@ -217,7 +226,7 @@ impl Diff {
 
     /// Call this after the service has read the same partitions without an error, which rules out the clusters
     /// as the cause. A cancelled read shows nothing.
-    pub(super) fn suspend_workers(&self, failed: Vec<FailedShare>, limits: &Terms) {
+    pub(super) fn suspend_workers(&self, failed: Vec<FailedShare>, limits: &ComparisonLimits) {
         if limits.stop.is_cancelled() {
             return;
         }

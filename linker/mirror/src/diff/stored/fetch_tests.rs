@@ -9,7 +9,9 @@ use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
-use super::super::{Compared, Comparison, ComparisonSpec, DiffMetrics, PartitionRange, Readers, Terms};
+use super::super::{
+    Compared, Comparison, ComparisonLimits, ComparisonSpec, DiffMetrics, PartitionRange, Readers,
+};
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 const BATCH_RECORDS: i64 = 50;
@@ -58,7 +60,7 @@ async fn partitions_of_several_brokers_are_compared_undecoded_except_for_the_sam
         equal_records += equal;
         stored_bytes[index] += bytes;
     };
-    let limits = Terms { bytes_per_s: 0, stop: Default::default() };
+    let limits = ComparisonLimits { bytes_per_s: 0, stop: Default::default() };
     Comparison::open(spec).unwrap().compare(&ranges, &limits, &mut report).await.unwrap();
     assert_eq!((through, equal_records), ([END; 5], 2_500));
     // librdkafka's sample touches the last two batches of the first partition.

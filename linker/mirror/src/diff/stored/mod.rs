@@ -28,7 +28,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use self::matcher::{EqualRange, MatchRules, Matcher, Stop};
 use super::bandwidth::Throttle;
 use super::batch_reader::{FetchRange, Fetched, FetchedRanges, INITIAL_SIZE, USUAL_PARTITION_BYTES};
-use super::comparison::{Compared, Comparison, Terms};
+use super::comparison::{Compared, Comparison, ComparisonLimits};
 use super::inspector::SideError;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{SAMPLE_OFFSETS, Session};
@@ -112,7 +112,7 @@ impl Comparison {
     pub(super) async fn compare_stored(
         &self,
         ranges: &[PartitionRange],
-        limits: &Terms,
+        limits: &ComparisonLimits,
         report: &mut (dyn FnMut(usize, Compared) + Send),
     ) -> Result<Remainder, SideError> {
         let env = &self.spec.env;
@@ -333,7 +333,7 @@ async fn fetch(
     reader: &Reader,
     requests: Vec<Request>,
     size: FetchSize,
-    limits: &Terms,
+    limits: &ComparisonLimits,
 ) -> Result<Responses, SideError> {
     if requests.is_empty() {
         return Ok(Responses::default());

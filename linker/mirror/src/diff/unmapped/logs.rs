@@ -12,7 +12,7 @@ use towpath_wire::batch::split;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
 
-use super::super::comparison::{ComparisonSpec, Contents, Found, Terms};
+use super::super::comparison::{ComparisonLimits, ComparisonSpec, Contents, Found};
 use super::super::inspector::SideError;
 use super::super::jobs;
 use super::super::numbering::Numbering;
@@ -25,7 +25,7 @@ use crate::strays::FORWARDED_PRODUCER_IDS;
 
 pub(super) struct Logs<'a> {
     pub(super) spec: &'a ComparisonSpec,
-    pub(super) limits: &'a Terms,
+    pub(super) limits: &'a ComparisonLimits,
 }
 
 #[derive(Clone)]

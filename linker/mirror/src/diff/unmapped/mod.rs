@@ -22,7 +22,7 @@ use self::logs::{Logs, Window};
 pub(crate) use self::remote::PairJob;
 use self::span::Span;
 use self::unpaired::{Mismatch, Unpaired};
-use super::comparison::{Found, Terms};
+use super::comparison::{ComparisonLimits, Found};
 use super::inspector::SideError;
 use super::reader::{PartitionRange, ReadError};
 use super::run::Diff;
@@ -87,7 +87,7 @@ impl Diff {
     pub(super) async fn compare_unmapped(
         &self,
         mut ids: Vec<TopicPartition>,
-        limits: &Terms,
+        limits: &ComparisonLimits,
     ) -> Result<bool, LinkerError> {
         ids.retain(|id| self.open_span(id));
         let worker_progress = self.read_spans_on_workers(&ids, limits).await;
@@ -98,7 +98,11 @@ impl Diff {
     }
 
     /// Reads the rest of the spans in the service, and classifies them. Returns whether more work is waiting.
-    async fn finish_spans(&self, mut ids: Vec<TopicPartition>, limits: &Terms) -> Result<bool, LinkerError> {
+    async fn finish_spans(
+        &self,
+        mut ids: Vec<TopicPartition>,
+        limits: &ComparisonLimits,
+    ) -> Result<bool, LinkerError> {
         let logs = Logs { spec: &self.comparison.spec, limits };
         let until = self.link.env.elapsed() + TIME_SLICE;
         while !ids.is_empty() {

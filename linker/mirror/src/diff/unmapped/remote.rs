@@ -13,7 +13,7 @@ use towpath_wire::client::TopicPartition;
 use super::logs::Logs;
 use super::span::Span;
 use super::{PARTITIONS_PER_STEP, Spans, TIME_SLICE, WINDOW_OFFSETS_MAX, read_windows};
-use crate::diff::comparison::Terms;
+use crate::diff::comparison::ComparisonLimits;
 use crate::diff::reader::ReadError;
 use crate::diff::remote::job::{JobSetup, REPORT_INTERVAL, WorkerReads};
 use crate::diff::remote::{FailedShare, divide_bandwidth, identity};
@@ -67,7 +67,7 @@ impl Diff {
     pub(super) async fn read_spans_on_workers(
         &self,
         ids: &[TopicPartition],
-        limits: &Terms,
+        limits: &ComparisonLimits,
     ) -> WorkerProgress {
         let mut worker_progress = WorkerProgress::default();
         // A move waits for direct writes for less time than it takes to detect a frozen worker.
