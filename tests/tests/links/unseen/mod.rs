@@ -54,9 +54,9 @@ async fn link(estate: &Estate) -> OperationView {
     done(estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await)
 }
 
-async fn move_group(estate: &Estate, verb: MoveKind, dry_run: bool) -> OperationView {
+async fn move_group(estate: &Estate, kind: MoveKind, dry_run: bool) -> OperationView {
     let request = Request { dry_run, accept_outage: true, ..request() };
-    estate.service.move_groups(verb, FAMILY, Some("ranker"), &request).await.unwrap().ended().await
+    estate.service.move_groups(kind, FAMILY, Some("ranker"), &request).await.unwrap().ended().await
 }
 
 fn status_of(estate: &Estate) -> FamilyStatus {
