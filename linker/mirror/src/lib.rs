@@ -198,7 +198,8 @@ pub struct Mirror {
     /// One permit for each core, which the merges of all writers share.
     merge_threads: Arc<Semaphore>,
     partitions: RwLock<BTreeMap<TopicPartition, MirroredPartition>>,
-    /// The results of [`Mirror::partitions_on`]. Locked before `partitions`, and cleared after each change of them.
+    /// The results of [`Mirror::partitions_on`]. Locked before `partitions`, and cleared after each change of
+    /// them.
     by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<MirroredPartition>>>,
     stale: Notify,
     rejections: Notify,

@@ -31,8 +31,8 @@ impl Mirror {
         let mut suspects: BTreeMap<TopicPartition, i64> =
             ids.iter().filter(|_| self.produces()).filter_map(mapped_end).collect();
         let mut ends = BTreeMap::new();
-        // Only the leader returns the high watermark. Its log end offset then distinguishes a loss from replicas that
-        // are behind.
+        // Only the leader returns the high watermark. Its log end offset then distinguishes a loss from
+        // replicas that are behind.
         for spec in [OffsetSpec::Latest, OffsetSpec::LogEnd] {
             if suspects.is_empty() {
                 return Ok(());

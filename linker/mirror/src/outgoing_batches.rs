@@ -181,8 +181,8 @@ impl OutgoingBatch {
         Ok(outgoing_batches)
     }
 
-    /// Merges the first of `outgoing_batches` with the small batches that follow it. Also returns the number of merged
-    /// batches.
+    /// Merges the first of `outgoing_batches` with the small batches that follow it. Also returns the number
+    /// of merged batches.
     pub fn together<'a>(
         outgoing_batches: impl Iterator<Item = &'a OutgoingBatch>,
         limit: SizeLimit,
@@ -219,7 +219,8 @@ impl OutgoingBatch {
         [first].into_iter().chain(following).cloned().collect()
     }
 
-    /// One batch with the records of `group`. `None` if there is only one batch, or if a batch cannot be decoded.
+    /// One batch with the records of `group`. `None` if there is only one batch, or if a batch cannot be
+    /// decoded.
     pub fn merged(group: &[OutgoingBatch]) -> Option<OutgoingBatch> {
         let [first, .., last] = group else { return None };
         let batches: Vec<Batch> = group.iter().map(|outgoing| outgoing.batch.clone()).collect();

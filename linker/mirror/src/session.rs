@@ -1,9 +1,9 @@
 //! Fetch sessions (KIP-227): the broker remembers a fetcher's partitions, so that a request names only those
 //! whose parameters changed, and a response only those with new data.
 //!
-//! [`Session::request`] builds a request, and [`Session::complete_response`] completes its response, so that callers
-//! get one entry for each partition that they requested. A broker may evict a session, and grants none while
-//! its cache is full: requests then name all partitions.
+//! [`Session::request`] builds a request, and [`Session::complete_response`] completes its response, so that
+//! callers get one entry for each partition that they requested. A broker may evict a session, and grants
+//! none while its cache is full: requests then name all partitions.
 
 use std::collections::HashMap;
 

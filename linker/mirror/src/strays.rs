@@ -298,7 +298,8 @@ impl<'a> DirectWriteLog<'a> {
 
     async fn copy(&self) -> Result<u64, LinkerError> {
         let _copying = self.replicator.copying.lock().await;
-        // Direct writes that become known after this check must not be copied without `resolve_unknown_copies`.
+        // Direct writes that become known after this check must not be copied without
+        // `resolve_unknown_copies`.
         if self.uncopied().is_none() {
             return Ok(0);
         }
@@ -439,17 +440,17 @@ impl<'a> DirectWriteLog<'a> {
         }
         let written = Box::pin(self.produce(read, index, copier, limit)).await;
         let is_producer_state_lost = match written.as_ref().err().and_then(ClientError::code) {
-            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `resolve_unknown_copies` has shown that the batch
-            // did not arrive. A broker also remembers the sequence numbers of copies that expired before they
-            // were counted.
+            // Kafka 0.11 has no UNKNOWN_PRODUCER_ID. Before a repetition, `resolve_unknown_copies` has shown
+            // that the batch did not arrive. A broker also remembers the sequence numbers of copies that
+            // expired before they were counted.
             Some(ResponseError::OutOfOrderSequenceNumber) => {
                 let are_counted = self.mapping.lock().are_copies_counted(self.side);
                 is_repeated && (are_counted || !client.offers(Capability::AnyFirstSequence))
             }
             code => code == Some(ResponseError::UnknownProducerId),
         };
-        // The earlier attempt may have arrived since `resolve_unknown_copies`, with more records than this batch. A new epoch
-        // would hide that attempt from the next `resolve_unknown_copies`.
+        // The earlier attempt may have arrived since `resolve_unknown_copies`, with more records than this
+        // batch. A new epoch would hide that attempt from the next `resolve_unknown_copies`.
         if is_producer_state_lost && !(is_repeated && Box::pin(self.was_appended(copying, copier)).await?) {
             self.mapping.lock().begin_copy(self.side, copying, copier.renewed());
         }

@@ -269,8 +269,8 @@ impl Reader {
         receiver.await.map_err(|_| gone())?
     }
 
-    /// An idle reader, or a new one when none becomes idle within [`IDLE_READER_TIMEOUT`]. With too few open files
-    /// left, it waits for the next idle one.
+    /// An idle reader, or a new one when none becomes idle within [`IDLE_READER_TIMEOUT`]. With too few open
+    /// files left, it waits for the next idle one.
     async fn thread(&self) -> Result<Thread, LinkerError> {
         let until = self.env.elapsed() + IDLE_READER_TIMEOUT;
         loop {

@@ -20,8 +20,8 @@ use crate::maps::{Both, OffsetMapping};
 /// Bytes of a value that evidence may show of a sampled difference.
 const CONTENTS_BYTES_MAX: usize = 1_024;
 
-/// What the cache keeps of one partition, under [`Checkpoint::key`]. It is loaded with an optional tally, because
-/// earlier versions saved none.
+/// What the cache keeps of one partition, under [`Checkpoint::key`]. It is loaded with an optional tally,
+/// because earlier versions saved none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint<T = Tally> {
     /// Ids of the topic on both sides: a re-created topic is compared from its start.
@@ -48,8 +48,8 @@ pub(super) struct Contribution {
 }
 
 impl Checkpoint<Option<Tally>> {
-    /// `None`: the partition must be compared from scratch, because the checkpoint does not show the classes of its
-    /// offsets.
+    /// `None`: the partition must be compared from scratch, because the checkpoint does not show the classes
+    /// of its offsets.
     pub(super) fn upgraded(self, mapping: Option<&OffsetMapping>) -> Option<Checkpoint> {
         let Checkpoint { topic_ids, progress, samples, reached_ms, tally, unwritten, workers } = self;
         let is_equal = progress.counts.total() == 0 && mapping.is_none_or(OffsetMapping::is_identity);

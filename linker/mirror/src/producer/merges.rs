@@ -1,7 +1,7 @@
 //! Merges the queued batches of a partition before they are due, on other threads and without the map's lock.
 //!
-//! A job is [`OutgoingBatch::merged`]: it gets the batches of an offset range, and returns one batch. It has no producer
-//! ID and changes no state. The batches stay in their queue, so a result can always be discarded.
+//! A job is [`OutgoingBatch::merged`]: it gets the batches of an offset range, and returns one batch. It has
+//! no producer ID and changes no state. The batches stay in their queue, so a result can always be discarded.
 
 use std::sync::{Arc, OnceLock};
 

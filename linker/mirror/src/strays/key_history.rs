@@ -60,8 +60,8 @@ impl KeyHistory {
         let is_newest = match writer {
             Writer::Copier { overtaken_from } if self.last_local >= Some(overtaken_from) => {
                 self.is_reordered = true;
-                // A repair is not concurrent: its original was read before it, or else precedes the direct write on
-                // both sides.
+                // A repair is not concurrent: its original was read before it, or else precedes the direct
+                // write on both sides.
                 let concurrent =
                     self.newest.filter(|it| it.writer == Writer::Application && it.offset >= overtaken_from);
                 let is_newest =

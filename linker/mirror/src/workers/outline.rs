@@ -107,7 +107,8 @@ pub(super) fn runs_of(
     Ok(runs)
 }
 
-/// As [`crate::outgoing_batches::to_mirror`]: the parts of `runs` to produce. The offset map skips the rest of `offsets`.
+/// As [`crate::outgoing_batches::to_mirror`]: the parts of `runs` to produce. The offset map skips the rest
+/// of `offsets`.
 pub(crate) fn runs_to_mirror(
     runs: &[RecordRun],
     offsets: Range<i64>,

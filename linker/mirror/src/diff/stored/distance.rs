@@ -1,5 +1,5 @@
-//! What one comparison passes to the next about the network, so that short rounds do not consist of round trips.
-//! Pure.
+//! What one comparison passes to the next about the network, so that short rounds do not consist of round
+//! trips. Pure.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Walks through the batches of both sides of one range, and digests them while they are equal. Pure.
 //!
-//! Two batches with the same stored records, the same [fields](super::super::decode::Header::decoding_fields) and
-//! corresponding offsets are equal without decoding. All others are decoded and compared record by record.
-//! Markers, and the transactions that batches belong to, must be the same too. The matcher never classifies a
-//! difference: it stops.
+//! Two batches with the same stored records, the same [fields](super::super::decode::Header::decoding_fields)
+//! and corresponding offsets are equal without decoding. All others are decoded and compared record by
+//! record. Markers, and the transactions that batches belong to, must be the same too. The matcher never
+//! classifies a difference: it stops.
 //!
 //! A range is reported only when the next equal record or the end of both sides was reached. So no record can
 //! hide between a reported range and the offsets that the caller compares next, even where the offset map
