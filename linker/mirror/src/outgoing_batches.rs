@@ -183,7 +183,7 @@ impl OutgoingBatch {
 
     /// Merges the first of `outgoing_batches` with the small batches that follow it. Also returns the number
     /// of merged batches.
-    pub fn together<'a>(
+    pub fn merge_first<'a>(
         outgoing_batches: impl Iterator<Item = &'a OutgoingBatch>,
         limit: SizeLimit,
         merging: Merging,

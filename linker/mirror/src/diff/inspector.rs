@@ -175,7 +175,7 @@ impl Inspector<'_> {
     }
 
     /// Runs the same job on both sides at once.
-    async fn both<T: Send + 'static>(
+    async fn run_on_both_sides<T: Send + 'static>(
         &self,
         id: &TopicPartition,
         range: OffsetRange,

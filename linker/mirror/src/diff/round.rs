@@ -60,7 +60,7 @@ struct RoundTiming {
 
 impl RoundTiming {
     fn bottleneck(self) -> Bottleneck {
-        // The budget grants the next round meanwhile. If it is the limit, rounds therefore become short.
+        // The budget grants the next round's bytes meanwhile. If it is the limit, rounds become short.
         if self.is_deferred && self.took < 2 * ROUND_INTERVAL {
             Bottleneck::Budget
         } else if self.is_at_limit {
