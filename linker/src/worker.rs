@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Client, ClientBuilder, StatusCode, Upgraded, Url};
 use tokio::time::timeout;
-use towpath_api::{CLIENT_ID_HEADER, ErrorDocument, WORKER_PATH, WORKER_PROTOCOL};
+use towpath_api::{CLIENT_ID_HEADER, ErrorDocument, STANDBY_HEADER, WORKER_PATH, WORKER_PROTOCOL};
 use towpath_env::Problem;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_mirror::worker_session;
@@ -45,8 +45,8 @@ pub fn default_name() -> String {
     format!("{}-{}", system.nodename().to_string_lossy(), towpath_env::simulation::process_id())
 }
 
-/// Works for the active one of `services`. Returns only if one service rejects the worker and no other service
-/// accepts it, so that a standby with an older configuration does not stop the worker.
+/// Works for the active one of `services`. Returns only if a service that is not a standby rejects the worker,
+/// and no other service accepts it.
 pub async fn run(mut spec: WorkerSpec, mut services: Vec<ServiceEndpoint>) -> Problem {
     let env = spec.env.clone();
     let mut delays = RetryPolicy::FOREVER.delays(&env);
@@ -128,6 +128,7 @@ impl ServiceEndpoint {
             let client_id = String::from_utf8_lossy(client_id.as_bytes()).into_owned();
             return Ok(Joined { stream: response.upgrade().await?, client_id });
         }
+        let is_standby = response.headers().contains_key(STANDBY_HEADER);
         // A proxy can return any status while no service is ready.
         let Ok(ErrorDocument { error, .. }) = response.json::<ErrorDocument>().await else {
             return Err(unavailable(format!("the response {status} is not from a linking service")));
@@ -140,7 +141,7 @@ impl ServiceEndpoint {
             )));
         }
         let problem = Problem { message: error.message, fixes: error.fix.into_iter().collect() };
-        Err(if status.is_client_error() {
+        Err(if status.is_client_error() && !is_standby {
             JoinError::Rejected(problem)
         } else {
             JoinError::Unavailable(problem)

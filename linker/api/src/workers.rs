@@ -10,6 +10,8 @@ pub const WORKER_PATH: &str = "/v1/workers/join";
 pub const WORKER_PROTOCOL: &str = "towpath-worker";
 /// The response header with the `client.id` that the worker must use, so that the service's quotas apply.
 pub const CLIENT_ID_HEADER: &str = "towpath-client-id";
+/// The response header that marks a standby. Its tokens may differ from those of the active service.
+pub const STANDBY_HEADER: &str = "towpath-standby";
 
 /// A connected worker. Its totals restart when it connects again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

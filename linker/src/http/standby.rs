@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use prometheus::Registry;
 use tokio::sync::watch;
+use towpath_api::STANDBY_HEADER;
 use towpath_linker_base::state::succession::Active;
 
 use super::guard::{self, Caller, Guard, Right};
@@ -37,7 +38,12 @@ pub(super) fn router(
         .route("/console", get(console))
         .route("/console/{*page}", get(console))
         .layer(from_fn_with_state(limiter, limit_requests))
+        .layer(map_response(mark_as_standby))
         .with_state(active)
+}
+
+async fn mark_as_standby(response: Response) -> Response {
+    ([(STANDBY_HEADER, "true")], response).into_response()
 }
 
 /// Never ready, so that no load balancer leads here. Only callers who may read status learn who is active.

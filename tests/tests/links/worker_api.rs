@@ -263,6 +263,27 @@ async fn a_worker_passes_a_standby_and_joins_it_after_the_takeover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_the_standby_rejects_waits_for_the_active_service() {
+    let secured = Secured::start().await;
+    let mut outdated = secured.config.clone();
+    outdated.tokens.retain(|token| token.name != "worker");
+    let (socket, standby) = listen("https").await;
+    let (_sender, active) = watch::channel(Active { who: "another service".into(), renews_lease: true });
+    let (_take_over, taken_over) = oneshot::channel();
+    tokio::spawn(api(&outdated).serve_standby(active, taken_over, socket, secured.stop.clone()));
+    let (socket, unreachable) = listen("https").await;
+    let running = secured.worker(json!({}), &[&standby, &unreachable]);
+    drop(timeout(LIMIT, socket.accept()).await.unwrap().unwrap());
+
+    tokio::spawn(api(&secured.config).serve(secured.sides.service.clone(), socket, secured.stop.clone()));
+    tokio::select! {
+        problem = running => panic!("the worker has exited: {problem:?}"),
+        () = secured.until("the worker to join", |workers| workers.len() == 1) => {}
+    }
+    secured.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_of_another_version_is_rejected_and_exits() {
     let secured = Secured::start().await;
     let request = secured.get(WORKER_PATH, "worker").header("connection", "upgrade");
