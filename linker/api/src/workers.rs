@@ -35,7 +35,7 @@ pub struct WorkerStatus {
     pub bytes_per_s: u64,
     /// The number of jobs that have returned a result.
     pub finished_jobs: u64,
-    /// The number of jobs that the worker has reported as failed.
+    /// The number of jobs that the worker has reported as failed, or that have timed out.
     pub failed_jobs: u64,
     /// Why running families do not use the worker at all.
     pub unused: Vec<WorkerProblem>,

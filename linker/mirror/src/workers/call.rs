@@ -112,12 +112,14 @@ impl Worker {
         Call { handle, output, progressed_at, long_poll: Duration::ZERO, has_old_records, job: PhantomData }
     }
 
+    /// Waits until a job times out, and counts the job as failed.
     async fn stalled(&self, progressed_at: &ProgressedAt, limit: Duration) -> Failure {
         let mut remaining = limit;
         while !remaining.is_zero() {
             self.env.sleep(remaining).await;
             remaining = (*progressed_at.lock() + limit).saturating_sub(self.env.elapsed());
         }
+        self.count_failure();
         Failure::new(format!("a job made no progress for {} s", limit.as_secs()), CHECK_THE_WORKER)
     }
 }

@@ -269,7 +269,7 @@ impl Worker {
         }
     }
 
-    /// Counts a failure that a finished job has returned together with a partial output.
+    /// Counts a timeout, or a failure that a finished job has returned together with a partial output.
     pub(crate) fn count_failure(&self) {
         self.reports.lock().load.failed_jobs += 1;
     }
@@ -297,5 +297,41 @@ impl Reports {
         self.load.bytes_per_s = (total.saturating_sub(earlier) as f64 / seconds) as u64;
         self.load.read_bytes = read_bytes;
         self.load.written_bytes = written_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::workers::job::{Context, Job};
+
+    #[derive(Serialize, Deserialize)]
+    struct StalledJob;
+
+    impl Job for StalledJob {
+        const KIND: &'static str = "stalled";
+        type Output = ();
+
+        async fn run(self, _: Context) -> Result<(), Failure> {
+            pending().await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_that_times_out_counts_as_failed() {
+        let env = Env::seeded(1, 0);
+        let (outbox, _writing) = Outbox::open(tokio::io::sink());
+        let worker = Workers::default().add("one".into(), BTreeSet::new(), "test", outbox, &env);
+        assert!(worker.begin(&StalledJob).wait(pending()).await.is_err());
+        assert_eq!(worker.load().failed_jobs, 1);
+
+        // A move has a shorter timeout. The worker must not count as silent before then.
+        worker.reports.lock().last_message_at = env.elapsed() + Duration::from_secs(60);
+        assert!(worker.begin(&StalledJob).wait(ready(())).await.is_err());
+        assert_eq!(worker.load().failed_jobs, 2);
     }
 }
