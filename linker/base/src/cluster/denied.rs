@@ -156,6 +156,8 @@ impl<'a> StopCheck<'a> {
                     "run `towpath plan permissions PLAN{scope} --deny --apply --source-admin PROPERTIES`; \
                      or, with an administrator's login in --command-config: {fix}"
                 );
+            } else {
+                fix = format!("pass an administrator's login to Kafka's ACL tool in --command-config; {fix}");
             }
             return Err(NotStopped { cause: causes.join("; "), fix });
         }

@@ -246,3 +246,13 @@ async fn records_that_a_deny_acl_keeps_from_the_source_do_not_block_complete_and
     assert_eq!(uncompared, [(towpath_plans::Side::Target, RECORDS..RECORDS + 500)]);
     estate.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_acl_advice_names_command_config_if_towpaths_login_is_unknown() {
+    let estate = with_source(with_acls()).await;
+    link(&estate).await;
+    move_everything(&estate).await;
+    let blocked = complete(&estate, request(), false).await;
+    assert_blocked(&blocked, exit::GATE_FAILED, &["kafka-acls.sh", "in --command-config"]);
+    estate.stop().await;
+}
