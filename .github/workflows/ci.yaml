@@ -52,8 +52,8 @@ jobs:
       - name: Install the tools
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends bubblewrap buildah debhelper gh iproute2 iptables jq kcat \
-            libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev mmdebstrap python3-venv systemd-container
+          apt-get install -y --no-install-recommends bubblewrap buildah debhelper default-jdk-headless gh iproute2 iptables jq kcat \
+            libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev maven mmdebstrap python3-venv systemd-container
       - name: Download the previous release
         env:
           GH_TOKEN: ${{ github.token }}
