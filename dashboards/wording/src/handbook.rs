@@ -374,7 +374,7 @@ impl Page<'_> {
             vec![format!("The plan allows a pause of {pause}. No record is skipped. {redelivery}")];
         if facts.is_memberless {
             effects.push(format!(
-                "After the cutover, {source} still serves its fetches. Delete the old deployment: if it restarts, records are processed twice."
+                "After the cutover, {source} still serves its fetches. Make sure that the old deployment cannot restart by itself, or records are processed twice."
             ));
         } else if facts.is_fenced {
             let error = if facts.uses_consumer_protocol { "" } else { " with `INCONSISTENT_GROUP_PROTOCOL`" };

@@ -137,7 +137,7 @@ async fn check_clock(subject: &Subject, client: &Client, env: &Env) -> Check {
     if partitions.is_empty() {
         return unknown(
             format!("{OFFSETS_TOPIC} is not visible"),
-            &format!("grant Describe on the topic {OFFSETS_TOPIC}"),
+            &format!("if the cluster has the topic {OFFSETS_TOPIC}, grant Describe on it"),
         );
     }
     let (started, mut previous) = (env.elapsed(), None);

@@ -310,7 +310,7 @@ impl Running {
             _ if group.observed_ms == 0 || !group.record.state.is_at_rest() => return None,
             (_, 0) => {
                 let fix = format!(
-                    "start a consumer on {}; or, once they confirm that it will start there, run `towpath cutover {} {scope}`",
+                    "start a consumer on {}, unless it uses assign(); or, once they confirm that it will start there, run `towpath cutover {} {scope}`",
                     self.link.target.name,
                     shell_word(self.link.family())
                 );

@@ -106,11 +106,18 @@ impl Families {
                     let known: Vec<&str> = recorded.families.keys().map(String::as_str).collect();
                     near_miss(name, &known).map(str::to_owned)
                 });
+                let owner = families.iter().find(|(_, family)| match family {
+                    Family::Running(running) => running.movers.contains_key(name),
+                    Family::Starting(_) => false,
+                });
                 Err(LinkerError::refused(
                     format!("family {name} is not linked (linked families: {linked})"),
-                    match near {
-                        Some(near) => format!("did you mean {near}?"),
-                        None => "link its plan first: `towpath link FILE`".into(),
+                    match (owner, near) {
+                        (Some((family, _)), _) => {
+                            format!("{name} is a consumer group; specify its family, {family}")
+                        }
+                        (None, Some(near)) => format!("did you mean {near}?"),
+                        (None, None) => "link its plan first: `towpath link FILE`".into(),
                     },
                 ))
             }

@@ -258,7 +258,10 @@ fn obstacle(found: &Applications, source: &Accounts<'_>, target: &Accounts<'_>) 
     if reasons.is_empty() {
         return None;
     }
-    let reason = format!("{name} would reject redeployed applications: {}", reasons.join("; "));
+    let reason = format!(
+        "according to its ACLs and users, {name} would reject redeployed applications: {}",
+        reasons.join("; ")
+    );
     Some(Obstacle { reason, fix: fixes.join("; ") })
 }
 

@@ -175,7 +175,8 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
             }
             let fix = format!(
                 "{like_source} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give \
-                 MirrorMaker 2 sync.topic.configs.enabled=false; {if_intended}"
+                 MirrorMaker 2 sync.topic.configs.enabled=false; {if_intended}; the alarm ends by itself unless \
+                 the change is repeated"
             );
             (kind, cause, fix)
         }

@@ -268,7 +268,7 @@ async fn access(
     Ok(Measurement::new(
         Check::Access,
         Some(side),
-        format!("{}, {}", count("read", "reader"), count("write", "writer")),
+        format!("ACLs for {}, {}", count("read", "reader"), count("write", "writer")),
     )
     .with_details(each.chain([unlisted]).chain(consumers))
     .lacking(everyone)

@@ -150,7 +150,7 @@ impl Supervisor {
                     );
                 }
                 self.families.set_running(running);
-                operation.step(None, "the mirror topics are created, and mirroring has started");
+                operation.step(None, "the mirror topics exist, and mirroring has started");
                 Ok(CommandResult::done(()))
             }
             Err(error) => {

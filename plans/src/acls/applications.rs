@@ -145,8 +145,8 @@ impl ClusterAcls<'_> {
         let members = allowed(self.target?, Operation::Read, (ResourceType::Group, group));
         // A service without a login shares its principal with the applications.
         members.iter().all(|member| member != ANONYMOUS && self.own.contains(member)).then(|| {
-            let fix = "run `towpath plan permissions PLAN --apply` with --consumer and --producer";
-            (format!("no application may Read group {group}"), fix.to_owned())
+            let fix = "run `towpath plan permissions PLAN --apply` with --consumer User:NAME and --producer User:NAME";
+            (format!("no ACL allows an application to Read group {group}"), fix.to_owned())
         })
     }
 }

@@ -254,7 +254,7 @@ fn the_target_must_allow_each_consumer_and_producer_that_the_source_names() {
 
     assert_eq!(
         denied(compare(&[], &acls(["towpath may All group *"]))),
-        ["no application may Read group ranker"]
+        ["no ACL allows an application to Read group ranker"]
     );
     assert!(compare(&[], &consumer).denied.is_empty());
 }

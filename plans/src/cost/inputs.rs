@@ -225,7 +225,7 @@ impl Inputs {
                 None => compacted += topic.bytes.unwrap_or(0) as f64,
             }
         }
-        self.measure(Input::Retention, retention, "from the topics' configs, weighted by rate");
+        self.measure(Input::Retention, retention, "weighted by rate; unlimited topics are in `compacted`");
         self.measure(Input::Compacted, compacted, "today's size of the topics without a retention limit");
     }
 

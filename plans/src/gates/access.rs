@@ -73,13 +73,21 @@ impl Evaluator<'_> {
                 Side::Source => format!("set their passwords on {} with kafka-configs.sh, or pass --accept access if they do not use SCRAM there", plan.source),
             });
         }
+        if to == Side::Source && !refused.is_empty() {
+            // Kafka does not report this setting.
+            fixes.push(format!(
+                "if {} sets allow.everyone.if.no.acl.found and these resources have no ACLs, pass --accept access, \
+                 because a first ACL would deny all other users; otherwise change the ACLs",
+                plan.source
+            ));
+        }
         for permission in refused {
             reasons.push(permission.what.clone());
             fixes.push(permission.grant.clone());
         }
         if !reasons.is_empty() {
             let finding = Finding::fail(observed, reasons.join("; "), fixes.join("; "));
-            if to == Side::Source && !without_password.is_empty() {
+            if to == Side::Source {
                 return finding.offering(Risk::Access);
             }
             return finding;

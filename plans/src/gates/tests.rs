@@ -680,6 +680,7 @@ fn a_consumer_that_could_not_log_in_or_read_at_the_target_stops_the_move_where_s
     let report = judge(MoveKind::Rollback, &plan, &denied);
     assert_eq!(report.verdict, Verdict::Fail);
     assert!(report.refusing()[0].limit.contains("consumers of the target can authenticate"), "{report:?}");
+    assert!(report.refusing()[0].fix.contains("have no ACLs, pass --accept access"), "{report:?}");
     let group = &plan.groups[0];
     let context = GateContext {
         plan: &plan,

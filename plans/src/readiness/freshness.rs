@@ -283,7 +283,7 @@ impl GroupFreshness {
         if is_lower_bound && self.is_late() {
             doubt.get_or_insert_with(|| "the p99 is only a lower bound".to_owned());
         }
-        let fix = "keep the service, the clusters and the probes running for freshness.window; check the producers' clocks";
+        let fix = "keep the consumers, the service, the clusters and the probes running for freshness.window; check the producers' clocks";
         let mut measurement = Measurement::new(Check::Freshness, Some(self.side), observed)
             .about(&self.group)
             .with_value(total.p99_ms)

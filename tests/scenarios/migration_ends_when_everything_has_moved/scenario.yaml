@@ -11,6 +11,7 @@ steps:
   - produce: { on: target, topic: views, as: load, background: true, rate: 300, records: { seed: 1, bytes_max: 500 } }
   - consume: { on: legacy, topics: [views], as: old, group: ranker }
   - await_consumer: { name: old, received: 100 }
+  - towpath: { run: "status ranker", exit: 1, says: ["specify its family, views"] }
   - towpath: { run: "diff views" }
   - consume: { on: target, topics: [views], as: new, group: ranker }
   - towpath: { run: "status views --json", within_s: 60, json: { groups: [{ held_members: 1 }] } }

@@ -28,7 +28,7 @@ steps:
         - await_acked: { load: rdkafka, more: 500 }
         - await_acked: { load: java, more: 500 }
         - await_acked: { load: python, more: 200 }
-        - towpath: { run: "status views", says: ["producers have written to target since"] }
+        - towpath: { run: "status views", says: ["producers were cut over to target at"] }
         - towpath: { run: "cancel views", exit: 1, says: ["its producers"] }
         - towpath: { run: "rollback views --producers", says: ["producers write to the source now"] }
         - await_acked: { load: rdkafka, more: 500 }

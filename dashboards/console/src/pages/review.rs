@@ -34,7 +34,7 @@ pub fn offered_risks(visit: &Visit, command: &Command, dry_run: &OperationView) 
     let is_blocked_by = |name: GateName| blocking.iter().any(|gate| gate.name == name);
     let overrides = blocking.iter().flat_map(|gate| &gate.overrides).chain(&dry_run.overrides);
     let mut risks: Vec<Risk> = overrides.map(|it| it.risk).collect();
-    // An emergency rollback can override the gate `access`, although its fix does not advertise that.
+    // An emergency rollback can override the gate `access`, even if its fix does not advertise that.
     if command.verb == Verb::Rollback && is_blocked_by(GateName::Access) {
         risks.push(Risk::Access);
     }

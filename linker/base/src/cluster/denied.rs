@@ -166,6 +166,7 @@ impl<'a> StopCheck<'a> {
             _ => format!("every {kind}"),
         };
         let how = match (denies_everybody, self.own.as_slice()) {
+            _ if names.is_empty() => format!("not needed, because there is no {kind}"),
             (true, _) => format!("a deny ACL for {EVERYBODY} on {which}"),
             (false, []) => format!("only super users have {operation} on {which}"),
             (false, own) => {

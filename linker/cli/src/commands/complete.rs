@@ -116,7 +116,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         batch_size = batch_max.min(2 * count);
     }
     for family in remaining {
-        note(&format!("{family} was not completed"));
+        note(&format!("{family} was not completed, because the command stopped early"));
     }
     parts.show(&output)
 }

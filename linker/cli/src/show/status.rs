@@ -22,6 +22,9 @@ use crate::rendered::sanitized;
 /// Rows of one table; what is beyond is counted, `--partitions` and `--json` show all.
 const ROWS_MAX: usize = 40;
 
+/// Each ACL takes two long lines.
+const EXTRA_ACLS_MAX: usize = 5;
+
 /// What a person asked to see.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct View {
@@ -46,7 +49,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         ));
         return trimmed(&parts.join("\n\n"));
     }
-    parts.extend(status.next.as_ref().map(next_step));
+    parts.extend(status.next.as_ref().map(|next| next_step(next, &status.alarm_details)));
     if !status.alarms.is_empty() {
         let mut texts = alarms::sentences(None, &status.alarms, &status.alarm_details);
         texts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
@@ -89,12 +92,14 @@ fn catch_up(status: &FamilyStatus) -> Option<String> {
     Some(format!("backlog of {}: {}{limit}", status.family, catch_up.summary()))
 }
 
-fn next_step(next: &NextStep) -> String {
+fn next_step(next: &NextStep, shown_alarms: &[Alarm]) -> String {
     let by = next.operation.as_ref().map(|id| format!(" (by {id})")).unwrap_or_default();
     let mut text = format!("next: {}{by}", next.action);
     for wait in next.waiting_for.iter().take(ROWS_MAX) {
         text.push_str(&format!("\n  {wait}"));
-        if !wait.fix.is_empty() {
+        let is_shown_with_alarm =
+            shown_alarms.iter().any(|alarm| alarm.headline() == wait.reason && alarm.fix.text == wait.fix);
+        if !wait.fix.is_empty() && !is_shown_with_alarm {
             text.push_str(&format!("\n    fix: {}", wait.fix));
         }
     }
@@ -169,7 +174,7 @@ fn producers(status: &FamilyStatus) -> String {
                 "\nproducers were rolled back at {since}, but may still write to {target}:\n  {}",
                 writes.summary(status.observed_ms)
             ),
-            None => format!("\nproducers have written to {source} again since {since}"),
+            None => format!("\nproducers are routed to {source} (recorded at {since})"),
         },
         (false, Side::Target) => match &status.source_writes {
             Some(writes) => format!(
@@ -177,7 +182,7 @@ fn producers(status: &FamilyStatus) -> String {
                 writes.summary(status.observed_ms)
             ),
             None => format!(
-                "\nproducers have written to {target} since {since}; records are written back to {source}"
+                "\nproducers were cut over to {target} at {since}; records are written back to {source}"
             ),
         },
     }
@@ -452,8 +457,13 @@ fn diff(status: &FamilyStatus) -> String {
     for quota in status.access.iter().flat_map(|access| &access.different_quotas).take(ROWS_MAX) {
         text.push_str(&format!("\nquota {quota}"));
     }
-    for ExtraAcl { what, remove } in status.access.iter().flat_map(|access| &access.extra).take(ROWS_MAX) {
+    let extra: Vec<&ExtraAcl> = status.access.iter().flat_map(|access| &access.extra).collect();
+    for ExtraAcl { what, remove } in extra.iter().take(EXTRA_ACLS_MAX) {
         text.push_str(&format!("\nonly on the target: {what}\n  to remove it: {remove}"));
+    }
+    if extra.len() > EXTRA_ACLS_MAX {
+        let omitted = extra.len() - EXTRA_ACLS_MAX;
+        text.push_str(&format!("\nonly on the target: {omitted} more, which --json lists"));
     }
     text
 }
@@ -858,6 +868,29 @@ mod tests {
         let shown =
             "\nonly on the target: User:eve may Read topic views\n  to remove it: kafka-acls.sh --remove";
         assert!(family(&status, View::default()).contains(shown));
+    }
+
+    #[test]
+    fn many_acls_of_the_target_are_counted_instead_of_listed() {
+        let acl = |index| ExtraAcl { what: format!("ACL {index}"), remove: "kafka-acls.sh --remove".into() };
+        let access = AccessSeen { extra: (0..30).map(acl).collect(), ..AccessSeen::default() };
+        let text = family(&FamilyStatus { access: Some(access), ..sample() }, View::default());
+        assert_eq!(text.matches("to remove it").count(), 5, "{text}");
+        assert!(text.contains("only on the target: 25 more"), "{text}");
+    }
+
+    #[test]
+    fn the_fix_of_an_alarm_that_blocks_the_next_step_is_shown_once() {
+        let mut status = with_alarms("views", vec![halt()]);
+        status.next = Some(NextStep {
+            action: "cut over ranker".into(),
+            waiting_for: vec![towpath_api::Wait::new("an operator", halt().headline(), "cancel")],
+            operation: None,
+            command: "towpath status views".into(),
+            advice: None,
+        });
+        let text = family(&status, View::default());
+        assert_eq!(text.matches("fix: cancel").count(), 1, "{text}");
     }
 
     #[test]

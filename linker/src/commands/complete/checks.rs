@@ -153,7 +153,11 @@ impl Checks<'_> {
                     }
                 }));
                 if left.len() > count_before {
-                    commands.push(format!("towpath cutover {name}"));
+                    if record.groups.values().any(|group| !group.state.is_at_rest()) {
+                        commands.push(format!("wait for the move in progress (`towpath status {name}`)"));
+                    } else {
+                        commands.push(format!("towpath cutover {name}"));
+                    }
                 }
             }
             (left, commands)

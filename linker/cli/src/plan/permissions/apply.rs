@@ -16,8 +16,8 @@ use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::acls::{
-    Acl, EVERYBODY, Operation, ResourceType, Stop, stopped_operation, transactional_ids_of_writers,
-    worker_principals,
+    ANONYMOUS, Acl, EVERYBODY, Operation, ResourceType, Stop, stopped_operation,
+    transactional_ids_of_writers, worker_principals,
 };
 use towpath_plans::gates::{shell_word, transactional_producer_rights};
 use towpath_plans::model::format_rounded;
@@ -79,9 +79,7 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
     if count > 0 {
         note(&table(&changes));
         if arguments.deny {
-            note(
-                "An application that still connects to the source will fail, and most producers then drop their records.",
-            );
+            note(denial_effect(&changes[0].cluster.service));
         }
         if !arguments.talk.json {
             confirm(&acls)?;
@@ -115,6 +113,16 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
         .fold(next, |next, group| format!("{next} --group={}", shell_word(group)));
     let verdict = if count == 0 { "no ACL is missing".to_owned() } else { format!("created {acls}") };
     Ok(Rendered::new(&verdict, &next, document, exit::DONE))
+}
+
+/// ACLs cannot stop an application that has the service's principal.
+fn denial_effect(service_principal: &str) -> &'static str {
+    if service_principal == ANONYMOUS {
+        "These ACLs do not stop applications without a login, because the service has no login either.\n\
+         Other applications on the source will fail, and most producers then drop their records."
+    } else {
+        "An application that still connects to the source will fail, and most producers then drop their records."
+    }
 }
 
 /// What the script grants, and what only the clusters reveal: their kind and version, and the producers'
@@ -481,6 +489,12 @@ fn confirm(acls: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deny_does_not_claim_to_stop_applications_that_share_the_anonymous_principal() {
+        assert!(denial_effect(ANONYMOUS).contains("do not stop applications without a login"));
+        assert!(!denial_effect("User:towpath").contains("do not stop"));
+    }
 
     #[test]
     fn access_is_left_to_the_link_only_if_the_source_has_an_acl_to_copy() {
