@@ -8,6 +8,7 @@ use futures::FutureExt;
 use towpath_api::Request;
 use towpath_linker_base::cluster::GroupSettings;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::text::named;
 use towpath_linker_groups::route::positions_of;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{
@@ -59,6 +60,8 @@ pub struct Preflight {
     partitions: BTreeSet<TopicPartition>,
     empty: BTreeMap<TopicPartition, i64>,
     held_producers: HeldProducers,
+    /// Describes each committed offset that is outside its log. The gate `positions` passes with these.
+    out_of_range: Vec<String>,
 }
 
 impl Preflight {
@@ -218,6 +221,8 @@ impl Preflight {
         self.topics = topics.into_iter().filter(|topic| seen.mirrored.contains_key(topic)).collect();
         self.partitions = partitions;
         self.empty = empty;
+        self.out_of_range =
+            seen.positions.iter().flat_map(|seen| &seen.value.outside).map(ToString::to_string).collect();
         self.has_no_members = seen.members.as_ref().is_some_and(|seen| seen.value.live == 0);
         self.extra_pause = self.extra_pause(group, verb);
         seen.extra_pause_ms = self.extra_pause.unwrap_or_default().as_millis() as u64;
@@ -312,6 +317,10 @@ fn announce(
     preflight: &Preflight,
 ) {
     run.step(report.sentence());
+    if !preflight.out_of_range.is_empty() {
+        let offsets: Vec<&str> = preflight.out_of_range.iter().map(String::as_str).collect();
+        run.step(format!("a committed offset is out of range in {}", named(&offsets)));
+    }
     let pause_max_ms = group.target.pause_limit.ms();
     if pause_max_ms != group.group.pause_max_ms {
         let is_distant = !group.target.pause_limit.round_trips().is_zero();

@@ -2,10 +2,11 @@
 
 use towpath_api::{Request, exit};
 use towpath_plans::transition::MoveKind;
-use towpath_tests::mirroring::connect;
+use towpath_tests::mirroring::{connect, produce};
 use towpath_tests::wait;
+use towpath_wire::client::admin::delete_records;
 
-use super::{Application, RECORDS, assert_blocked, commit, done, link, move_group, start, status_of};
+use super::{Application, RECORDS, assert_blocked, commit, done, link, move_group, start, status_of, views};
 use crate::{FAMILY, LIMIT, request};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,5 +65,18 @@ async fn a_group_whose_members_end_after_its_cutover_is_an_alarm_while_it_has_la
     wait::until("the alarm to return", LIMIT, async || Ok(status_of(&estate).alarms.pop())).await.unwrap();
     commit(&connect(&estate.target.address().to_string()).await.unwrap(), "ranker", RECORDS).await;
     wait::until("the alarm to end with the lag", LIMIT, ended).await.unwrap();
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_reports_a_committed_offset_below_the_log_start() {
+    let estate = start().await;
+    let deleted = delete_records(&estate.source.client, &[(views(), RECORDS)]).await.unwrap();
+    assert!(deleted.into_values().all(|outcome| outcome.is_ok()));
+    produce(&estate.source.client, &views(), 10).await.unwrap();
+    link(&estate).await;
+    let moved = done(move_group(&estate, MoveKind::Cutover, false).await);
+    let note = format!("views-0: offsets 1 to {} were deleted before the move", RECORDS - 1);
+    assert!(moved.steps.iter().any(|step| step.text.contains(&note)), "{moved:#?}");
     estate.stop().await;
 }
