@@ -148,6 +148,10 @@ impl Sides {
         let of_ids = acls::compare_transactional_ids(&at_source, &at_target, &on_source, &service);
         missing.extend(of_ids.missing);
         extra.extend(of_ids.extra);
+        // `service` omits User:ANONYMOUS, which applications share. A service without a login needs those ACLs.
+        if let Some(own) = self.principal_on_target(&at_target) {
+            extra.retain(|acl| acl.principal != own);
+        }
         let mut of_producers = acls::ProducerIds::of(&at_source, &produced, &service).to_copy(&at_target);
         of_producers.retain(|acl| !missing.contains(acl));
         missing.extend(of_producers);
@@ -267,6 +271,7 @@ impl Sides {
             without_password,
             other_logins,
             refused: refused.collect(),
+            is_denied_only_by_default: found.is_denied_only_by_default,
         })
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, denies, permit};
+use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, denies, is_without_acl, permit};
 
 /// What a group's consumers need: its topics and the group itself.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,8 @@ pub struct Rehearsal {
     pub arriving: BTreeSet<String>,
     /// What the former may not do there: in a sentence, and the command that changes it.
     pub refused: Vec<(String, String)>,
+    /// Whether `refused` has entries, and the other side has no ACL on any of their resources.
+    pub is_denied_only_by_default: bool,
 }
 
 /// Compares what each consumer may do where the group is (`here`) with what it may do on the other side
@@ -36,6 +38,7 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
         ..Rehearsal::default()
     };
     let mut told = BTreeSet::new();
+    let mut is_denied_by_acls = false;
     // A client from a host that no ACL names comes first: what it lacks, others of the same name lack too.
     for (client, topics) in consuming(consumers, here) {
         let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
@@ -49,10 +52,12 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
             if client.host == WILDCARD {
                 told.insert((client.principal.clone(), resource));
             }
+            is_denied_by_acls |= !is_without_acl(there, resource);
             found.refused.push(refusal(&client, there, Operation::Read, resource, address));
         }
         found.leaving.insert(client.principal);
     }
+    found.is_denied_only_by_default = !found.refused.is_empty() && !is_denied_by_acls;
     found
 }
 

@@ -29,7 +29,7 @@ impl Evaluator<'_> {
     }
 
     fn consumers(&self, access: &AccessObserved) -> Finding {
-        let AccessObserved { leaving, arriving, without_password, other_logins, refused } = access;
+        let AccessObserved { leaving, arriving, without_password, other_logins, refused, .. } = access;
         let (plan, group, (from, to)) = (self.context.plan, &self.context.group.name, self.sides());
         let observed = format!("{} may consume on the {from}", format_count(leaving.len(), "principal"));
         if leaving.is_empty() {
@@ -73,11 +73,11 @@ impl Evaluator<'_> {
                 Side::Source => format!("set their passwords on {} with kafka-configs.sh, or pass --accept access if they do not use SCRAM there", plan.source),
             });
         }
-        if to == Side::Source && !refused.is_empty() {
+        if to == Side::Source && access.is_denied_only_by_default {
             // Kafka does not report this setting.
             fixes.push(format!(
-                "if {} sets allow.everyone.if.no.acl.found and these resources have no ACLs, pass --accept access, \
-                 because a first ACL would deny all other users; otherwise change the ACLs",
+                "these resources have no ACLs: if {} sets allow.everyone.if.no.acl.found, pass --accept access, \
+                 because a first ACL would deny all other users; otherwise add the ACLs",
                 plan.source
             ));
         }
@@ -87,7 +87,7 @@ impl Evaluator<'_> {
         }
         if !reasons.is_empty() {
             let finding = Finding::fail(observed, reasons.join("; "), fixes.join("; "));
-            if to == Side::Source {
+            if to == Side::Source && (access.is_denied_only_by_default || !without_password.is_empty()) {
                 return finding.offering(Risk::Access);
             }
             return finding;

@@ -205,6 +205,9 @@ pub struct AccessObserved {
     pub other_logins: Vec<String>,
     /// The permissions that the current consumers lack on the other side.
     pub refused: Vec<Permission>,
+    /// Whether the resources in `refused` have no ACLs there, so that `allow.everyone.if.no.acl.found` decides.
+    #[serde(default)]
+    pub is_denied_only_by_default: bool,
 }
 
 /// Files that the linking service has open, connections among them.

@@ -81,7 +81,7 @@ impl Evaluator<'_> {
             Uncommitted::NoPosition => "none, each consumer's auto.offset.reset decides".to_string(),
             Uncommitted::Ask => {
                 let reason = format!(
-                    "no committed offset for {which}: earliest would redeliver up to {records}, latest would skip them"
+                    "no committed offset for {which}: earliest would deliver up to {records} (including any already consumed), latest would skip them"
                 );
                 let fix = format!(
                     "set `uncommitted: earliest`, `latest` or `none` (each consumer's auto.offset.reset decides) \

@@ -274,7 +274,8 @@ fn a_partition_without_a_position_is_asked_about_until_the_plan_says_what_it_get
     seen.positions = now(PositionsObserved { uncommitted, ..positions() });
     let asked = refusing(&plan(), &seen);
     assert_eq!((asked.name, asked.verdict), (GateName::Positions, Verdict::Fail));
-    for part in ["views-2 (1000 records), views-5 (7 records)", "redeliver up to 1007 records", "latest"] {
+    for part in ["views-2 (1000 records), views-5 (7 records)", "would deliver up to 1007 records", "latest"]
+    {
         assert!(asked.reason.contains(part), "{part}: {}", asked.reason);
     }
     assert!(asked.fix.contains("`uncommitted: earliest`") && asked.fix.contains("groups[ranker]"));
@@ -680,7 +681,17 @@ fn a_consumer_that_could_not_log_in_or_read_at_the_target_stops_the_move_where_s
     let report = judge(MoveKind::Rollback, &plan, &denied);
     assert_eq!(report.verdict, Verdict::Fail);
     assert!(report.refusing()[0].limit.contains("consumers of the target can authenticate"), "{report:?}");
-    assert!(report.refusing()[0].fix.contains("have no ACLs, pass --accept access"), "{report:?}");
+    assert!(!report.refusing()[0].fix.contains("--accept"), "{report:?}");
+    assert!(report.refusing()[0].overrides.is_empty(), "{report:?}");
+    let without_acls = with(AccessObserved {
+        refused: vec![permission(false)],
+        is_denied_only_by_default: true,
+        ..good.clone()
+    });
+    let report = judge(MoveKind::Rollback, &plan, &without_acls);
+    assert!(report.refusing()[0].fix.contains("--accept access"), "{report:?}");
+    assert_eq!(report.refusing()[0].overrides.len(), 1, "{report:?}");
+    assert!(refusing(&plan, &without_acls).overrides.is_empty(), "a cutover has no override");
     let group = &plan.groups[0];
     let context = GateContext {
         plan: &plan,
