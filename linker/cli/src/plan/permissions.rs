@@ -60,16 +60,16 @@ pub struct Arguments {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
     /// Principal of the consumers, for example User:ranker; may be repeated
-    #[arg(long = "consumer", value_name = "PRINCIPAL")]
+    #[arg(long = "consumer", value_name = "PRINCIPAL", value_parser = parse_principal)]
     consumers: Vec<String>,
     /// Principal of the producers, for example User:shop; may be repeated
-    #[arg(long = "producer", alias = "producers", value_name = "PRINCIPAL")]
+    #[arg(long = "producer", alias = "producers", value_name = "PRINCIPAL", value_parser = parse_principal)]
     producers: Vec<String>,
     /// Transactional ID of a producer, or a prefix that ends with *; may be repeated
     #[arg(long = "transactional-id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     transactional_ids: Vec<String>,
     /// Principal of the user in the bundled broker's `sources:`; by default the service's principal
-    #[arg(long, value_name = "PRINCIPAL", conflicts_with = "kafka_target")]
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal, conflicts_with = "kafka_target")]
     forwarder: Option<String>,
     /// Also print the permission to change ACLs, which `cutover --producers --deny-direct` needs
     #[arg(long, conflicts_with = "kafka_target")]
@@ -86,6 +86,15 @@ pub struct Arguments {
     /// Where the service is.
     #[command(flatten)]
     pub talk: Talk,
+}
+
+/// Kafka stores an ACL for any principal type, so a mistyped one would silently match no client.
+fn parse_principal(text: &str) -> Result<String, String> {
+    let (kind, name) = text.split_once(':').unwrap_or_default();
+    if kind.is_empty() || name.is_empty() || kind.contains(['=', ',', ' ']) {
+        return Err("specify a principal as TYPE:NAME, for example User:ranker".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
 /// One cluster, and who the service is there.
@@ -513,6 +522,16 @@ impl Grant<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_principal_is_a_type_and_a_name() {
+        for valid in ["User:ann", "User:*", "User:CN=a,O=b c", "Group:x", "User:spiffe://shop/ranker"] {
+            assert_eq!(parse_principal(valid).unwrap(), valid);
+        }
+        for invalid in ["rank=User:X", "ranker", "User:", ":ann", ""] {
+            assert!(parse_principal(invalid).is_err(), "{invalid}");
+        }
+    }
 
     fn printed(plan: &str, config: Option<&str>, consumers: &[&str]) -> Rendered {
         let folder = tempfile::tempdir().unwrap();
