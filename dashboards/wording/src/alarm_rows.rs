@@ -5,7 +5,7 @@
 //! only while it has no recorded end.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_dashboards::quantity::{At, Millis};
 use towpath_dashboards::report::{Alarm as Row, Tone};
@@ -38,9 +38,11 @@ pub struct AlarmList {
     pub counts: AlarmCounts,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct AlarmCounts {
     pub faults: usize,
+    /// The alarm names of the faults. Not every fault raises an alarm.
+    pub fault_names: BTreeSet<&'static str>,
     /// The alarms that are no faults, and have no recorded end.
     pub open: usize,
     /// The critical ones among `open`, unless the link has ended.
@@ -195,6 +197,7 @@ impl AlarmRows {
             let mut tone = Tone::Caution;
             if alarm.kind.spec().harms_records {
                 counts.faults += 1;
+                counts.fault_names.insert(alarm.kind.spec().name);
                 tone = Tone::Bad;
             } else if occurrence.is_open() {
                 counts.open += 1;
@@ -208,9 +211,10 @@ impl AlarmRows {
             let row = Row { at: occurrence.since, tone, sentence, entry: occurrence.entry };
             ranked.push(RankedRow { row, severity: alarm.severity, kind: Some(alarm.kind) });
         }
-        for Event { row, .. } in self.events {
+        for Event { row, raises } in self.events {
             let is_fault = row.tone == Tone::Bad;
             counts.faults += usize::from(is_fault);
+            counts.fault_names.extend(raises.map(|(kind, _)| kind.spec().name));
             let severity = if is_fault { Severity::Critical } else { Severity::Warning };
             ranked.push(RankedRow { row, severity, kind: None });
         }

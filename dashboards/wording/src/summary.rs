@@ -70,14 +70,17 @@ impl Summary<'_> {
         let (model, faults) = (self.model, self.alarms.faults);
         let equal = format!("The diff compared {} and found no difference", plural(self.records(), "record"));
         let all_resumed = self.moves().next().is_some() && self.moves().all(|one| !one.resumed.is_empty());
+        let names: Vec<&str> = self.alarms.fault_names.iter().copied().collect();
+        let including =
+            if names.is_empty() { String::new() } else { format!(", including {}", names.join(", ")) };
         let (mut tone, mut sentence) = match self.diff {
             Some((Verdict::Fail, counts)) => (
                 Tone::Bad,
                 format!("Source and target differ: {}.", plural(counts.total() as i64, "difference")),
             ),
-            Some(_) if faults > 0 => (Tone::Bad, format!("{equal}, but faults occurred.")),
+            Some(_) if faults > 0 => (Tone::Bad, format!("{equal}, but faults occurred{including}.")),
             None if faults > 0 => {
-                (Tone::Bad, "No records have been compared yet, and faults occurred.".into())
+                (Tone::Bad, format!("No records have been compared yet, and faults occurred{including}."))
             }
             Some((Verdict::Pass, _)) if !self.is_current => {
                 (Tone::Caution, format!("{equal}, but later records were not compared."))

@@ -75,7 +75,11 @@ impl Running {
                 }
                 waiting_for.extend(self.stage_waits(stage, status));
                 if self.is_migrating() && !self.starvation.is_checked() {
-                    waiting_for.push(Wait::new("the starvation check", "it has no result yet", ""));
+                    waiting_for.push(Wait::new(
+                        "the check that records reach every group",
+                        "it has no result yet",
+                        "",
+                    ));
                 }
             }
             None if status.source_writes.is_some() => {

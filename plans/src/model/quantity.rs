@@ -47,6 +47,17 @@ pub fn format_count(count: impl TryInto<u64>, noun: &str) -> String {
     format!("{count} {}", noun_for(count, noun))
 }
 
+/// As [`format_count`], with thousands separators: `1,449 records`.
+pub fn format_large_count(count: u64, noun: &str) -> String {
+    let mut digits = count.to_string();
+    let mut end = digits.len();
+    while end > 3 {
+        end -= 3;
+        digits.insert(end, ',');
+    }
+    format!("{digits} {}", noun_for(count, noun))
+}
+
 /// A noun as it follows a count: `topic` after 1, `topics` after any other number.
 pub fn noun_for(count: u64, noun: &str) -> String {
     match (count, noun.strip_suffix('y')) {
@@ -108,6 +119,12 @@ fn format<'a>(value: u64, units: impl Iterator<Item = &'a (&'static str, u64)>) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_counts_have_thousands_separators() {
+        let texts = [1, 999, 1_449, 123_456_789].map(|count| format_large_count(count, "record"));
+        assert_eq!(texts, ["1 record", "999 records", "1,449 records", "123,456,789 records"]);
+    }
 
     #[test]
     fn durations_and_sizes_read_back_as_printed() {

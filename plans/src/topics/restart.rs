@@ -228,11 +228,11 @@ fn replace_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
     }
     let deleted: u64 = seen.target_logs.iter().map(|log| log.offsets.end.abs_diff(log.offsets.start)).sum();
     let groups: Vec<String> = seen.groups.iter().map(|group| group.name.clone()).collect();
-    let mut summary = format!(
-        "{}; the link deletes {} on the target, and copies the source's topic from its start",
-        seen.change.reason(topic),
-        format_count(deleted, "offset")
-    );
+    let mut summary = format!("{}; the link ", seen.change.reason(topic));
+    if deleted > 0 {
+        summary.push_str(&format!("deletes {} on the target, and ", format_count(deleted, "offset")));
+    }
+    summary.push_str("copies the source's topic from its start");
     if !groups.is_empty() {
         summary.push_str(&format!("; these groups resume there: {}", groups.join(", ")));
     }

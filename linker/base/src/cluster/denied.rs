@@ -207,8 +207,8 @@ impl<'a> StopCheck<'a> {
             )
         } else if self.has_unknown_login {
             format!(
-                "Towpath's login has no known user name, so it cannot recognize its own principal. Deny each other one, then use \
-                 --accept no-stop: {}",
+                "Towpath's login has no known user name, so it cannot recognize its own principal, and this check \
+                 cannot pass. Deny each other principal first: {}",
                 self.command("deny", &[PLACEHOLDER], &[operation], names)
             )
         } else {

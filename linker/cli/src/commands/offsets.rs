@@ -9,7 +9,7 @@ use towpath_api::{Translated, exit};
 use super::completion;
 use crate::failure::{ExitResult, Failure};
 use crate::help;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::service::{Talk, of_family};
 
 /// What can be done with offsets.
@@ -70,6 +70,9 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let failure = found.translated.is_none().then(|| Failure::caller(sentence.as_str(), fix()));
     let document = Document { found: &found, error: failure.as_ref().map(Failure::document) };
     output.result(&sentence, &document)?;
+    if failure.is_some() && !arguments.talk.json {
+        note(&format!("fix: {}", fix()));
+    }
     Ok(failure.map_or(exit::DONE, |failure| failure.exit_code))
 }
 

@@ -465,7 +465,10 @@ fn an_alarm_that_may_have_cost_records_is_a_fault_after_its_end() {
     let rejected = raised(AlarmKind::RejectedWrites, "the target rejected writes");
     let report = Pen::new().linked().alarm(&rejected, None).alarm(&rejected, Some(BEGAN_MS)).report_after(9);
     assert_eq!(report.verdict.tone, Tone::Bad);
-    assert!(report.verdict.sentence.ends_with("but faults occurred."), "{report:?}");
+    assert!(
+        report.verdict.sentence.ends_with("but faults occurred, including rejected_writes."),
+        "{report:?}"
+    );
 }
 
 #[test]

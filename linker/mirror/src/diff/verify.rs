@@ -15,7 +15,7 @@ use towpath_plans::alarms::FixAction;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Verdict;
-use towpath_plans::model::format_count;
+use towpath_plans::model::{format_count, format_large_count};
 use towpath_plans::topics::identity::TopicPhase;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
@@ -276,7 +276,7 @@ async fn record_verdict(
         *verdict = report.verdict;
     }
     diff.link.ledger.record_signed(Some(operation.view().request.actor), vec![body]).await?;
-    let records = format_count(report.records, "record");
+    let records = format_large_count(report.records, "record");
     operation.step(
         None,
         match report.verdict {

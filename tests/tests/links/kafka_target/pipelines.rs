@@ -168,7 +168,7 @@ async fn a_migration_moves_nothing_before_the_first_starvation_check() {
     let waiting = wait::until("the migration to wait", LIMIT, async || {
         let steps = migration.view().steps;
         let has_step = |part: &str| steps.iter().any(|step| step.text.contains(part));
-        Ok((has_step("next: cut over the producers") && has_step("the starvation check")).then_some(()))
+        Ok((has_step("next: cut over the producers") && has_step("records reach every group")).then_some(()))
     });
     waiting.await.unwrap_or_else(|error| panic!("{error}: {:#?}", migration.view()));
     assert_eq!(estate.service.family(FAMILY).unwrap().link.mirror.origin(), Side::Source);
