@@ -94,10 +94,7 @@ impl StallWatch {
             if !timeout(response_max, self.responds(client, broker)).await.unwrap_or(false) {
                 return LinkerError::Answer {
                     side,
-                    problem: format!(
-                        "broker {broker} did not respond while the members were stopping, so the late members \
-                         are not removed"
-                    ),
+                    problem: format!("broker {broker} did not respond while the members were stopping"),
                     fix: "repeat the command when every broker responds".into(),
                 };
             }
