@@ -287,6 +287,9 @@ fn check_redeliveries(group: &Group, reported: &Reported) {
             group.name
         );
     };
+    if !repeats(group, true).is_empty() {
+        cover("redelivery");
+    }
     check("committed", repeats(group, false), reported.repeated);
     if group.kind == Kind::Held && !faults::have_struck() {
         check("without a fault, delivered", repeats(group, true), reported.repeated);

@@ -188,22 +188,32 @@ fn migrations_through_workers_keep_the_guarantees() {
     }
 }
 
-/// A group stops among direct writes. In the first seed, the service crashes just after the switch. In the second,
-/// the offset map passes the copies only after the final offsets were read.
-#[test]
-fn a_move_reports_the_records_that_it_repeats() {
+/// Whether the seed delivers a record twice. It fails if the evidence does not report that.
+fn redelivers(seed: u64) -> bool {
     let runner = Runner::new("Workers,Commands,MoveGroup,MoveProducers,Held,Eager,Brief,Medium,Long", "");
-    runner.assert_pass(610..611);
-    runner.assert_pass(977..978);
+    let outcome = runner.run(seed);
+    assert_eq!(outcome.violation, None, "{}", outcome.history);
+    outcome.history.contains("covered: redelivery")
 }
 
-/// In the first seed, the service is suspended until the stopped members have resumed on the bundled broker. In the
-/// second, the network delays the holder's LeaveGroup request until the members have resumed on the source.
 #[test]
-fn an_undone_move_evicts_no_member_without_a_report() {
-    let runner = Runner::new("Workers,Commands,MoveGroup,MoveProducers,Held,Eager,Brief,Medium,Long", "");
-    runner.assert_pass(1263..1264);
-    runner.assert_pass(1801..1802);
+fn repeats_among_direct_writes_are_reported_after_a_crash() {
+    assert!(redelivers(610));
+}
+
+#[test]
+fn a_group_that_moves_just_after_direct_writes_repeats_nothing() {
+    assert!(!redelivers(977));
+}
+
+#[test]
+fn a_stalled_rollback_spares_the_members_that_have_resumed() {
+    assert!(!redelivers(1263));
+}
+
+#[test]
+fn an_eviction_that_the_network_delays_is_reported() {
+    assert!(redelivers(1801));
 }
 
 #[test]
