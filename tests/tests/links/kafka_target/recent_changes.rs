@@ -149,7 +149,7 @@ async fn a_completion_that_accepts_an_unmirrored_partition_has_an_inconclusive_v
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     estate.target.rules.lock().rejects_new_partitions = true;
     add_partition(&estate.source).await;
-    let accepting = request().allowing(Risk::NoStop).allowing(Risk::Diff);
+    let accepting = request().allowing(Risk::NoStop).allowing(Risk::Strays).allowing(Risk::Diff);
     assert_done(&estate.service.complete_family(FAMILY, &accepting).await.unwrap().ended().await);
 
     let mut last_verdict = None;
