@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::{await_stable_in, ends};
@@ -221,6 +221,7 @@ impl Drain<'_> {
     /// While producers write on both sides, copies the application's input and output from the side that it
     /// leaves, including direct writes.
     async fn drain_direct_writes(&self, side: Side, read: &Ends) -> Result<(), LinkerError> {
+        let mut mappings = Vec::new();
         for OwningLink { link, .. } in
             self.topics.owning_links().into_iter().filter(|owning_link| owning_link.link.mirrors_both_ways())
         {
@@ -243,12 +244,11 @@ impl Drain<'_> {
                 }
             }
             if side != link.mirror.origin() {
-                // Without this wait, the move redelivers records and reports that, so a failure is no error.
-                let _ =
-                    tokio::time::timeout(self.optional_wait_max(), map_copies(&link, side, &ends).boxed())
-                        .await;
+                mappings.push(async move { map_copies(&link, side, &ends).await }.boxed());
             }
         }
+        // Without this wait, the move redelivers records and reports that, so a failure is no error.
+        let _ = tokio::time::timeout(self.optional_wait_max(), join_all(mappings)).await;
         Ok(())
     }
 
