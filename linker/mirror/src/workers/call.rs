@@ -36,9 +36,15 @@ pub(super) struct Calls {
 struct WaitingCall {
     output: oneshot::Sender<Result<Bytes, Failure>>,
     progressed_at: ProgressedAt,
+    has_failed: bool,
 }
 
 impl Calls {
+    /// Returns false if the job has already failed or ended. A worker's report can cross the job's timeout.
+    fn mark_failed(&mut self, job: u64) -> bool {
+        self.waiting.get_mut(&job).is_some_and(|call| !std::mem::replace(&mut call.has_failed, true))
+    }
+
     pub fn progressed(&self, job: u64, now: Duration) {
         if let Some(call) = self.waiting.get(&job) {
             *call.progressed_at.lock() = now;
@@ -100,7 +106,7 @@ impl Worker {
         let handle = self.handle(J::RETAINS);
         let progressed_at = channel.map(|channel| channel.progressed_at.clone()).unwrap_or_default();
         let (sender, output) = oneshot::channel();
-        let call = WaitingCall { output: sender, progressed_at: progressed_at.clone() };
+        let call = WaitingCall { output: sender, progressed_at: progressed_at.clone(), has_failed: false };
         self.calls.lock().waiting.insert(handle.id, call);
         let channel = channel.map(|channel| channel.handle.id);
         let message = ToWorker::Run { job: handle.id, kind: J::KIND.to_owned(), channel };
@@ -112,14 +118,21 @@ impl Worker {
         Call { handle, output, progressed_at, long_poll: Duration::ZERO, has_old_records, job: PhantomData }
     }
 
+    pub(super) fn count_failure_once(&self, job: u64) {
+        let is_first = self.calls.lock().mark_failed(job);
+        if is_first {
+            self.count_failure();
+        }
+    }
+
     /// Waits until a job times out, and counts the job as failed.
-    async fn stalled(&self, progressed_at: &ProgressedAt, limit: Duration) -> Failure {
+    async fn stalled(&self, job: u64, progressed_at: &ProgressedAt, limit: Duration) -> Failure {
         let mut remaining = limit;
         while !remaining.is_zero() {
             self.env.sleep(remaining).await;
             remaining = (*progressed_at.lock() + limit).saturating_sub(self.env.elapsed());
         }
-        self.count_failure();
+        self.count_failure_once(job);
         Failure::new(format!("a job made no progress for {} s", limit.as_secs()), CHECK_THE_WORKER)
     }
 }
@@ -155,14 +168,14 @@ impl<J: Job> Call<J> {
                     worker.removed.cancel();
                     left()
                 }
-                failure = worker.stalled(&progressed_at, long_poll + STALL_IN_MOVE_MAX) => failure,
+                failure = worker.stalled(handle.id, &progressed_at, long_poll + STALL_IN_MOVE_MAX) => failure,
             }
         };
         let body = tokio::select! {
             biased;
             Ok(output) = output => output,
             () = worker.removed.cancelled() => Err(left()),
-            failure = worker.stalled(&progressed_at, long_poll + STALL_MAX) => Err(failure),
+            failure = worker.stalled(handle.id, &progressed_at, long_poll + STALL_MAX) => Err(failure),
             failure = delays_move, if Safeguard::MoveBypassesWorker.is_on() => Err(failure),
         };
         if body.is_err() && has_old_records && worker.has_left() {

@@ -199,7 +199,7 @@ impl Workers {
                     worker.calls.lock().end(job, Ok(body), now);
                 }
                 ToService::Failed { job, failure } => {
-                    worker.reports.lock().load.failed_jobs += 1;
+                    worker.count_failure_once(job);
                     worker.calls.lock().end(job, Err(failure), now);
                 }
             }
@@ -269,7 +269,7 @@ impl Worker {
         }
     }
 
-    /// Counts a timeout, or a failure that a finished job has returned together with a partial output.
+    /// Also counts a failure that a finished job has returned together with a partial output.
     pub(crate) fn count_failure(&self) {
         self.reports.lock().load.failed_jobs += 1;
     }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_that_times_out_counts_as_failed() {
+    async fn a_job_that_times_out_counts_as_failed_once() {
         let env = Env::seeded(1, 0);
         let (outbox, _writing) = Outbox::open(tokio::io::sink());
         let worker = Workers::default().add("one".into(), BTreeSet::new(), "test", outbox, &env);
@@ -333,5 +333,12 @@ mod tests {
         worker.reports.lock().last_message_at = env.elapsed() + Duration::from_secs(60);
         assert!(worker.begin(&StalledJob).wait(ready(())).await.is_err());
         assert_eq!(worker.load().failed_jobs, 2);
+
+        // The worker reports the second job after its timeout, and the third job just before.
+        worker.count_failure_once(2);
+        let third = worker.begin(&StalledJob);
+        worker.count_failure_once(3);
+        assert!(third.wait(pending()).await.is_err());
+        assert_eq!(worker.load().failed_jobs, 3);
     }
 }
