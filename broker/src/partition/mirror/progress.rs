@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use towpath_wire::private::Forwarded;
 use super::acknowledgements::{Acknowledgements, Stored};
 use crate::handover::Passing;
 use crate::metadata::{LinkProgress, SourceProducer};
+use crate::partition::handoff::FIRST_BATCH_WITHIN;
 use crate::partition::producers::Written;
 use crate::partition::{AppendError, Partition, ProducerEpoch, Refusal, WalEntry};
 
@@ -32,6 +34,8 @@ pub(crate) struct Linked {
     /// The epoch and last sequence number that were forwarded, of the producers that the source may not know
     /// yet.
     unacknowledged: Mutex<BTreeMap<i64, (i16, i32)>>,
+    /// When each producer ID and epoch first had a transactional batch behind a sequence gap.
+    gaps_since: Mutex<BTreeMap<(i64, i16), Duration>>,
     in_flight: watch::Sender<usize>,
     /// The end of the WAL after the latest sequence base, which must be durable before a shifted batch is
     /// acknowledged.
@@ -41,6 +45,15 @@ pub(crate) struct Linked {
 impl Linked {
     pub(crate) fn new(progress: LinkProgress) -> Linked {
         Linked { progress: Mutex::new(progress), ..Linked::default() }
+    }
+
+    /// Until this time, the batch that is missing before the producer's later batches may still arrive.
+    fn gap_deadline(&self, producer_id: i64, epoch: i16, now: Duration) -> Duration {
+        let mut gaps_since = self.gaps_since.lock();
+        if gaps_since.len() >= PRODUCERS_MAX && !gaps_since.contains_key(&(producer_id, epoch)) {
+            gaps_since.pop_first();
+        }
+        *gaps_since.entry((producer_id, epoch)).or_insert(now) + FIRST_BATCH_WITHIN
     }
 
     pub(super) fn has_forwarded_as(&self, producer_id: i64) -> bool {
@@ -219,8 +232,20 @@ impl Partition {
             || state.first_sequences.of(own).is_some_and(|first| first < sequence)
             || state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until);
         if may_overtake && !is_in_order {
+            // Retriable errors would hide a permanent gap until the producer's delivery timeout.
+            let now = self.shared.env.elapsed();
+            if transaction.is_some()
+                && now >= self.linked.gap_deadline(producer_id, own.epoch, now).max(state.retries_until)
+            {
+                let expected = match sent {
+                    Some((_, last)) => last.saturating_add(1),
+                    None => state.expected_sequence(own, sequence, starts_at_zero),
+                };
+                return Err(Refusal::OutOfOrderSequence { producer_id: own.id, expected, found: sequence });
+            }
             return Err(Refusal::EarlierBatchMissing { producer_id: own.id });
         }
+        self.linked.gaps_since.lock().remove(&(producer_id, own.epoch));
         state.first_sequences.remove(own.id);
         if unacknowledged.len() >= PRODUCERS_MAX {
             unacknowledged.pop_first();

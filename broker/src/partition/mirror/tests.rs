@@ -1,15 +1,20 @@
 //! What a link may append to a mirror topic, and what readers see of it.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
+use object_store::memory::InMemory;
+use towpath_env::Env;
 use towpath_wire::batch::{BatchBuilder, ControlKind};
 use towpath_wire::private::{MirrorAppendPartition, code};
 use uuid::Uuid;
 
-use super::{MirrorBatches, MirrorIdentity, Mirrored};
+use super::{ForwardedAs, MirrorBatches, MirrorIdentity, Mirrored};
 use crate::metadata::PRODUCER_ID_FIRST;
+use crate::partition::handoff::FIRST_BATCH_WITHIN;
 use crate::partition::tests::{ALL, NOW_MS, World, batch, contents, read_all};
-use crate::partition::{AbortedTransaction, AppendError, Isolation, Offsets, Origin};
+use crate::partition::{AbortedTransaction, AppendError, Isolation, Offsets, Origin, Refusal};
 
 const SOURCE_TOPIC: Uuid = Uuid::from_u128(99);
 
@@ -382,4 +387,23 @@ async fn readers_of_committed_records_see_what_they_would_on_the_source() {
     wait.await.unwrap();
     assert_eq!(world.partition().offsets().last_stable, 7);
     assert_eq!(world.partition().read(4, ALL, Isolation::ReadCommitted).await.unwrap().aborted, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forwarded_transaction_waits_behind_a_sequence_gap_only_until_a_deadline() {
+    let world = World::on(Arc::new(InMemory::new()), Env::seeded(1, NOW_MS), &[], |_| {}).await;
+    let forwarded_as = ForwardedAs { producer_id: 9, transaction: Some(1), starts_at_zero: true };
+    let rejection = |sequence| {
+        let records = transactional(1, sequence, 0, &["a"]);
+        world.partition().begin_forwarding(&records, forwarded_as).err().map(|error| error.reason)
+    };
+    for _ in 0..2 {
+        assert!(matches!(rejection(2), Some(Refusal::EarlierBatchMissing { .. })));
+        tokio::time::advance(FIRST_BATCH_WITHIN / 2).await;
+    }
+    assert!(matches!(rejection(2), Some(Refusal::OutOfOrderSequence { expected: 0, found: 2, .. })));
+
+    // The next gap has its own deadline.
+    assert!(rejection(0).is_none());
+    assert!(matches!(rejection(2), Some(Refusal::EarlierBatchMissing { .. })));
 }
