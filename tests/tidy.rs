@@ -72,7 +72,7 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
         ],
     ),
     ("towpath-tables", &["towpath-env", "towpath-plans"]),
-    ("towpath-dashboards", &[]),
+    ("towpath-dashboards", &["towpath-plans"]),
     (
         "towpath-console",
         &[

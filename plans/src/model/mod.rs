@@ -35,8 +35,8 @@ pub use plan::{
     ReadinessOptions, RecordContents, Redeploy, Schemas, Security, StopMode, Uncommitted, Waves,
 };
 pub use quantity::{
-    format_bytes, format_count, format_duration, format_large_count, format_rounded, format_size, noun_for,
-    parse_bytes, parse_duration,
+    format_bytes, format_count, format_duration, format_large_count, format_rounded, format_size,
+    format_thousands, noun_for, parse_bytes, parse_duration,
 };
 pub(crate) use read::read_document;
 pub use reader::near_miss;

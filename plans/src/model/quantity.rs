@@ -49,13 +49,18 @@ pub fn format_count(count: impl TryInto<u64>, noun: &str) -> String {
 
 /// As [`format_count`], with thousands separators: `1,449 records`.
 pub fn format_large_count(count: u64, noun: &str) -> String {
-    let mut digits = count.to_string();
+    format!("{} {}", format_thousands(count), noun_for(count, noun))
+}
+
+/// A number with thousands separators: `1,204,332`.
+pub fn format_thousands(number: u64) -> String {
+    let mut digits = number.to_string();
     let mut end = digits.len();
     while end > 3 {
         end -= 3;
         digits.insert(end, ',');
     }
-    format!("{digits} {}", noun_for(count, noun))
+    digits
 }
 
 /// A noun as it follows a count: `topic` after 1, `topics` after any other number.
