@@ -853,7 +853,9 @@ impl Mirror {
         {
             // A batch with an unknown outcome may have been appended before the origin deleted its records.
             if mapping.flight().records == 0 && !mapping.flight().is_unknown {
-                mapping.skip(self.origin(), 0..first);
+                if first > mapping.end()[self.origin()] {
+                    mapping.skip_without_probe(self.origin(), first);
+                }
                 replicator.sync_with_mapping(&mapping);
                 self.progressed();
             }

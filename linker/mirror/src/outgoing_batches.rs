@@ -47,12 +47,14 @@ pub fn to_mirror(
     mapping: &mut OffsetMapping,
 ) -> Result<Vec<OutgoingBatch>, (i64, BatchError)> {
     let (mut outgoing_batches, mut next) = (Vec::new(), offsets.start);
-    for batch in batches {
+    for batch in batches.take_while(|batch| batch.base_offset() < offsets.end) {
         if mapping.is_own(origin, batch.producer_id()) {
             continue;
         }
         let outgoing = OutgoingBatch::of(&batch, limit, Gaps::of(mapping), |records| {
-            let is_wanted = records.start >= next && !mapping.is_any_skipped_or_mirrored(origin, &records);
+            let is_wanted = records.start >= next
+                && records.end <= offsets.end
+                && !mapping.is_any_skipped_or_mirrored(origin, &records);
             if is_wanted {
                 mapping.skip(origin, next..records.start);
                 next = records.end;

@@ -12,13 +12,14 @@
 
 mod congestion;
 mod connections;
+mod fence;
 mod grants;
 mod merges;
 pub(crate) mod quota;
 pub(crate) mod results;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::retry::{Delays, RetryPolicy};
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
+use towpath_wire::batch::BatchError;
 use towpath_wire::client::{Capability, ClientError, Records, To, TopicPartition};
 
 use self::congestion::Congestion;
@@ -315,13 +317,24 @@ impl Writer<'_> {
         range: &FetchedRange,
         batches: Batches,
     ) -> Option<Vec<QueuedRecords>> {
+        let origin = self.side.other();
+        let halt_as_corrupt = |offset: i64, error: BatchError| {
+            let what = format!("the batch at offset {offset} of the {origin} is corrupt: {error}");
+            let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
+            halt(self.mirror, replicator, what, &fix);
+            None
+        };
+        let range = &match fence::check(replicator, mapping, origin, range, &batches) {
+            Ok(ControlFlow::Continue(to)) => FetchedRange { to, ..*range },
+            Ok(ControlFlow::Break(queued)) => return Some(queued),
+            Err(error) => return halt_as_corrupt(range.from, error),
+        };
         let batches: Vec<_> = match batches {
             Batches::InService(records, aborted) => committed(records, aborted).collect(),
             Batches::InWorker(records, outline) => {
                 return grants::runs_to_queue(self.mirror, replicator, mapping, range, &records, &outline);
             }
         };
-        let origin = self.side.other();
         for batch in &batches {
             if mapping.is_opposite_write(origin, batch.producer_id(), batch.base_offset()) {
                 self.mirror.note_opposite_write(&replicator.id, origin, batch.base_offset());
@@ -333,12 +346,7 @@ impl Writer<'_> {
             Ok(outgoing_batches) => {
                 Some(outgoing_batches.into_iter().map(QueuedRecords::InService).collect())
             }
-            Err((offset, error)) => {
-                let what = format!("the batch at offset {offset} of the {origin} is corrupt: {error}");
-                let fix = format!("check that partition's log on the {origin} (kafka-dump-log)");
-                halt(self.mirror, replicator, what, &fix);
-                None
-            }
+            Err((offset, error)) => halt_as_corrupt(offset, error),
         }
     }
 
@@ -778,7 +786,10 @@ impl PartitionQueue {
         let has_producer_state = self.acknowledged.is_some_and(|(round, at)| {
             round == flight.round && mirror.env.elapsed() < at + PRODUCER_STATE_KEPT_FOR
         });
-        let is_new = next_offset >= replicator.sent_to();
+        // A probe takes the place of the removed records before it, for which a flush may be waiting.
+        let replaced_offset =
+            if mapping.probe(origin).is_some() { mapping.end()[origin] } else { next_offset };
+        let is_new = replaced_offset >= replicator.sent_to();
         // Direct writes from before the change of direction are older than these records, so they are copied
         // first.
         let must_wait = mirror.is_flushing() || mapping.strays(origin).is_some();
@@ -865,6 +876,10 @@ impl PartitionQueue {
             return;
         }
         match result {
+            // The broker also acknowledges a probe that it takes for a duplicate of a late batch.
+            Ok(_) if mapping.probe(side.other()).is_some() => {
+                return mirror.mark_outcome_unknown(&replicator, &mut mapping);
+            }
             Ok(Appended { from, offsets, bytes, timestamp_ms, log_start }) => {
                 if mapping.acknowledged(side.other(), from, offsets.clone()) {
                     mirror.metrics.mirrored_bytes.inc_by(bytes);

@@ -346,7 +346,7 @@ impl Replicator {
 
     /// The next fetch; `None` during a halt or a backoff, and while the outcome of a batch is unknown.
     pub fn fetch_at(&self, now: Duration) -> Option<FetchAt> {
-        let mapping = self.mapping().map(|mapping| mapping.lock());
+        let mut mapping = self.mapping().map(|mapping| mapping.lock());
         let flight = mapping.as_ref().map(|mapping| mapping.flight()).unwrap_or_default();
         let mut state = self.state.lock();
         // A rewound partition awaits its records in flight. If compaction removed some of them before a second
@@ -356,6 +356,15 @@ impl Replicator {
         }
         if !state.next.has_moved && state.next.offset < state.positions.copied_to() {
             state.restart();
+        }
+        if let Some(mapping) = &mut mapping {
+            let origin = state.positions.direction.origin();
+            if mapping.take_reached_gap(origin) {
+                state.restart();
+            }
+            if mapping.is_behind_fence(origin, state.next.offset) {
+                return None;
+            }
         }
         let next = &state.next;
         (state.halt.is_none() && now >= state.not_before).then_some(FetchAt {
@@ -451,6 +460,10 @@ impl Replicator {
         if state.next.generation == generation {
             state.next.last_epoch = -1;
         }
+    }
+
+    pub(crate) fn readable_end(&self) -> i64 {
+        self.state.lock().readable_end
     }
 
     /// Records that a range up to `end` is about to be sent.

@@ -36,7 +36,7 @@ use self::selection::{BatchOutline, ReadPurpose, RecordRun};
 use self::transfer::{Copies, CopyOutcome};
 use crate::Mirror;
 use crate::awaited::Awaited;
-use crate::maps::{Author, Both, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
+use crate::maps::{Author, Both, CopyAttempt, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
 use crate::outgoing_batches::SizeLimit;
 use crate::replicator::{HaltKind, Replicator};
 use crate::workers::assignment::FamilyWorker;
@@ -308,8 +308,8 @@ impl<'a> DirectWriteLog<'a> {
         let mut has_worker_failed = false;
         let (mut remaining, mut limit) = (self.stable_uncopied().await?, SizeLimit::default());
         'reading: while !remaining.is_empty() {
-            // A batch with an unknown outcome may still be appended, so its sequence number is reused only
-            // for the same records.
+            // A batch with an unknown outcome may still be appended, so its repetition has the same records,
+            // unless they were removed; see `CopyAttempt`.
             let retry_end = self.mapping.lock().copying(self.side).map(|copying| copying.to);
             let mut next = remaining.start
                 ..retry_end.filter(|to| remaining.contains(&(to - 1))).unwrap_or(remaining.end);
@@ -344,10 +344,26 @@ impl<'a> DirectWriteLog<'a> {
                 continue 'reading;
             }
             if self.uncopied().is_some_and(|uncopied| uncopied.start < remaining.start) {
-                self.mapping.lock().end_copy(self.side, remaining.start, 0..0);
+                self.skip_to(&remaining);
             }
         }
         Ok(records)
+    }
+
+    /// Records that no direct write is left before `remaining`.
+    fn skip_to(&self, remaining: &Range<i64>) {
+        let mut mapping = self.mapping.lock();
+        if !mapping.copy_attempts(self.side).is_empty()
+            && let Some(copier) = mapping.copier(self.side.other())
+        {
+            // The records of a batch with an unknown outcome were removed. The next batch competes for its
+            // sequence number. Without such a batch, a new epoch keeps it from being taken for a later one.
+            if !remaining.is_empty() {
+                return;
+            }
+            mapping.set_copier_of(self.side, copier.renewed());
+        }
+        mapping.end_copy(self.side, remaining.start, 0..0);
     }
 
     /// Lets the copy keep its offset, if the other side has not used that offset yet.
@@ -371,15 +387,39 @@ impl<'a> DirectWriteLog<'a> {
             mapping.copying(self.side).zip(mapping.copier(self.side.other()))
         };
         let Some((copying, copier)) = in_progress else { return Ok(Some(0)) };
-        if self.mapping.lock().are_copies_counted(self.side) {
-            return Box::pin(self.count_copies()).await;
+        let are_counted = self.mapping.lock().are_copies_counted(self.side);
+        let attempts = self.mapping.lock().copy_attempts(self.side).to_vec();
+        let mut records = 0;
+        if !are_counted || attempts.len() > 1 {
+            let tail = self.copies_from(copying.lands_from, copier).await?;
+            let appended = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
+            if let Some((appended, uncopied)) = appended.zip(self.uncopied()) {
+                let attempt = Box::pin(self.identify(attempts, &appended.offsets)).await?;
+                records = appended.offsets.end - appended.offsets.start;
+                let to = attempt.map_or(copying.to, |attempt| attempt.to);
+                self.record_copies(&[(uncopied.start, records)], to, appended.offsets);
+            }
         }
-        let tail = self.copies_from(copying.lands_from, copier).await?;
-        let appended = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
-        let Some((appended, uncopied)) = appended.zip(self.uncopied()) else { return Ok(Some(0)) };
-        let records = appended.offsets.end - appended.offsets.start;
-        self.record_copies(&[(uncopied.start, records)], copying.to, appended.offsets);
-        Ok(Some(records.unsigned_abs()))
+        let counted = if are_counted { Box::pin(self.count_copies()).await? } else { Some(0) };
+        Ok(counted.map(|counted| counted + records.unsigned_abs()))
+    }
+
+    /// The attempt that the broker has appended at `copies`. In doubt it is the one that ends first, so that no
+    /// record is skipped.
+    async fn identify(
+        &self,
+        mut attempts: Vec<CopyAttempt>,
+        copies: &Range<i64>,
+    ) -> Result<Option<CopyAttempt>, LinkerError> {
+        attempts.retain(|attempt| attempt.records == copies.end - copies.start);
+        attempts.sort_by_key(|attempt| attempt.to);
+        for attempt in attempts.iter().skip(1) {
+            let is_copy = self.mirror.is_copy(&self.id, self.side, attempt.to - 1, copies.end - 1).await;
+            if is_copy.map_err(self.failed(self.side))? {
+                return Ok(Some(*attempt));
+            }
+        }
+        Ok(attempts.first().copied())
     }
 
     async fn was_appended(&self, copying: Copying, copier: Author) -> Result<bool, LinkerError> {
@@ -408,7 +448,8 @@ impl<'a> DirectWriteLog<'a> {
         self.mirror.direct_writes.checks.request(&self.id, self.side);
     }
 
-    /// Copies one batch of `read`. `None` if its worker has failed, so that the outcome is unknown.
+    /// Copies one batch of `read`. `None` if its worker has failed, so that the outcome is unknown, or if the broker
+    /// has appended an earlier attempt instead.
     async fn write(
         &self,
         read: &FetchedWrites,
@@ -431,6 +472,7 @@ impl<'a> DirectWriteLog<'a> {
             let lands_from = mapping.copying(self.side).map_or(end, |earlier| earlier.lands_from);
             let copying = Copying { to: batch.offsets().end, lands_from };
             mapping.begin_copy(self.side, copying, copier);
+            mapping.note_copy_attempt(self.side, CopyAttempt { to: copying.to, records: batch.records() });
             // After a change of direction, a restart would mirror the direct writes that the saved map lacks.
             let is_changing_direction = self.mirror.is_flushing() || self.mirror.origin() == self.side;
             (copying, !mapping.may_copy_unsaved(self.side) || is_changing_direction)
@@ -457,9 +499,19 @@ impl<'a> DirectWriteLog<'a> {
         let produced = written.map_err(self.failed(to))?;
         if let Some(CopyOutcome::At(at)) = produced {
             towpath_linker_base::failpoint::reach(|| "strays:written".into());
+            // The broker also acknowledges a batch that it takes for a duplicate of another attempt.
+            let attempts = self.mapping.lock().copy_attempts(self.side).to_vec();
+            let copies = at..at + batch.records();
+            if let Some(other) = Box::pin(self.identify(attempts, &copies)).await?
+                && other.to != copying.to
+                && let Some(uncopied) = self.uncopied()
+            {
+                self.record_copies(&[(uncopied.start, other.records)], other.to, copies);
+                return Ok(None);
+            }
             self.mirror.metrics.mirrored_bytes.inc_by(batch.bytes as u64);
             let parts: Vec<_> = batch.parts.iter().map(|part| (part.offsets.start, part.records)).collect();
-            self.record_copies(&parts, copying.to, at..at + batch.records());
+            self.record_copies(&parts, copying.to, copies);
         }
         Ok(produced)
     }

@@ -13,12 +13,13 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_wire::batch::split;
+use towpath_wire::batch::{RecordView, TimestampType, split};
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::Mirror;
 use crate::maps::{Author, InFlightState, OffsetMapping, TailBatch};
+use crate::outgoing_batches::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::replicator::{HaltKind, Replicator};
 use crate::strays::jobs::{LogReader, PartitionError};
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
@@ -36,6 +37,7 @@ struct IdlePartition {
     flight: InFlightState,
     from: i64,
     author: Option<Author>,
+    probe: Option<i64>,
 }
 
 impl IdlePartition {
@@ -47,6 +49,7 @@ impl IdlePartition {
             flight,
             from,
             author,
+            probe: mapping.probe(side.other()),
         })
     }
 }
@@ -187,7 +190,7 @@ impl Mirror {
         if self.switching.try_read().is_err() || self.origin() == side {
             return Ok(());
         }
-        let IdlePartition { replicator, flight, from, author } = resting;
+        let IdlePartition { replicator, flight, from, author, probe } = resting;
         let (client, id) = (self.client(side), &replicator.id);
         let (batches, new_author) = match author {
             Some(author) => {
@@ -209,8 +212,19 @@ impl Mirror {
                 (tail, Some(author))
             }
         };
+        let mut has_probe = false;
+        if let Some(probe) = probe
+            && let Some(first) = batches.iter().find(|batch| batch.sequence.is_some())
+            && first.sequence == author.map(|author| author.sequence)
+            && first.offsets.end - first.offsets.start == 1
+        {
+            // If the origin has removed the probe's record too, its copy stands for the first removed record.
+            has_probe = Box::pin(self.is_copy(id, side.other(), *probe, first.offsets.start)).await?;
+        }
         let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return Ok(()) };
-        if (mapping.flight(), mapping.end()[side], self.origin()) != (*flight, *from, side.other()) {
+        if (mapping.flight(), mapping.end()[side], self.origin()) != (*flight, *from, side.other())
+            || (mapping.author(side), mapping.probe(side.other())) != (*author, *probe)
+        {
             return Ok(());
         }
         if end < *from {
@@ -223,7 +237,12 @@ impl Mirror {
         {
             self.maps.note_rival();
         }
-        if let Err(at) = mapping.reconcile_tail(side, &batches, end) {
+        let reconciled = if has_probe {
+            mapping.reconcile_probe(side, &batches, end)
+        } else {
+            mapping.reconcile_tail(side, &batches, end)
+        };
+        if let Err(at) = reconciled {
             let affected =
                 batches.iter().filter(|batch| batch.sequence.is_some() && batch.offsets.start >= at);
             let records: i64 = affected.map(|batch| batch.offsets.end - batch.offsets.start).sum();
@@ -245,6 +264,43 @@ impl Mirror {
         }
         self.progressed();
         Ok(())
+    }
+
+    /// Whether the other side's record at offset `copy` equals the record at `offset` of `side`. False if one of them
+    /// was removed.
+    pub(crate) async fn is_copy(
+        &self,
+        id: &TopicPartition,
+        side: Side,
+        offset: i64,
+        copy: i64,
+    ) -> Result<bool, ClientError> {
+        let Some((original, _)) = self.read_record(id, side, offset).await? else { return Ok(false) };
+        let Some((mut copy, timestamp_type)) = self.read_record(id, side.other(), copy).await? else {
+            return Ok(false);
+        };
+        copy.offset = original.offset;
+        if timestamp_type != TimestampType::CreateTime {
+            copy.timestamp_ms = original.timestamp_ms;
+        }
+        Ok(copy == original)
+    }
+
+    async fn read_record(
+        &self,
+        id: &TopicPartition,
+        side: Side,
+        offset: i64,
+    ) -> Result<Option<(RecordView, TimestampType)>, ClientError> {
+        let Some(read) = LogReader::in_service(self, side, id).read(offset..offset + 1, false).await? else {
+            return Ok(None);
+        };
+        let batch = split(read.records).map_while(Result::ok).find(|batch| offset < batch.next_offset());
+        Ok(batch.and_then(|batch| {
+            let records = batch.records(DECOMPRESSED_BATCH_BYTES_MAX).ok()?;
+            let record = records.map_while(Result::ok).find(|record| record.offset == offset)?;
+            Some((record, batch.timestamp_type()))
+        }))
     }
 
     /// The batches within `offsets`, and which of them `author` wrote.

@@ -33,7 +33,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig, SourceConfig};
 use towpath_env::Env;
-use towpath_wire::batch::{Batch, BatchBuilder};
+use towpath_wire::batch::{Batch, BatchBuilder, split};
 use towpath_wire::client::{Client, Records, To};
 use towpath_wire::frame::RequestHead;
 use towpath_wire::versions::is_private;
@@ -127,6 +127,17 @@ pub struct Rules {
     pub on_join: Option<Box<dyn FnOnce() + Send>>,
     /// See [`Cluster::pause_requests`].
     pub paused: Option<PausedRequests>,
+    /// Fetches omit the batches with these base offsets, as after a compaction.
+    pub compacted: Vec<i64>,
+    /// Becomes `None` when the broker gets the request.
+    pub late_produce: Option<LateProduce>,
+}
+
+/// The next Produce request with `acks=all` loses its connection, and reaches the broker just before a later one.
+pub struct LateProduce {
+    /// The number of Produce requests that the broker gets first.
+    pub overtaken_by: usize,
+    pub request: Option<Bytes>,
 }
 
 impl Rules {
@@ -247,6 +258,9 @@ impl Hooks for Relay {
             paused.arrived.cancel();
             paused.released.cancelled().await;
         }
+        if api == Some(ApiKey::Produce) && self.withholds_produce(&head, &request).await? {
+            return Ok(Next::Close);
+        }
         let round_trip = self.rules.lock().round_trip;
         if !round_trip.is_zero() {
             tokio::time::sleep(round_trip).await;
@@ -291,6 +305,31 @@ impl Hooks for Relay {
 impl Relay {
     fn listen(self, listener: TcpListener) -> JoinHandle<()> {
         tokio::spawn(proxy::run(listener, self.broker, Arc::new(self)))
+    }
+
+    /// Applies [`Rules::late_produce`], and returns whether `request` is the late one.
+    async fn withholds_produce(&self, head: &RequestHead, request: &Bytes) -> Result<bool> {
+        let due = {
+            let mut rules = self.rules.lock();
+            let Some(late) = &mut rules.late_produce else { return Ok(false) };
+            if ProduceRequest::decode(&mut request.slice(head.body_start..), head.api_version)?.acks != -1 {
+                return Ok(false);
+            }
+            let Some(withheld) = late.request.clone() else {
+                late.request = Some(request.clone());
+                return Ok(true);
+            };
+            if late.overtaken_by > 0 {
+                late.overtaken_by -= 1;
+                return Ok(false);
+            }
+            rules.late_produce = None;
+            withheld
+        };
+        let mut broker = Upstream::connect(self.broker).await?;
+        broker.send(due).await?;
+        broker.receive().await?;
+        Ok(false)
     }
 
     /// Returns whether the request arrived while another one was delayed.
@@ -457,6 +496,16 @@ impl Relay {
                     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
                         (partition.error_code, partition.records) =
                             (ResponseError::TopicAuthorizationFailed.code(), None);
+                    }
+                })
+            }
+            Some(ApiKey::Fetch) if !rules.compacted.is_empty() => {
+                edited(frame, version, |response: &mut FetchResponse| {
+                    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                        let batches =
+                            split(partition.records.take().unwrap_or_default()).map_while(Result::ok);
+                        let kept = batches.filter(|batch| !rules.compacted.contains(&batch.base_offset()));
+                        partition.records = Some(kept.flat_map(|batch| batch.bytes().to_vec()).collect());
                     }
                 })
             }

@@ -11,6 +11,7 @@
 
 mod alignment;
 mod copies;
+mod fence;
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut, Range};
@@ -20,8 +21,9 @@ use towpath_offset_map::{Incarnation, PartitionMap, Run, SourceOffset, TargetOff
 use towpath_wire::client::admin::ProducerIdentity;
 
 pub use self::alignment::Alignment;
+pub use self::copies::{CopyAttempt, KeyOrder, UncheckedCopies};
 use self::copies::{CopyNotes, CopyState};
-pub use self::copies::{KeyOrder, UncheckedCopies};
+pub use self::fence::FenceStep;
 use towpath_linker_base::error::Side;
 
 /// The maximum number of crossings for each side. Further crossings are merged, so a group whose committed
@@ -118,6 +120,9 @@ struct SideNotes {
     /// Offsets that this side had acknowledged, and then lacked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lost: Option<Range<i64>>,
+    /// The removed offsets before the record that is sent as a probe; see [`fence`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    probed_gap: Option<Range<i64>>,
 }
 
 /// A batch of direct writes whose copy to the other side has an unknown outcome.
@@ -179,6 +184,10 @@ pub struct InFlightState {
     pub is_padding: bool,
     /// Markers of padding that were acknowledged, at offsets that are not known yet.
     padded: i64,
+    /// The origin's offset of a gap that needs a probe, while the records before that gap are mirrored.
+    stops_at: Option<i64>,
+    /// The origin has no record for the probe before this offset.
+    searched_to: Option<i64>,
 }
 
 impl InFlightState {
@@ -207,6 +216,8 @@ pub struct OffsetMapping {
     /// The revision in which a producer ID or epoch was last set.
     producer_revision: u64,
     flight: InFlightState,
+    /// For each origin: no record from this offset on was sent in the current epoch. Unbounded after a restart.
+    numbered_to: Both<i64>,
     copy_state: Both<CopyState>,
     was_filled: bool,
 }
@@ -228,6 +239,7 @@ impl OffsetMapping {
             write_ahead: 0,
             producer_revision: 0,
             flight: InFlightState::default(),
+            numbered_to: Both { source: i64::MAX, target: i64::MAX },
             copy_state: Both::default(),
             was_filled: false,
         }
@@ -427,6 +439,9 @@ impl OffsetMapping {
     /// Sets the producer for `side`. No batch is sent until this change is saved.
     pub fn set_author(&mut self, side: Side, author: Author) {
         self.notes.sides[side].author = Some(author);
+        self.notes.sides[side.other()].probed_gap = None;
+        self.numbered_to[side.other()] = 0;
+        self.flight.searched_to = None;
         self.revision += 1;
         (self.write_ahead, self.producer_revision) = (self.revision, self.revision);
     }
@@ -507,6 +522,8 @@ impl OffsetMapping {
             mapping.skip(Side::Target, offsets);
         }
         mapping.set_author(Side::Source, author);
+        mapping.numbered_to = earlier.numbered_to;
+        mapping.notes.sides.target.probed_gap.clone_from(&earlier.notes.sides.target.probed_gap);
         Some(mapping)
     }
 
@@ -525,7 +542,7 @@ impl OffsetMapping {
     /// for their batch. Returns `None` if they are out of order, an outcome is unknown, or no producer is
     /// set.
     pub fn send(&mut self, origin: Side, offsets: &Range<i64>, records: i64) -> Option<Author> {
-        let next = self.flight.to.max(self.end()[origin]);
+        let next = self.flight.to.max(self.next_to_mirror(origin));
         let next = self
             .skipped_from(origin, next)
             .filter(|skipped| skipped.start <= next)
@@ -535,6 +552,7 @@ impl OffsetMapping {
         let author = author.after(self.flight.records);
         self.flight.records += records;
         self.flight.to = offsets.end;
+        self.numbered_to[origin] = self.numbered_to[origin].max(offsets.end);
         Some(author)
     }
 
@@ -550,7 +568,7 @@ impl OffsetMapping {
         if self.alignment().is_some() && (!self.pads_every_gap(side) || self.awaits_copies(side)) {
             return 0;
         }
-        (self.end()[side.other()] - self.padded_end(side)).max(0)
+        (self.next_to_mirror(side.other()) - self.padded_end(side)).max(0)
     }
 
     /// Where the log of the written side ends, unless it has records that the map lacks.
@@ -757,6 +775,7 @@ impl OffsetMapping {
         self.notes.sides[side.other()].copier = self.copier(side.other()).map(|copier| copier.after(records));
         self.notes.sides[side].strays = Some(to..strays.end).filter(|left| !left.is_empty());
         self.notes.sides[side].copying = None;
+        self.notes.sides[side].copies.attempts.clear();
         let mut offsets = Both::<Range<i64>>::default();
         (offsets[side], offsets[side.other()]) = (strays.start..to, copies);
         if records > 0 {

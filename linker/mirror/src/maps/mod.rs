@@ -32,8 +32,8 @@ use uuid::Uuid;
 pub(crate) use self::excerpt::Excerpt;
 use self::mapping::Notes;
 pub use self::mapping::{
-    Alignment, Author, Both, Copying, Crossing, InFlightState, KeyOrder, OffsetMapping, TailBatch,
-    UncheckedCopies,
+    Alignment, Author, Both, CopyAttempt, Copying, Crossing, FenceStep, InFlightState, KeyOrder,
+    OffsetMapping, TailBatch, UncheckedCopies,
 };
 use towpath_linker_base::error::LinkerError;
 

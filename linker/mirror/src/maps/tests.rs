@@ -118,6 +118,43 @@ fn a_new_epoch_waits_for_the_last_acknowledgement_and_then_for_the_store() {
 }
 
 #[test]
+fn a_probe_outlasts_a_restart_and_the_gap_is_skipped_only_if_the_probe_has_won() {
+    let mut mapping = mapping();
+    mapping.set_author(Target, Author { sequence: 0, ..AUTHOR });
+    mapping.send(Source, &(0..10), 10).unwrap();
+    mapping.reset_in_flight(false);
+    assert_eq!(mapping.fence_step(Source, 0..3, &[], 10), FenceStep::Discard);
+    assert_eq!(mapping.fence_step(Source, 3..10, &[4..6, 8..10], 10), FenceStep::Probe(4));
+    let notes = serde_json::to_string(&mapping.notes).unwrap();
+    let restarted = || OffsetMapping::loaded(mapping.map.clone(), serde_json::from_str(&notes).unwrap());
+    let state = |mapping: &OffsetMapping| {
+        (mapping.end().source, mapping.author(Target).unwrap().epoch, mapping.is_fencing(Source))
+    };
+    let batch = |offsets, sequence| TailBatch { offsets, sequence: Some(sequence), is_padding: false };
+
+    // Another replica has compacted less.
+    assert_eq!(restarted().fence_step(Source, 0..10, &[0..6, 8..10], 10), FenceStep::Probe(4));
+
+    let mut late = restarted();
+    late.reconcile_tail(Target, &[batch(0..10, 0)], 10).unwrap();
+    assert_eq!(state(&late), (10, 0, false));
+
+    let mut probed = restarted();
+    assert_eq!(probed.reconcile_probe(Target, &[batch(0..1, 0), batch(1..10, 1)], 10), Err(1));
+    probed.reconcile_probe(Target, &[batch(0..1, 0)], 1).unwrap();
+    assert_eq!(state(&probed), (5, 1, false));
+    assert_eq!(probed.fence_step(Source, 5..10, &[4..6, 8..10], 10), FenceStep::MirrorTo(10));
+
+    let mut emptied = restarted();
+    assert_eq!(emptied.fence_step(Source, 0..10, &[], 10), FenceStep::MirrorTo(10));
+    assert_eq!(state(&emptied), (0, 1, false));
+
+    let mut purged = restarted();
+    purged.skip_without_probe(Source, 7);
+    assert_eq!(state(&purged), (7, 1, false));
+}
+
+#[test]
 fn a_record_keeps_its_counterpart_until_both_sides_have_deleted_it() {
     let mut mapping = mapping();
     mapping.skip(Source, 0..100);

@@ -32,10 +32,7 @@ pub(super) fn runs_to_queue(
     outline: &Outline,
 ) -> Option<Vec<QueuedRecords>> {
     let origin = mirror.origin();
-    // The link got another producer ID during the fetch, so the worker may have taken the link's own copies for
-    // an application's records.
-    let is_outdated = mapping.own_producers(origin).any(|id| !records.fetch.link_producers.contains(&id));
-    if is_outdated && Safeguard::LinkProducersRechecked.is_on() {
+    if records.is_outdated(mapping, origin) && Safeguard::LinkProducersRechecked.is_on() {
         replicator.rewind(range.generation);
         return None;
     }

@@ -28,6 +28,8 @@ pub(super) struct Selection {
     pub own_producers: Vec<i64>,
     /// The producer of the mirrored records on this side.
     pub mirror: Option<Author>,
+    /// A late batch of an earlier epoch is harmless in a repartition topic, where a purge has ended that epoch.
+    pub ignores_earlier_epochs: bool,
     pub skips_forwarded: bool,
     pub keeps_offsets: bool,
     pub purpose: ReadPurpose,
@@ -102,8 +104,10 @@ impl Selection {
         let offsets = read.from..read.next_offset().min(end);
         let repeated_batch = self.mirror.and_then(|mirror| {
             let batches = views(&read.records).map_while(Result::ok);
-            let mirrored =
-                batches.filter(|it| (it.producer_id(), it.producer_epoch()) == (mirror.id, mirror.epoch));
+            let mirrored = batches.filter(|it| {
+                it.producer_id() == mirror.id
+                    && (it.producer_epoch() == mirror.epoch || !self.ignores_earlier_epochs)
+            });
             mirrored.map(|batch| batch.base_offset()).find(|offset| self.is_unmapped(*offset))
         });
         let ReadPurpose::Copy(limit) = self.purpose else {
@@ -178,6 +182,7 @@ mod tests {
             unmapped: vec![0..6, 8..11],
             own_producers: vec![OWN],
             mirror: None,
+            ignores_earlier_epochs: false,
             skips_forwarded: true,
             keeps_offsets: false,
             purpose: ReadPurpose::Copy(SizeLimit::default()),
@@ -196,7 +201,7 @@ mod tests {
 
     #[test]
     fn only_an_unmapped_batch_of_the_mirror_is_a_repetition() {
-        let mirror = Some(Author { id: OWN, epoch: 0, sequence: 2 });
+        let mirror = Some(Author { id: OWN, epoch: 1, sequence: 2 });
         for (unmapped, expected) in [(vec![0..6, 8..11], Some(4)), (vec![0..4, 8..11], None)] {
             let (selected, _) = Selection { mirror, unmapped, ..selection() }.apply(fetched(0)).unwrap();
             assert_eq!(selected.repeated_batch, expected);

@@ -109,6 +109,7 @@ impl DirectWriteLog<'_> {
             offsets,
             own_producers: mapping.own_producers(self.side).collect(),
             mirror: mapping.author(self.side),
+            ignores_earlier_epochs: self.mirror.is_repartition_topic(&self.id.topic),
             skips_forwarded: self.mirror.features.forwards_producers,
             keeps_offsets: mapping.keeps_offsets(),
             purpose,

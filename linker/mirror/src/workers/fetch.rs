@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::assignment::FamilyWorker;
 use super::call::Channel;
 use super::job::{ClusterRef, Context, Failure, Job};
-use super::outline::{Outline, RetainedFetch, RetainedRecords, runs_of};
+use super::outline::{Outline, RetainedFetch, RetainedRecords, gapless_end, runs_of};
 use super::protocol::Encoded;
 use crate::Mirror;
 use crate::arrivals::Sampler;
@@ -269,6 +269,7 @@ fn take_batches(
     let mut batches = FetchedBatches { records, committed: Vec::new() };
     if let Some(link_producers) = link_producers {
         batches.committed = committed(batches.records.clone(), aborted).collect();
+        outline.gapless_end = gapless_end(&batches.records, from);
         outline.runs = runs_of(&batches.committed, link_producers)
             .map_err(|error| format!("a corrupt batch: {error}"))?;
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::Side;
-use towpath_wire::batch::{Batch, BatchError};
+use towpath_wire::batch::{Batch, BatchError, views};
 
 use super::call::Handle;
 use crate::arrivals::ArrivalEvent;
@@ -28,6 +28,9 @@ pub(crate) struct Outline {
     pub arrivals: Vec<ArrivalEvent>,
     /// Empty unless the link writes as a producer.
     pub runs: Vec<RecordRun>,
+    /// See [`gapless_end`].
+    #[serde(default)]
+    pub gapless_end: i64,
 }
 
 /// Consecutive offsets, each of which has a committed record.
@@ -63,16 +66,36 @@ pub(crate) struct RetainedRecords {
 }
 
 impl RetainedRecords {
+    /// Whether the link got another producer ID during the fetch, so that the worker may have taken the link's own
+    /// copies for an application's records.
+    pub fn is_outdated(&self, mapping: &OffsetMapping, origin: Side) -> bool {
+        mapping.own_producers(origin).any(|id| !self.fetch.link_producers.contains(&id))
+    }
+
     pub fn id(&self) -> RecordsId {
         RecordsId { job: self.fetch.handle.id, index: self.index }
     }
+}
+
+/// The log cleaner has removed no record or marker of a fetch from offset `from` up to this offset.
+pub(crate) fn gapless_end(records: &[u8], from: i64) -> i64 {
+    let mut end = from;
+    for batch in views(records).map_while(Result::ok) {
+        if batch.base_offset() > end
+            || i64::from(batch.record_count()) < batch.next_offset() - batch.base_offset()
+        {
+            break;
+        }
+        end = end.max(batch.next_offset());
+    }
+    end
 }
 
 /// The runs of committed batches.
 ///
 /// # Errors
 /// A batch is corrupt. Its header would make the offset map skip the wrong offsets.
-pub(super) fn runs_of(
+pub(crate) fn runs_of(
     batches: &[Batch],
     link_producers: &BTreeSet<i64>,
 ) -> Result<Vec<RecordRun>, BatchError> {
@@ -122,7 +145,8 @@ pub(crate) fn runs_to_mirror(
             continue;
         }
         let length = run.offsets.end.abs_diff(run.offsets.start);
-        while let Some(part) = mapping.first_unmirrored(origin, next.max(run.offsets.start)..run.offsets.end)
+        while let Some(part) =
+            mapping.first_unmirrored(origin, next.max(run.offsets.start)..run.offsets.end.min(offsets.end))
         {
             mapping.skip(origin, next..part.start);
             next = part.end;

@@ -12,6 +12,7 @@ mod exactly_once;
 mod group_ids;
 mod hold_timeout;
 mod identical;
+mod late_requests;
 mod leftovers;
 mod loss;
 pub mod member;

@@ -94,7 +94,7 @@ impl OffsetMapping {
 
     /// Whether each record for `side` waits for the padding before it.
     pub fn pads_every_gap(&self, side: Side) -> bool {
-        self.keeps_offsets() && self.end()[side.other()] - self.end()[side] <= PADDING_MAX
+        self.keeps_offsets() && self.next_to_mirror(side.other()) - self.end()[side] <= PADDING_MAX
     }
 
     /// Whether copies of direct writes will take offsets after the map's end on `side`. Until then, the size

@@ -24,6 +24,17 @@ pub(super) struct CopyNotes {
     /// Writes the repairs on the other side. The link mirrors its records like those of an application.
     repairer: Option<Author>,
     order: KeyOrder,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) attempts: Vec<CopyAttempt>,
+}
+
+/// A batch that was sent with the copier's next sequence number. A repetition differs if the log cleaner has removed
+/// direct writes meanwhile, and the broker appends whichever batch arrives first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyAttempt {
+    /// The offset after the batch's last direct write.
+    pub to: i64,
+    pub records: i64,
 }
 
 impl CopyNotes {
@@ -107,6 +118,17 @@ impl UncheckedCopies {
 }
 
 impl OffsetMapping {
+    pub fn copy_attempts(&self, side: Side) -> &[CopyAttempt] {
+        &self.notes.sides[side].copies.attempts
+    }
+
+    pub fn note_copy_attempt(&mut self, side: Side, attempt: CopyAttempt) {
+        if !self.copy_attempts(side).contains(&attempt) {
+            self.notes.sides[side].copies.attempts.push(attempt);
+            self.revision += 1;
+        }
+    }
+
     pub fn are_copies_counted(&self, side: Side) -> bool {
         self.notes.sides[side].copies.are_counted
     }
@@ -132,7 +154,9 @@ impl OffsetMapping {
     /// Whether a restart would find the copier's next batch although the map is not saved before it.
     pub fn may_copy_unsaved(&mut self, side: Side) -> bool {
         self.track_copier(side);
-        self.are_copies_counted(side) && self.is_saved(self.copy_state[side].counted_since)
+        self.are_copies_counted(side)
+            && self.copy_attempts(side).len() <= 1
+            && self.is_saved(self.copy_state[side].counted_since)
     }
 
     fn track_copier(&mut self, side: Side) {

@@ -1,0 +1,173 @@
+//! A Produce request arrives late, and the log cleaner removes some of its records before the link repeats it.
+
+use kafka_protocol::messages::ApiKey;
+use towpath_env::Env;
+use towpath_plans::Side;
+use towpath_plans::transition::MoveKind;
+use towpath_tests::estate::cluster::{Cluster, LateProduce};
+use towpath_tests::wait;
+use towpath_tests::workers::scale_to;
+use towpath_wire::batch::BatchBuilder;
+
+use super::identical::{IDENTICAL, link, values};
+use super::{Estate, FAMILY, LIMIT, assert_done, request};
+
+/// Each letter is the key of a record. The log cleaner removes the `late` records whose keys are in `newer`.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    late: &'static str,
+    newer: &'static str,
+    overtaken_by: usize,
+}
+
+const FIRST_REMOVED: Case = Case { late: "abcd", newer: "ab", overtaken_by: 0 };
+const CASES: [Case; 6] = [
+    FIRST_REMOVED,
+    Case { overtaken_by: 1, ..FIRST_REMOVED },
+    Case { late: "abcd", newer: "bc", overtaken_by: 0 },
+    Case { late: "abcd", newer: "bc", overtaken_by: 1 },
+    // The broker takes the repetition for a duplicate, and acknowledges it.
+    Case { late: "a", newer: "a", overtaken_by: 0 },
+    Case { late: "a", newer: "a", overtaken_by: 1 },
+];
+
+fn cluster(estate: &Estate, side: Side) -> &Cluster {
+    if side == Side::Source { &estate.source } else { &estate.target }
+}
+
+async fn write(cluster: &Cluster, keys: &str, version: &str) {
+    for key in keys.chars() {
+        let mut batch = BatchBuilder::new(0);
+        let value = format!("{version} {key}");
+        batch.append(Env::real().now_ms(), Some(&[key as u8]), Some(value.as_bytes()), &[]);
+        cluster.produce(batch).await;
+    }
+}
+
+/// Both sides have one record.
+async fn linked(keys: &str) -> Estate {
+    let estate = Estate::start(&[("cleanup.policy", "compact"), ("delete.retention.ms", "604800000")]).await;
+    write(&estate.source, "x", "first").await;
+    link(&estate, keys).await;
+    estate.mirrored(Side::Source, 1).await;
+    estate
+}
+
+async fn await_last_record(estate: &Estate, side: Side) {
+    let last = values(cluster(estate, side), true).await.into_values().next_back();
+    wait::until("the copy of the last record", LIMIT, async || {
+        let copies = values(cluster(estate, side.other()), true).await;
+        Ok((copies.into_values().next_back() == last).then_some(()))
+    })
+    .await
+    .unwrap();
+}
+
+impl Case {
+    /// Writes to `side`, and runs `before_failure` while the link still waits for its response.
+    async fn delay(self, estate: &Estate, side: Side, before_failure: impl FnOnce()) {
+        let (read, written) = (cluster(estate, side), cluster(estate, side.other()));
+        assert_done(&estate.service.pause(FAMILY, &request()).await.unwrap().ended().await);
+        write(read, self.late, "old").await;
+        let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+        mirror.check_tails().await.unwrap();
+        let paused = written.pause_requests(ApiKey::Produce);
+        written.rules.lock().late_produce =
+            Some(LateProduce { overtaken_by: self.overtaken_by, request: None });
+        assert_done(&estate.service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+        paused.await_first().await;
+        write(read, self.newer, "new").await;
+        mirror.check_tails().await.unwrap();
+        let removed = self.late.chars().zip(1..).filter(|(key, _)| self.newer.contains(*key));
+        read.rules.lock().compacted = removed.map(|(_, offset)| offset).collect();
+        before_failure();
+        paused.release();
+    }
+
+    async fn assert_copied_once(self, estate: &Estate, side: Side) {
+        let (read, written) = (cluster(estate, side), cluster(estate, side.other()));
+        let replicator = estate.replicator();
+        let mapping = replicator.mapping().unwrap();
+        let end = (1 + self.late.len() + self.newer.len()) as i64;
+        estate.mirrored(side, end).await;
+        wait::until("the copies", LIMIT, async || Ok(mapping.lock().strays(side).is_none().then_some(())))
+            .await
+            .unwrap();
+        write(read, "z", "last").await;
+        await_last_record(estate, side).await;
+        estate.mirrored(side, end + 1).await;
+        assert!(written.rules.lock().late_produce.is_none(), "{self:?}");
+        let copies = values(written, true).await;
+        for (offset, value) in values(read, true).await {
+            let found = Vec::from_iter(copies.iter().filter(|(_, copy)| **copy == value).map(|(at, _)| *at));
+            assert_eq!(found.len(), 1, "{self:?}: {value:?} in {copies:?}");
+            let mapped = mapping.lock().record(side, offset);
+            assert!(mapped.is_none_or(|mapped| mapped == found[0]), "{self:?}: {offset} maps to {mapped:?}");
+        }
+        estate.assert_equal().await;
+    }
+
+    async fn run(self, estate: Estate, side: Side) {
+        self.delay(&estate, side, || {}).await;
+        self.assert_copied_once(&estate, side).await;
+        estate.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mirror_copies_each_record_once() {
+    for case in CASES {
+        case.run(linked("").await, Side::Source).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_copies_each_record_once() {
+    for case in CASES {
+        let estate = linked("").await;
+        scale_to(&estate.service, 1).await.unwrap();
+        case.run(estate, Side::Source).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_record_is_written_back_once() {
+    for case in CASES {
+        let estate = linked("").await;
+        assert_done(&estate.move_producers(MoveKind::Cutover).await);
+        case.run(estate, Side::Target).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_direct_write_is_copied_once() {
+    for case in CASES {
+        let estate = linked("").await;
+        assert_done(&estate.move_producers(MoveKind::Cutover).await);
+        case.run(estate, Side::Source).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_service_copies_each_record_once() {
+    for case in CASES {
+        let estate = linked("").await;
+        case.delay(&estate, Side::Source, || estate.source.rules.lock().denies_fetches = true).await;
+        let estate = estate.restarted().await;
+        estate.source.rules.lock().denies_fetches = false;
+        case.assert_copied_once(&estate, Side::Source).await;
+        estate.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_stay_identical_unless_the_late_request_follows_the_padding() {
+    for overtaken_by in [0, 1] {
+        let case = Case { overtaken_by, ..FIRST_REMOVED };
+        let estate = linked(IDENTICAL).await;
+        case.delay(&estate, Side::Source, || {}).await;
+        case.assert_copied_once(&estate, Side::Source).await;
+        assert_eq!(estate.replicator().mapping().unwrap().lock().parted().is_some(), overtaken_by == 0);
+        estate.stop().await;
+    }
+}
