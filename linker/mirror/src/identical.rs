@@ -48,13 +48,22 @@ impl Mirror {
 
     /// Applies the plan's `offsets` to a partition that is not fetched yet.
     pub fn align(&self, id: &TopicPartition, mapping: &mut OffsetMapping) {
-        let is_unwritten = self.direction() == Direction::Forward && mapping.author(Side::Target).is_none();
+        let is_unwritten = mapping.author(Side::Target).is_none();
+        let needs_filling = match self.direction() {
+            Direction::Forward => is_unwritten,
+            // The topic has joined the plan after the producer cutover.
+            Direction::Back => {
+                is_unwritten
+                    && mapping.author(Side::Source).is_none()
+                    && mapping.end().source > mapping.end().target
+            }
+        };
         let alignment = match mapping.alignment() {
             Some(Alignment::Identical) if !self.identical_offsets => Alignment::Abandoned,
             None | Some(Alignment::Abandoned) if self.identical_offsets => {
                 if self.is_streams_topic(&id.topic) {
                     Alignment::Translated
-                } else if is_unwritten {
+                } else if needs_filling {
                     Alignment::Filling { since_ms: self.env.now_ms() }
                 } else {
                     Alignment::Identical
@@ -82,7 +91,7 @@ impl Mirror {
     pub(crate) fn fill_again(&self, replicator: &Replicator) -> bool {
         let Some(mut mapping) = replicator.mapping().map(|mapping| mapping.lock()) else { return false };
         let is_unread = mapping.was_filled() && replicator.positions().origin_answered_ms == 0;
-        if !is_unread || mapping.start() != mapping.end() {
+        if !is_unread || self.direction() == Direction::Back || mapping.start() != mapping.end() {
             return false;
         }
         mapping.set_alignment(Alignment::Filling { since_ms: self.env.now_ms() });

@@ -120,7 +120,7 @@ impl Linked<'_> {
             return missing;
         }
         // The link's own fillers follow the end of the map.
-        if side != self.origin && self.mapping.is_some_and(OffsetMapping::is_filling) {
+        if side == Side::Target && self.mapping.is_some_and(OffsetMapping::is_filling) {
             return missing;
         }
         let other = side.other();

@@ -193,10 +193,19 @@ impl Filling<'_> {
             Alignment::Identical
         };
         let mut starts = BTreeMap::new();
+        let mut in_use = BTreeMap::new();
         for (id, log) in &target {
             let mut start = Both { source: source.get(id).map_or(0, |log| log.start), target: log.start };
             if !log.is_empty() && cleanup.deletes && start.source > 0 {
-                start.target = self.fillers.of(id).await.delete_fillers(id).await?.start;
+                let remaining = self.fillers.of(id).await.delete_fillers(id).await?;
+                start.target = remaining.start;
+                // After the producer cutover, applications may write here. Their records must be written back,
+                // although the offsets then differ, which raises an alarm.
+                if !remaining.is_empty() && mirror.origin() == Side::Target {
+                    self.link.filling.0.lock().reached.remove(id);
+                    in_use.insert(id.clone(), start);
+                    continue;
+                }
             }
             starts.insert(id.clone(), start);
         }
@@ -206,6 +215,7 @@ impl Filling<'_> {
         {
             return Ok(Attempt::Postponed);
         }
+        starts.append(&mut in_use);
         segments::resume_rolling(&mirror.target, &topic.name).await?;
         self.record(topic, &starts).await?;
         for replicator in &topic.replicators {

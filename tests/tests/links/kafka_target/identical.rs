@@ -14,7 +14,7 @@ use towpath_plans::Side;
 use towpath_plans::alarms::AlarmKind;
 use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};
-use towpath_plans::gates::Verdict;
+use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
 use towpath_tests::mirroring::produce;
@@ -23,14 +23,14 @@ use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, views};
 use towpath_wire::client::To;
 use towpath_wire::client::admin::{
-    OffsetSpec, committed, create_topic, delete_records, describe_topic_configs, list_offset,
+    NewTopic, OffsetSpec, committed, create_topic, delete_records, describe_topic_configs, list_offset,
     may_write_transactional_ids, read_batches,
 };
 use towpath_wire::private::{MirrorAppendPartition, MirrorAppendRequest, MirrorAppendTopic};
 use towpath_wording::report::report;
 
 use super::member::Member;
-use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request, topic};
+use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request, topic};
 
 pub(super) const IDENTICAL: &str = "offsets: identical";
 /// The bundled broker reports its producer ID expiry as Kafka did before 3.4.
@@ -323,6 +323,57 @@ async fn a_throttled_filling_resumes_after_a_restart_and_follows_the_retention_o
     delete_before(&estate.source, 1_004).await;
     estate.source.rules.lock().denies_fetches = false;
     assert_identical(&estate, 1_004..1_010).await;
+    estate.stop().await;
+}
+
+/// Adds the topic to a plan whose producers have moved, and returns while the target throttles the filling.
+async fn joined_after_the_producer_cutover() -> Estate {
+    let estate = starting_at(1_000, &[]).await;
+    create_topic(&estate.source.client, NewTopic::new("visits", 1)).await.unwrap();
+    let link_topics = async |topics: &str| {
+        let plan =
+            format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{topics}]\n{IDENTICAL}\n");
+        assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    };
+    link_topics("visits").await;
+    status_when(&estate, |status| status.offsets.as_ref().unwrap().state == OffsetsState::Identical).await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    estate.target.rules.lock().produce_throttle_ms = 600_000;
+    link_topics("views, visits").await;
+    let has_begun = async || Ok((log(&estate.target).await.start > 0).then_some(()));
+    status_when(&estate, |status| status.topics.len() == 2).await;
+    wait::until("the filling", LIMIT, has_begun).await.unwrap();
+    estate.target.rules.lock().produce_throttle_ms = 0;
+    estate
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_joins_after_the_producer_cutover_is_filled() {
+    let estate = joined_after_the_producer_cutover().await;
+    let dry_run = Request { dry_run: true, ..request().allowing(Risk::NoStop) };
+    assert_fails_with(
+        &estate.service.complete_family(FAMILY, &dry_run).await.unwrap().ended().await,
+        "views-0",
+    );
+    let estate = estate.restarted().await;
+    assert_identical(&estate, 1_000..1_010).await;
+    produce(&estate.target.client, &partition(), 5).await.unwrap();
+    assert_identical(&estate, 1_000..1_015).await;
+    status_when(&estate, |status| status.alarms.is_empty()).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_that_has_moved_ends_the_filling_and_loses_no_record() {
+    let estate = joined_after_the_producer_cutover().await;
+    produce(&estate.target.client, &partition(), 1).await.unwrap();
+    let estate = estate.restarted().await;
+    alarm(&estate, "the offsets of views-0 differ").await;
+    for cluster in [&estate.source, &estate.target] {
+        let has_all = async || Ok((values(cluster, true).await.len() == 11).then_some(()));
+        wait::until("the copies", LIMIT, has_all).await.unwrap();
+    }
+    estate.assert_equal().await;
     estate.stop().await;
 }
 
