@@ -221,9 +221,7 @@ impl Claims {
     /// the background. It releases only the tenure of `linked`, because the family may be linked again
     /// meanwhile.
     pub(crate) fn release_claim_later(self: &Arc<Self>, linked: Linked) {
-        if self.is_taken_over(&linked.plan.family) {
-            return;
-        }
+        let is_taken_over = self.is_taken_over(&linked.plan.family);
         let claims = self.clone();
         self.tasks.spawn(async move {
             let releasing = Box::pin(async {
@@ -231,7 +229,12 @@ impl Claims {
                     Cluster::connect(&claims.config, &linked.plan.target, Side::Target, &claims.env);
                 let target = timeout(RESPONSE_MAX, connecting).await.ok().and_then(Result::ok);
                 if let Some(target) = target.filter(|target| target.id == linked.target_cluster_id) {
-                    claims.release_tenure(&linked, &target).await;
+                    if is_taken_over {
+                        // The other service may have claimed only some of the topics.
+                        Box::pin(claims.release_topics(&target)).await;
+                    } else {
+                        claims.release_tenure(&linked, &target).await;
+                    }
                 }
             });
             claims.tasks.stop().run_until_cancelled(releasing).await;
@@ -242,6 +245,7 @@ impl Claims {
     pub(crate) fn keep_claims(self: &Arc<Self>) {
         for cluster in self.config.clusters.keys() {
             self.keep_topic_claims(cluster);
+            self.watch_opposing_claims(cluster);
             let (claims, cluster) = (self.clone(), cluster.clone());
             self.tasks.spawn(async move {
                 let renewing = async {

@@ -94,7 +94,7 @@ impl Evidence {
             &self.journal,
             LedgerSpec {
                 store: self.store.clone(),
-                family: linked.plan.family.clone(),
+                family: linked.stored_name(),
                 clusters: identities(linked),
                 signer: self.signer.clone(),
                 former_signer: self.former_signer.clone(),
@@ -107,9 +107,10 @@ impl Evidence {
         Ok(ledger)
     }
 
-    /// The ledger that this service last opened for the family.
+    /// The ledger that this service last opened for the family's latest migration.
     pub fn last_ledger(&self, family: &str) -> Option<Ledger> {
-        self.ledgers.lock().get(family).cloned()
+        let name = self.journal.with(|recorded| recorded.evidence_name(family))?;
+        self.ledgers.lock().get(family).filter(|ledger| ledger.name() == name).cloned()
     }
 
     pub fn public_key(&self) -> PublicKey {
@@ -123,13 +124,10 @@ impl Evidence {
                 running.diff.try_write_evidence().await;
                 Ok(Source::Ledger(running.link.ledger.clone()))
             }
-            Err(_)
-                if self.families.was_linked(family)
-                    || self.journal.with(|it| it.tables.contains_key(family)) =>
-            {
-                Ok(Source::Archive(Archive::open(self.store.clone(), family, self.env.clone()).await?))
+            Err(not_running) => {
+                let name = self.journal.with(|recorded| recorded.evidence_name(family)).ok_or(not_running)?;
+                Ok(Source::Archive(Archive::open(self.store.clone(), &name, self.env.clone()).await?))
             }
-            Err(unknown) => Err(unknown),
         }
     }
 }

@@ -11,6 +11,12 @@
 //!
 //! Of two links, at most one confirms, however long either pauses. Each link also reads its claims
 //! periodically, which finds the collisions of links that began without claims.
+//!
+//! Two folders can have the same plan, so only the tenure identifies a link. No timeout passes a claim on,
+//! because a service that is down cannot be distinguished from one that is lost.
+//!
+//! A link in the opposite direction has its claim on this link's source. Each link reads its source's claims
+//! after it has committed its own, so at least one of the two finds the other before it writes.
 
 use serde::{Deserialize, Serialize};
 use towpath_acl::Operation;
@@ -49,9 +55,11 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// A service that has lost its store continues with the claims of the same family and source.
+    /// A restarted service and a standby have other names, but the same tenure.
     pub fn is_same_link(&self, other: &Owner) -> bool {
-        self.source_cluster_id == other.source_cluster_id && self.family == other.family
+        self.source_cluster_id == other.source_cluster_id
+            && self.family == other.family
+            && self.tenure == other.tenure
     }
 }
 
@@ -82,6 +90,22 @@ pub struct Claim {
     pub committed_ms: i64,
 }
 
+impl Claim {
+    /// Whether the owner has had the topic at any time after `since_ms`.
+    pub fn is_owned_after(&self, since_ms: i64) -> bool {
+        match self.state {
+            ClaimState::Pending => false,
+            ClaimState::Confirmed => true,
+            ClaimState::Released => self.committed_ms > since_ms,
+        }
+    }
+
+    /// Whether the owner mirrors the topic from this cluster, or is about to.
+    pub fn mirrors_from(&self, cluster_id: &str) -> bool {
+        self.state != ClaimState::Released && self.owner.source_cluster_id == cluster_id
+    }
+}
+
 /// What a link does next about one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -110,8 +134,7 @@ pub fn next_step(own: &Owner, topic_id: &str, is_mirrored: bool, found: Option<&
         ClaimState::Pending if is_own => Step::Confirm,
         ClaimState::Confirmed if is_own => match &claim.rival {
             Some(rival) => Step::Collide { other: rival.clone(), marked: None },
-            None if claim.owner.tenure == own.tenure => Step::Keep,
-            None => Step::Overwrite,
+            None => Step::Keep,
         },
         ClaimState::Confirmed if is_mirrored => {
             let mark = || Box::new(Claim { rival: Some(own.clone()), ..claim.clone() });
@@ -246,12 +269,14 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_binds_one_topic_id_and_passes_to_a_service_with_a_new_store() {
+    fn a_claim_binds_one_topic_id_and_one_tenure() {
         let found = claim("east", ClaimState::Confirmed);
         assert_eq!(next_step(&owner("west"), "id", false, Some(&found)), Step::Yield(owner("east")));
         assert_eq!(next_step(&owner("west"), "other", false, Some(&found)), Step::Apply);
-        let replacement = Owner { tenure: "2".into(), ..owner("east") };
-        assert_eq!(next_step(&replacement, "id", false, Some(&found)), Step::Overwrite);
+        let rival = Owner { tenure: "2".into(), ..owner("east") };
+        assert_eq!(next_step(&rival, "id", false, Some(&found)), Step::Yield(owner("east")));
+        let standby = Owner { service: "standby".into(), ..owner("east") };
+        assert_eq!(next_step(&standby, "id", true, Some(&found)), Step::Keep);
     }
 
     #[test]

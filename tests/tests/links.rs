@@ -52,6 +52,8 @@ mod record_fields;
 mod recreated_topics;
 #[path = "links/replicators.rs"]
 mod replicators;
+#[path = "links/second_migration.rs"]
+mod second_migration;
 #[path = "links/start/mod.rs"]
 mod start;
 #[path = "links/starvation.rs"]

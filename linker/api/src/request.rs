@@ -205,6 +205,8 @@ pub struct ClustersQuery {
     pub family: Option<String>,
     /// Only these clusters, separated by commas.
     pub names: Option<String>,
+    /// Also log in to each reachable cluster, and return its ID.
+    pub ids: bool,
 }
 
 /// What to do if a cluster has not been scanned yet.

@@ -9,6 +9,7 @@ use towpath_plans::transition::FenceHold;
 use utoipa::ToSchema;
 
 use crate::ClusterSeen;
+use crate::outcome::LinkedCluster;
 
 /// An offset and its counterpart on the other cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -134,6 +135,15 @@ pub struct FamilyNames {
     pub uses: Vec<String>,
     /// Group IDs, in the order in which the plan moves them.
     pub groups: Vec<String>,
+    /// The source of the family's latest migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<LinkedCluster>,
+    /// The target of the family's latest migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<LinkedCluster>,
+    /// The names with which to request the evidence of the family's earlier migrations, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_evidence: Vec<String>,
 }
 
 /// The result of a connectivity check.
@@ -141,6 +151,9 @@ pub struct FamilyNames {
 pub struct Clusters {
     /// Sorted by name.
     pub clusters: Vec<ClusterAnswer>,
+    /// With `ids`: the IDs of the clusters that responded, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_ids: BTreeMap<String, String>,
 }
 
 /// Whether one cluster is reachable.

@@ -1,15 +1,20 @@
-//! Refreshes and releases this service's claims on the topics of a Kafka target, according to the journal.
+//! Checks, refreshes and releases this service's claims on the topics of a Kafka target, according to the journal.
 //! One request reads the claims of all families, also of those that cannot start.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_base::state::Linked;
+use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::state::{FamilyRecord, Linked, tenure_name};
+use towpath_plans::gates::shell_word;
+use towpath_plans::model::TopicSelector;
 use towpath_plans::topic_claims::{CLAIMS_GROUP, Owner, TopicUse, maintained};
+use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClientError;
-use towpath_wire::private::{FamilyTenure, MIRROR_APPEND};
+use towpath_wire::private::MIRROR_APPEND;
 
 use super::{Claims, RESPONSE_MAX};
 use crate::link::topic_claims::{
@@ -18,18 +23,113 @@ use crate::link::topic_claims::{
 
 const TOPIC_CHECKS_PER_READ: u32 = 6;
 
-fn tenure_name(tenure: FamilyTenure) -> String {
-    format!("{}-{}", tenure.generation, tenure.id)
-}
-
 impl Claims {
     pub(crate) fn topic_claims(&self, linked: &Linked) -> TopicClaims {
-        TopicClaims::new(Owner {
+        let own = Owner {
             source_cluster_id: linked.source_cluster_id.clone(),
             family: linked.plan.family.clone(),
             service: self.name.clone(),
             tenure: tenure_name(linked.tenure),
-        })
+        };
+        TopicClaims::new(own, self.journal.clone())
+    }
+
+    /// A link between the same clusters moves the same groups. So a family whose topic belongs to such a link
+    /// must neither hold nor release a group, and counts as taken over.
+    ///
+    /// # Errors
+    /// The family has such a rival. If the claims cannot be read now, the link's own attempt to claim finds it.
+    pub(crate) async fn check_no_rival(&self, family: &str, target: &Cluster) -> Result<(), LinkerError> {
+        if target.client.supports(MIRROR_APPEND, 0) {
+            return Ok(());
+        }
+        let record = self.families.record_of(family)?;
+        let found = timeout(RESPONSE_MAX, self.rival_of(&record, target)).await;
+        let Ok(Ok(Some((topic, rival)))) = found else {
+            self.lost_tenures.lock().remove(family);
+            return Ok(());
+        };
+        self.lost_tenures.lock().insert(family.to_owned(), record.linked.tenure);
+        Err(LinkerError::refused(
+            format!("topic {topic} on the target was claimed by another link, that of {rival}"),
+            format!(
+                "run `towpath cancel {}` on this service, which leaves the other link as it is; or cancel the \
+                 other link, and link the plan here again",
+                shell_word(family)
+            ),
+        ))
+    }
+
+    async fn rival_of(
+        &self,
+        record: &FamilyRecord,
+        target: &Cluster,
+    ) -> Result<Option<(String, Owner)>, ClientError> {
+        let linked = &record.linked;
+        let is_new = record.link.state == LinkState::Created;
+        let mut topics = BTreeSet::from_iter(record.topics.keys().cloned());
+        let mut are_all_known = true;
+        for selector in &linked.plan.topics {
+            match selector {
+                TopicSelector::Name(name) => {
+                    topics.insert(name.clone());
+                }
+                TopicSelector::Pattern(_) => are_all_known = !record.topics.is_empty(),
+            }
+        }
+        let topics = are_all_known.then(|| Vec::from_iter(topics));
+        let mut found = read_claims(&target.client, CLAIMS_GROUP, topics).await?;
+        found.retain(|topic, claim| {
+            linked.plan.mirrors(topic)
+                && claim.is_owned_after(linked.at_ms)
+                && claim.owner.source_cluster_id == linked.source_cluster_id
+                && (is_new || claim.owner.family == linked.plan.family)
+                && self.use_of(topic, &claim.owner) == TopicUse::Unknown
+        });
+        if found.is_empty() {
+            return Ok(None);
+        }
+        let listed = target.client.metadata(&Vec::from_iter(found.keys())).await?.topics;
+        found.retain(|topic, claim| {
+            listed.get(topic).is_some_and(|it| it.topic_id.to_string() == claim.topic_id)
+        });
+        Ok(found.pop_first().map(|(topic, claim)| (topic, claim.owner)))
+    }
+
+    /// Reads the claims on a source, because a later link in the opposite direction may not find this
+    /// service's claims: it may be of an earlier version, or lack the permission.
+    pub(super) fn watch_opposing_claims(self: &Arc<Self>, cluster: &str) {
+        let claims = self.clone();
+        let cluster = cluster.to_owned();
+        self.tasks.spawn(async move {
+            let interval = Duration::from_millis(claims.config.limits.topic_check_ms) * TOPIC_CHECKS_PER_READ;
+            let watching = Box::pin(async {
+                loop {
+                    claims.env.sleep(interval).await;
+                    if let Err(error) = claims.recheck_source(&cluster).await {
+                        tracing::debug!(cluster, %error, "cannot read the claims on the source; retrying");
+                        if rejects_claims(&error) {
+                            claims.env.sleep(REJECTION_LASTS).await;
+                        }
+                    }
+                }
+            });
+            claims.tasks.stop().run_until_cancelled(watching).await;
+        });
+    }
+
+    async fn recheck_source(&self, cluster: &str) -> Result<(), ClientError> {
+        let claiming = || {
+            let families = self.families.running().into_iter();
+            families.filter(|it| it.link.source.name == cluster && !it.link.mirror.features.has_mirror_topics)
+        };
+        let source = claiming().next().map(|running| running.link.source.client.clone());
+        let Some(source) = source.filter(|source| !source.supports(MIRROR_APPEND, 0)) else { return Ok(()) };
+        let found = read_claims(&source, CLAIMS_GROUP, None).await?;
+        for running in claiming() {
+            running.link.follow.recheck_opposing_claims(&found);
+        }
+        Ok(())
     }
 
     /// Releases the topics of the links whose end is journaled.
@@ -93,21 +193,6 @@ impl Claims {
     }
 
     fn use_of(&self, topic: &str, owner: &Owner) -> TopicUse {
-        self.journal.with(|recorded| {
-            let Some(record) = recorded.families.get(&owner.family) else { return TopicUse::Unknown };
-            let linked = &record.linked;
-            if linked.source_cluster_id != owner.source_cluster_id
-                || tenure_name(linked.tenure) != owner.tenure
-            {
-                return TopicUse::Unknown;
-            }
-            let is_written_back =
-                record.producers.as_ref().is_some_and(|moved| moved.topics.iter().any(|name| name == topic));
-            if !record.is_over() && (linked.plan.mirrors(topic) || is_written_back) {
-                TopicUse::Active
-            } else {
-                TopicUse::Ended
-            }
-        })
+        self.journal.with(|recorded| recorded.use_of(topic, owner))
     }
 }

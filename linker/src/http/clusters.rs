@@ -1,5 +1,6 @@
 //! `GET /v1/clusters`: which clusters are reachable, for a command that waits for one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -16,6 +17,7 @@ use crate::service::Service;
 /// How long one answer may take. With two attempts and the delay before the command asks, a person learns
 /// within 2 s that a cluster does not answer.
 const ANSWER_MAX: Duration = Duration::from_millis(600);
+const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 /// Asks both sides of one family, the clusters that are named, or all of the service's file.
 pub async fn answering(State(shared): State<Shared>, Query(query): Query<ClustersQuery>) -> Json<Clusters> {
@@ -34,7 +36,23 @@ pub async fn answering(State(shared): State<Shared>, Query(query): Query<Cluster
         let problem = ask(service, name).await.err().unwrap_or_default();
         ClusterAnswer { name: name.clone(), answers: problem.is_empty(), problem }
     });
-    Json(Clusters { clusters: join_all(answers).await })
+    let clusters = join_all(answers).await;
+    let mut cluster_ids = BTreeMap::new();
+    if query.ids {
+        let logins =
+            Vec::from_iter(clusters.iter().filter(|it| it.answers).map(|it| identify(service, &it.name)));
+        cluster_ids.extend(join_all(logins).await.into_iter().flatten());
+    }
+    Json(Clusters { clusters, cluster_ids })
+}
+
+/// The cluster's name and ID.
+async fn identify(service: &Service, name: &str) -> Option<(String, String)> {
+    let connecting = Client::connect(service.config().client(name).ok()?, service.env().clone());
+    let client = timeout(LOGIN_MAX, Box::pin(connecting)).await.ok()?.ok()?;
+    let id = client.cluster_id();
+    client.close();
+    Some((name.to_owned(), id))
 }
 
 /// Asks over the connections that a family has, and if they do not answer, or there are none, whether

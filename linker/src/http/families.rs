@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::future::join_all;
+use towpath_api::outcome::LinkedCluster;
 use towpath_api::{
     CommandBody, FamilyNames, FamilyStatus, FenceSeen, Fences, LinkBody, LinkSeen, MigrateBody, Names,
     OperationView, PlanChecked, Recovery, Request, ServiceStatus, StraysSeen, TranslateQuery, Translated,
@@ -69,12 +70,16 @@ pub async fn all(State(shared): State<Shared>) -> Json<ServiceStatus> {
 
 /// `GET /v1/families`: the names that verbs take.
 pub async fn names(State(shared): State<Shared>) -> Json<Names> {
+    let cluster = |name: &str, id: &str| LinkedCluster { name: name.to_owned(), cluster_id: id.to_owned() };
     let families = shared.service.journal().with(|recorded| {
         let names = recorded.families.iter().map(|(family, record)| FamilyNames {
             family: family.clone(),
             state: LinkSeen::from(&record.link).state,
             linked: !record.is_over(),
             uses: record.linked.plan.uses.clone(),
+            source: Some(cluster(&record.linked.plan.source, &record.linked.source_cluster_id)),
+            target: Some(cluster(&record.linked.plan.target, &record.linked.target_cluster_id)),
+            earlier_evidence: record.linked.earlier_evidence(),
             groups: record.linked.plan.move_order().iter().map(|group| group.name.clone()).collect(),
         });
         names.collect()

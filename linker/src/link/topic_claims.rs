@@ -1,6 +1,8 @@
 //! Claims a link's topics on a Kafka target before it writes to them. [`towpath_plans::topic_claims`] has the
 //! protocol. The bundled broker needs no claims, because a mirror topic's configs name its link.
 
+mod opposing;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,14 +11,16 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, TopicName};
 use parking_lot::Mutex;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::gates::shell_word;
 use towpath_plans::topic_claims::{
-    APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, concluded, next_step,
+    APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, TopicUse, concluded, next_step,
 };
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartition};
 
+pub(crate) use self::opposing::{opposed_by, opposing_links};
 use super::follow::{Follow, Selected, TopicProblem};
 
 /// Kafka stores the metadata of this offset too, but the admin client and the lag monitors that use OffsetFetch
@@ -114,21 +118,35 @@ pub(crate) fn rejects_claims(error: &ClientError) -> bool {
     error.is_unsupported() || error.code().is_some_and(|code| !code.is_retriable())
 }
 
-/// The message and the fix for a topic that another link owns.
-pub(crate) fn owned_by(topic: &str, owner: &Owner) -> (String, String) {
-    (
-        format!("topic {topic} on the target belongs to {owner}"),
-        format!(
-            "remove {topic} from the plan, or mirror it to another target; if that link has ended without \
-             releasing the topic, run `kafka-consumer-groups.sh --delete-offsets --group {CLAIMS_GROUP} --topic \
-             {topic}` on the target"
-        ),
-    )
+/// The command that removes the claim of a link that cannot release it.
+fn release_command(topic: &str) -> String {
+    format!("`kafka-consumer-groups.sh --delete-offsets --group {CLAIMS_GROUP} --topic {topic}`")
 }
 
-fn owned_error(topic: &str, owner: &Owner) -> LinkerError {
-    let (problem, fix) = owned_by(topic, owner);
-    LinkerError::Answer { side: Side::Target, problem, fix }
+/// The command after which a topic without a claim no longer seems to belong to a link.
+pub(crate) fn unmark_command(topic: &str) -> String {
+    format!("`kafka-configs.sh --alter --topic {topic} --delete-config min.compaction.lag.ms`")
+}
+
+/// The message and the fix for a topic that another link owns. `source_id` is that of the rejected link.
+pub(crate) fn owned_by(topic: &str, owner: &Owner, source_id: &str) -> (String, String) {
+    let message = format!("topic {topic} on the target belongs to {owner}");
+    let release = release_command(topic);
+    if owner.source_cluster_id == source_id {
+        return (
+            format!("{message}; two links would copy each other's records without end"),
+            format!(
+                "send the command to that service with --service URL, or cancel the family there; only if the \
+                 store of that service is lost, run {release} and {} on the target",
+                unmark_command(topic)
+            ),
+        );
+    }
+    let fix = format!(
+        "remove {topic} from the plan, or mirror it to another target; if that link has ended without \
+         releasing the topic, run {release} on the target"
+    );
+    (message, fix)
 }
 
 /// A topic of the target that the link wants to write to.
@@ -157,16 +175,32 @@ struct Attempt {
 /// The claims of one link.
 pub struct TopicClaims {
     own: Owner,
+    journal: Journal,
     attempts: Mutex<BTreeMap<String, Attempt>>,
+    /// The topics whose claims on the source were read after their last attempt, each with the link that
+    /// mirrors it in the opposite direction.
+    opponents: Mutex<BTreeMap<String, Option<Owner>>>,
 }
 
 impl TopicClaims {
-    pub(crate) fn new(own: Owner) -> TopicClaims {
-        TopicClaims { own, attempts: Mutex::default() }
+    pub(crate) fn new(own: Owner, journal: Journal) -> TopicClaims {
+        TopicClaims { own, journal, attempts: Mutex::default(), opponents: Mutex::default() }
+    }
+
+    fn owned_error(&self, topic: &str, owner: &Owner) -> LinkerError {
+        let (problem, fix) = owned_by(topic, owner, &self.own.source_cluster_id);
+        LinkerError::Answer { side: Side::Target, problem, fix }
     }
 
     fn step(&self, topic: &str, wanted: &Wanted, found: &ClaimsByTopic) -> Step {
-        next_step(&self.own, &wanted.id, wanted.is_mirrored, found.get(topic))
+        // An earlier link of this journal may have ended without releasing the topic.
+        let is_left_behind = |claim: &Claim| {
+            !claim.owner.is_same_link(&self.own)
+                && claim.rival.is_none()
+                && self.journal.with(|recorded| recorded.use_of(topic, &claim.owner)) == TopicUse::Ended
+        };
+        let claim = found.get(topic).filter(|claim| !is_left_behind(claim));
+        next_step(&self.own, &wanted.id, wanted.is_mirrored, claim)
     }
 
     fn claim(&self, wanted: &Wanted, state: ClaimState, target: &Client) -> Claim {
@@ -175,6 +209,7 @@ impl TopicClaims {
     }
 
     fn record(&self, topic: &str, wanted: &Wanted, outcome: Outcome) {
+        self.opponents.lock().remove(topic);
         self.attempts.lock().insert(topic.to_owned(), Attempt { topic_id: wanted.id.clone(), outcome });
     }
 
@@ -279,19 +314,19 @@ impl Follow {
         target: &ClusterMetadata,
     ) -> Result<Vec<TopicProblem>, LinkerError> {
         let Some(claims) = &self.claims else { return Ok(Vec::new()) };
+        let mut problems = Box::pin(self.skip_opposed_topics(claims, selected, target)).await;
         let mut unclaimed = self.unclaimed(claims, selected, target);
         unclaimed.retain(|_, wanted| !wanted.is_mirrored);
         let topics = Some(unclaimed.keys().cloned().collect());
         let found = match Box::pin(read_claims(&self.mirror.target, CLAIMS_GROUP, topics)).await {
             Ok(found) => found,
-            Err(error) if rejects_claims(&error) => return Ok(Vec::new()),
+            Err(error) if rejects_claims(&error) => return Ok(problems),
             Err(error) => return Err(LinkerError::cluster(Side::Target, "read the claims on topics")(error)),
         };
-        let mut problems = Vec::new();
         for (topic, wanted) in &unclaimed {
             if let Step::Yield(owner) = claims.step(topic, wanted, &found) {
                 selected.remove(topic);
-                problems.push(TopicProblem::new(topic, owned_error(topic, &owner)));
+                problems.push(TopicProblem::new(topic, claims.owned_error(topic, &owner)));
             }
         }
         Ok(problems)
@@ -331,7 +366,7 @@ impl Follow {
             open.clear();
         }
         if let Some((topic, owner)) = lost.first_key_value() {
-            return Err(owned_error(topic, owner));
+            return Err(claims.owned_error(topic, owner));
         }
         match open.keys().next() {
             Some(topic) => Err(LinkerError::Answer {
@@ -339,7 +374,7 @@ impl Follow {
                 problem: format!("another link is claiming topic {topic} at the same time"),
                 fix: "remove the topic from one of the two plans".into(),
             }),
-            None => Ok(()),
+            None => Box::pin(self.find_opponents(claims, selected, target)).await,
         }
     }
 
@@ -349,12 +384,17 @@ impl Follow {
         let Some(claims) = &self.claims else { return };
         let topic = &replicator.id.topic;
         let outcome = claims.attempts.lock().get(topic).map(|attempt| attempt.outcome.clone());
-        let Some(Outcome::Shared(other)) = outcome else { return };
+        let opponent = claims.opponents.lock().get(topic).cloned().flatten();
+        let (other, side) = match (outcome, opponent) {
+            (Some(Outcome::Shared(other)), _) => (other, Side::Target),
+            (_, Some(other)) => (other, Side::Source),
+            (_, None) => return,
+        };
         let reason = format!(
-            "{other} also mirrors to topic {topic} on the target, so each source could receive the other's records"
+            "{other} also mirrors to topic {topic} on the {side}, so each link would copy the other's records"
         );
         let fix = format!(
-            "check {topic} on all three clusters for records of the wrong source; end one of the two links, with \
+            "check {topic} on each cluster for duplicates and foreign records; end one of the two links, with \
              `towpath cancel {family}` or, after its producer cutover, `towpath complete {family} --accept diff` \
              (or the same commands for the other family); then restart the service of the remaining link",
             family = shell_word(&self.mirror.link)
@@ -366,7 +406,9 @@ impl Follow {
     /// `found`.
     pub(crate) fn recheck_claims(&self, found: &ClaimsByTopic) {
         let Some(claims) = &self.claims else { return };
-        claims.attempts.lock().retain(|topic, attempt| {
+        let mut attempts = claims.attempts.lock();
+        let before = attempts.len();
+        attempts.retain(|topic, attempt| {
             let claim = found
                 .get(topic)
                 .filter(|claim| claim.topic_id == attempt.topic_id && claim.state == ClaimState::Confirmed);
@@ -378,6 +420,9 @@ impl Follow {
                 Outcome::Unclaimed { .. } => claim.is_none(),
             }
         });
+        if attempts.len() < before {
+            self.mirror.request_metadata_refresh();
+        }
     }
 }
 

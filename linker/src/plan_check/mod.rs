@@ -270,6 +270,7 @@ impl PlanChecker {
         warnings.extend(
             limits.iter().map(|limit| format!("{}; fix: {}", limit.message(&source.name), limit.fix)),
         );
+        let stored_name = self.stored_name(plan, listed);
         let start = StartCheck {
             resolver: StartResolver {
                 plan,
@@ -284,12 +285,13 @@ impl PlanChecker {
             on_target,
             features,
             store: &self.store,
+            stored_name: &stored_name,
             before: self.journal.with(|recorded| recorded.families.get(&plan.family).cloned()),
         };
         let omitted =
             start.omitted(&mut warnings).boxed().await.map_err(|error| with_grants(error, &missing))?;
         if !features.keeps_offsets && !missing.iter().any(CheckedPermission::stops_link) {
-            let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
+            let maps = Maps::read(self.store.clone(), &stored_name, &self.env).await?;
             let forecast = Forecast {
                 plan,
                 topics: &topics,
@@ -326,6 +328,10 @@ impl PlanChecker {
             written_back,
             warnings,
         })
+    }
+
+    fn stored_name(&self, plan: &Plan, listed: ListedClusters<'_>) -> String {
+        self.journal.with(|it| it.stored_name_between(&plan.family, &listed.source.id, &listed.target.id))
     }
 
     async fn check_unplanned(&self, plan: &Plan, beside: &[PlanFile], source: &Cluster) -> UnplannedGroups {
@@ -495,6 +501,7 @@ impl PlanChecker {
         if names.is_empty() {
             return Ok(ExistingTopics::default());
         }
+        all(topic_owners::opposed_topics(file, &self.journal, listed, &names).boxed().await?)?;
         let mut written_back = Vec::new();
         let taken = |name: &str, what: &str| {
             let message = format!("topic {name} already exists on the target: it is {what}");
@@ -555,7 +562,8 @@ impl PlanChecker {
         } else {
             let existing = names.iter().map(|name| name.to_string()).collect();
             all(topic_owners::foreign_topics(file, &self.journal, listed, existing).boxed().await?)?;
-            let maps = Maps::read(self.store.clone(), &file.plan.family, &self.env).await?;
+            let maps =
+                Maps::read(self.store.clone(), &self.stored_name(&file.plan, listed), &self.env).await?;
             ordinary.extend(names.iter().map(|name| name.to_string()));
             ordinary.retain(|name| {
                 held.topics[name].error.is_none()

@@ -28,6 +28,8 @@ pub(super) struct StartCheck<'a> {
     pub on_target: &'a ClusterMetadata,
     pub features: TargetFeatures,
     pub store: &'a Arc<dyn ObjectStore>,
+    /// The name of the offset maps in the store.
+    pub stored_name: &'a str,
     /// The family's active link, or its last one.
     pub before: Option<FamilyRecord>,
 }
@@ -59,7 +61,7 @@ impl StartCheck<'_> {
         let cancelled = self.before.as_ref().filter(|record| record.link.state == LinkState::Cancelled);
         let earlier = cancelled
             .map(|record| &record.linked)
-            .filter(|it| !it.omitted.is_empty() && it.target_cluster_id == self.target.id);
+            .filter(|it| !it.omitted.is_empty() && it.stored_name() == self.stored_name);
         if plan.start == Start::Earliest && earlier.is_none() {
             return Ok(Omitted::default());
         }
@@ -109,7 +111,7 @@ impl StartCheck<'_> {
     /// The topics that a cancelled link has left on the target.
     async fn left_on_target(&self, topics: &[String]) -> Result<Vec<String>, LinkerError> {
         let target = &self.target.client;
-        let maps = Maps::read(self.store.clone(), &self.resolver.plan.family, target.env()).await?;
+        let maps = Maps::read(self.store.clone(), self.stored_name, target.env()).await?;
         let mut continued = Vec::new();
         for name in topics {
             let Some(topic) = self.on_target.topics.get(name) else { continue };

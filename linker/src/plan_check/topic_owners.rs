@@ -8,14 +8,18 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::model::{PlanFile, Problem};
-use towpath_plans::topic_claims::{APPLICANTS_GROUP, CLAIMS_GROUP, ClaimState};
+use towpath_plans::topic_claims::{APPLICANTS_GROUP, CLAIMS_GROUP, ClaimState, TopicUse};
 use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, describe_topic_configs, group_operations};
+use towpath_wire::private::MIRROR_APPEND;
 
 use super::ListedClusters;
 use crate::link::adopt::{Content, content};
 use crate::link::are_set_by_link;
-use crate::link::topic_claims::{ClaimsByTopic, owned_by, read_claims, rejects_claims};
+use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
+use crate::link::topic_claims::{
+    ClaimsByTopic, opposed_by, opposing_links, owned_by, read_claims, rejects_claims, unmark_command,
+};
 
 /// `existing` are the plan's topics that the target has.
 ///
@@ -38,6 +42,7 @@ pub(super) async fn foreign_topics(
     };
     let mut problems = Vec::new();
     let mut unclaimed = Vec::new();
+    let linked_ms = journal.with(|recorded| Some(recorded.families.get(&file.plan.family)?.linked.at_ms));
     for name in existing {
         let Some(topic) = on_target.topics.get(&name) else { continue };
         let Some(claim) = claims.get(&name).filter(|claim| claim.topic_id == topic.topic_id.to_string())
@@ -52,15 +57,18 @@ pub(super) async fn foreign_topics(
         };
         let owner = &claim.owner;
         let is_same_source = owner.source_cluster_id == source.id;
+        let is_foreign = journal.with(|recorded| recorded.use_of(&name, owner)) == TopicUse::Unknown;
+        // This family's offset maps lack the records of a link that has had the topic since.
+        let is_overtaken = is_foreign && linked_ms.is_some_and(|at_ms| claim.is_owned_after(at_ms));
         if claim.state != ClaimState::Released {
             // The journal decides between this service's own families.
-            let is_known = owner.family == file.plan.family
-                || journal.with(|recorded| recorded.families.contains_key(&owner.family));
-            if !is_same_source || !is_known {
-                let (message, fix) = owned_by(&name, owner);
+            if !is_same_source || is_foreign {
+                let (message, fix) = owned_by(&name, owner, &source.id);
                 problems.push(problem(&name, message, fix));
             }
-        } else if !is_same_source && content(&target.client, &name, topic).await? != Content::Unused {
+        } else if (!is_same_source || is_overtaken)
+            && content(&target.client, &name, topic).await? != Content::Unused
+        {
             let message = format!("topic {name} on the target has been used by {owner}");
             let fix = format!("remove {name} from the plan, or mirror it to another target");
             problems.push(problem(&name, message, fix));
@@ -79,9 +87,50 @@ pub(super) async fn foreign_topics(
             );
             let fix = format!(
                 "remove {name} from the plan, or mirror it to another target; if no link uses the topic, run \
-                 `kafka-configs.sh --alter --topic {name} --delete-config min.compaction.lag.ms` on the target"
+                 {} on the target",
+                unmark_command(&name)
             );
             problems.push(problem(&name, message, fix));
+        }
+    }
+    Ok(problems)
+}
+
+/// The problems of those `existing` topics that another link mirrors from the plan's target to its source.
+///
+/// # Errors
+/// The source does not respond.
+pub(super) async fn opposed_topics(
+    file: &PlanFile,
+    journal: &Journal,
+    listed: ListedClusters<'_>,
+    existing: &[&str],
+) -> Result<Vec<Problem>, LinkerError> {
+    let ListedClusters { source, on_source, target, .. } = listed;
+    let mut problems = Vec::new();
+    if !source.client.supports(MIRROR_APPEND, 0) {
+        let topics = existing.iter().filter_map(|name| on_source.topics.get_key_value(*name)).collect();
+        for (name, owner) in opposing_links(journal, &source.client, &target.id, &topics).await {
+            let (message, fix) = opposed_by(&name, &owner);
+            problems.push(file.problem_at(&format!("topics[{name}]"), message, fix));
+        }
+        return Ok(problems);
+    }
+    let described = describe_topic_configs(&source.client, existing).await;
+    for (name, configs) in described.map_err(LinkerError::cluster(Side::Source, "describe topic configs"))? {
+        // A missing permission is reported elsewhere, and stops the link.
+        let Ok(configs) = configs else { continue };
+        let value = |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
+        let family = value(MIRROR_LINK);
+        if !family.is_empty() && value(MIRROR_SOURCE_CLUSTER) == target.id {
+            let message = format!(
+                "topic {name} is mirrored in the opposite direction by family {family}; its records would circulate"
+            );
+            let fix = format!(
+                "use `towpath rollback` on that family's service, or complete the family first; if its link has \
+                 ended, run `kafka-configs.sh --alter --topic {name} --delete-config {MIRROR_LINK}` on the source"
+            );
+            problems.push(file.problem_at(&format!("topics[{name}]"), message, fix));
         }
     }
     Ok(problems)

@@ -30,7 +30,11 @@ impl Service {
         let mut alarms = arrange(raised);
         let now_ms = self.env.now_ms();
         self.alarm_starts.lock().stamp(&mut alarms, now_ms);
-        alarms.retain(|it| it.kind != AlarmKind::FamilyNotRunning || now_ms - it.since_ms >= START_MAX_MS);
+        alarms.retain(|it| {
+            it.kind != AlarmKind::FamilyNotRunning
+                || now_ms - it.since_ms >= START_MAX_MS
+                || it.subject.name.as_ref().is_some_and(|family| self.claims.is_taken_over(family))
+        });
         alarms
     }
 
@@ -42,7 +46,11 @@ impl Service {
         }
         let alarms = starting.into_iter().map(|(family, why)| {
             let cause = format!("family {family} is not running, so its groups may lack records: {why}");
-            let fix = "remove that cause; the service keeps trying to start the family";
+            let fix = if self.claims.is_taken_over(&family) {
+                "cancel the family on one of the two services"
+            } else {
+                "remove that cause; the service keeps trying to start the family"
+            };
             Alarm::new(AlarmKind::FamilyNotRunning, cause, fix).named(family)
         });
         alarms.collect()

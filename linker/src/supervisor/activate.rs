@@ -49,6 +49,8 @@ impl Supervisor {
             tenure: checked.tenure,
             omitted: checked.omitted.clone(),
             written_back: checked.written_back.clone(),
+            // The number is assigned under the family's lock.
+            earlier_migrations: 0,
             plan: checked.file.plan.clone(),
         };
         self.check_replaced(&linked)?;
@@ -104,7 +106,7 @@ impl Supervisor {
     /// command then exits with the code for "still running".
     ///
     /// # Errors
-    /// The plan could not be activated; the previous one stays active.
+    /// The plan could not be activated; the previous one stays active. Or another service was faster.
     pub(crate) async fn activate(
         self: &Arc<Self>,
         linked: Linked,
@@ -155,6 +157,9 @@ impl Supervisor {
             }
             Err(error) => {
                 let stop = self.set_starting(&family, &error.to_string());
+                if self.claims.is_taken_over(&family) {
+                    return Err(error);
+                }
                 self.keep_starting(&family, stop);
                 Ok(not_started(&family, &error))
             }
@@ -257,7 +262,10 @@ impl Supervisor {
             }
             return Err(error);
         }
-        let linked = Linked { at_ms: self.env.now_ms(), ..linked };
+        let earlier_migrations = self.journal.with(|recorded| {
+            recorded.migrations_before(&family, &linked.source_cluster_id, &linked.target_cluster_id)
+        });
+        let linked = Linked { at_ms: self.env.now_ms(), earlier_migrations, ..linked };
         self.journal.append(Entry::Linked(Box::new(linked))).await?;
         if let Some(running) = &before {
             self.set_starting(&family, "the previous plan is being stopped");

@@ -77,6 +77,7 @@ impl Supervisor {
                 return Err(LinkerError::refused(format!("its cluster id is now {}", target.id), ""));
             }
             Box::pin(self.claims.claim(linked, &target)).await?;
+            Box::pin(self.claims.check_no_rival(&plan.family, &target)).await?;
             let features = TargetFeatures::of(&target.client).await?;
             let group = |group: &GroupPlan| {
                 TargetGroup::new(target.client.clone(), features, None, &plan.family, group)

@@ -131,7 +131,8 @@ impl Supervisor {
         if let Some(access) = &access {
             access.sync().await;
         }
-        let diff = Diff::open(link.compared(), self.cache.clone(), self.readers.clone())?;
+        let diff =
+            Diff::open(link.compared(), self.cache.of_migration(&record.linked), self.readers.clone())?;
         let rights = Arc::new(Rights::new(link.plan.clone(), link.mirror.clone()));
         let groups = FamilyGroups::new(
             link.clone(),
@@ -242,11 +243,12 @@ impl Supervisor {
             self.observers.of(cluster).add(&cluster.client);
         }
         Box::pin(self.claims.claim(linked, &target)).await?;
+        Box::pin(self.claims.check_no_rival(&plan.family, &target)).await?;
         let resources = self.capacity.reserve(&plan.family, &source, &target)?;
         let ledger = self.evidence.ledger_of(linked).await?;
         let features = TargetFeatures::of(&target.client).await?;
         let agreed = Box::pin(Agreements::read(&self.store, record)).await?;
-        let maps = Maps::read(self.store.clone(), &plan.family, &self.env).await?;
+        let maps = Maps::read(self.store.clone(), &linked.stored_name(), &self.env).await?;
         let maps = maps.owned_by(&self.journal);
         if !features.keeps_offsets || record.producers.is_some() {
             maps.claim(&self.journal).await?;
@@ -341,6 +343,7 @@ impl Supervisor {
             // it, and the follower keeps trying.
             let has_no_topic = mirror.partitions().is_empty() && follow.known_changed_topic().is_none();
             if record.link.state == LinkState::Created || has_no_topic {
+                Box::pin(self.claims.check_no_rival(&plan.family, &target)).await?;
                 return Err(error);
             }
             tracing::info!(

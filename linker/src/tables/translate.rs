@@ -192,7 +192,7 @@ pub(super) async fn by_saved_maps(
 ) -> Result<(TableMove, Vec<Resumption>)> {
     let (side, mut planned) = (route.leaving, route.begin(state, false)?);
     let maps =
-        Maps::read(context.store.clone(), &route.linked.plan.family, &context.env).await.map_err(failed)?;
+        Maps::read(context.store.clone(), &route.linked.stored_name(), &context.env).await.map_err(failed)?;
     let stored = route.describe().await?.partitions;
     let ends = route.destination.offsets(stored.len(), OffsetSpec::Latest).await?;
     // A partition without a map has identical offsets, unless the link has written nothing to a Kafka target.

@@ -30,6 +30,6 @@ pub use mirror_maker::{
 };
 pub(crate) use naming::is_hidden;
 pub use naming::{format_size, printable};
-pub use plan_file::plan_file;
+pub use plan_file::{plan_file, proposed_for};
 pub use principals::principals;
 pub use proposal::propose;

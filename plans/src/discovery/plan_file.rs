@@ -22,10 +22,17 @@ const PAUSE_MIN_S: u64 = 30;
 /// slow batch.
 const BATCH_MAX_MS: u64 = 300_000;
 
+const HEADING: &str = "Proposed by `towpath discover` for cluster ";
+
+/// The ID of the scanned cluster, if [`plan_file`] has written this text.
+pub fn proposed_for(yaml: &str) -> Option<&str> {
+    yaml.lines().next()?.strip_prefix("# ")?.strip_prefix(HEADING)?.strip_suffix('.')
+}
+
 /// The YAML of the family's plan. It omits the groups that no plan can move, and says so.
 pub fn plan_file(inventory: &Inventory, target: &TargetFacts, family: &ProposedFamily) -> String {
     let mut file = File::default();
-    file.comment("", &format!("Proposed by `towpath discover` for cluster {}.", inventory.cluster_id));
+    file.comment("", &format!("{HEADING}{}.", inventory.cluster_id));
     file.comment("", &format!("Risk: {}.", family.reason));
     if let (Some(bytes), Some(ms @ 1_000..)) = (family.bytes, family.mirror_ms) {
         let (size, time) = (format_size(bytes), format_rounded(ms));

@@ -187,6 +187,11 @@ impl Ledger {
         read(&self.inner.tail.read().measurements)
     }
 
+    /// The chain's name in the store.
+    pub fn name(&self) -> &str {
+        &self.inner.spec.family
+    }
+
     /// Whether both are the same writer of the chain.
     pub fn is(&self, other: &Ledger) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::Linked;
 use crate::error::LinkerError;
 
 /// Bytes that sled may keep in memory.
@@ -23,6 +24,8 @@ const FLUSH_EVERY_MS: u64 = 1_000;
 pub struct Cache {
     storage: Storage,
     place: String,
+    /// Precedes every key.
+    prefix: String,
 }
 
 /// Replaces sled in a simulation, which cannot replay sled's threads.
@@ -42,7 +45,11 @@ impl Cache {
     pub fn open(data: &Path) -> Result<Cache, LinkerError> {
         let place = data.join("cache");
         if let Some(notes) = towpath_env::simulation::storage("cache") {
-            return Ok(Cache { storage: Storage::Simulated(notes), place: place.display().to_string() });
+            return Ok(Cache {
+                storage: Storage::Simulated(notes),
+                place: place.display().to_string(),
+                prefix: String::new(),
+            });
         }
         let failed = |error: sled::Error| LinkerError::Cache {
             place: place.display().to_string(),
@@ -56,7 +63,23 @@ impl Cache {
             .map_err(failed)?;
 
         let notes = db.open_tree("notes").map_err(failed)?;
-        Ok(Cache { storage: Storage::Sled { db, notes }, place: place.display().to_string() })
+        Ok(Cache {
+            storage: Storage::Sled { db, notes },
+            place: place.display().to_string(),
+            prefix: String::new(),
+        })
+    }
+
+    /// The notes of one migration. Before Kafka 2.8, no topic ID shows that a note is about other clusters.
+    pub fn of_migration(&self, linked: &Linked) -> Cache {
+        if linked.earlier_migrations == 0 {
+            return self.clone();
+        }
+        Cache { prefix: format!("{}/", linked.stored_name()), ..self.clone() }
+    }
+
+    fn prefixed(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
     }
 
     /// Reads a note: any small state that can be rebuilt. One that does not parse counts as absent.
@@ -64,9 +87,10 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub fn note<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, LinkerError> {
+        let key = self.prefixed(key);
         let found = match &self.storage {
             Storage::Sled { notes, .. } => notes.get(key).map_err(|error| self.failed(&error))?,
-            Storage::Simulated(notes) => notes.lock().get(key).cloned().map(sled::IVec::from),
+            Storage::Simulated(notes) => notes.lock().get(&key).cloned().map(sled::IVec::from),
         };
         Ok(found.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
@@ -76,12 +100,13 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub fn set_note<T: Serialize>(&self, key: &str, value: &T) -> Result<(), LinkerError> {
+        let key = self.prefixed(key);
         let bytes = serde_json::to_vec(value).map_err(|error| LinkerError::Bug(error.to_string()))?;
         match &self.storage {
             Storage::Sled { notes, .. } => {
                 drop(notes.insert(key, bytes).map_err(|error| self.failed(&error))?)
             }
-            Storage::Simulated(notes) => drop(notes.lock().insert(key.to_owned(), bytes)),
+            Storage::Simulated(notes) => drop(notes.lock().insert(key, bytes)),
         }
         Ok(())
     }
@@ -91,9 +116,10 @@ impl Cache {
     /// # Errors
     /// sled fails.
     pub fn remove_note(&self, key: &str) -> Result<(), LinkerError> {
+        let key = self.prefixed(key);
         match &self.storage {
             Storage::Sled { notes, .. } => drop(notes.remove(key).map_err(|error| self.failed(&error))?),
-            Storage::Simulated(notes) => drop(notes.lock().remove(key)),
+            Storage::Simulated(notes) => drop(notes.lock().remove(&key)),
         }
         Ok(())
     }

@@ -109,6 +109,9 @@ pub struct Linked {
     /// The topics whose producers had been moved to the target by a service whose store is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written_back: Vec<String>,
+    /// How often the family was linked between other clusters before; see [`Linked::stored_name`].
+    #[serde(default)]
+    pub earlier_migrations: u32,
 }
 
 impl Linked {
@@ -135,6 +138,7 @@ impl Linked {
             tenure: FamilyTenure::default(),
             omitted: Omitted::default(),
             written_back: Vec::new(),
+            earlier_migrations: 0,
         }
     }
 }
@@ -160,6 +164,9 @@ pub struct FamilyRecord {
     /// The connectors that have begun a move, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub connectors: BTreeMap<String, ConnectorMove>,
+    /// The tenures of the family's earlier links, whose claims a crash or an outage may have left behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_tenures: Vec<FamilyTenure>,
 }
 
 impl FamilyRecord {
@@ -192,6 +199,9 @@ impl FamilyRecord {
     /// numbers, because the target's coordinator rejects lower numbers.
     fn relink(&mut self, linked: &Linked) {
         if self.is_over() {
+            if self.linked.tenure != linked.tenure {
+                self.ended_tenures.push(self.linked.tenure);
+            }
             self.link = LinkRecord::new(linked.plan.family.as_str());
             for group in self.groups.values_mut() {
                 let fresh = GroupMove::new(group.family.as_str(), group.group.as_str(), linked.at_ms);
@@ -324,6 +334,7 @@ impl Recorded {
                             source_positions,
                             producers,
                             connectors,
+                            ended_tenures: Vec::new(),
                         };
                         self.families.insert(name, record);
                     }

@@ -1,6 +1,8 @@
 //! `towpath migrate PLAN…`: checks all plans, links them, and starts a migration of each family in the
 //! service.
 
+mod completed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
+use self::completed::ConfiguredClusters;
 use super::families::{Parts, first_errors};
 use super::link::{link_batch, plan_set, read_all, text_of};
 use super::warnings::Warnings;
@@ -72,7 +75,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         arguments.plans.iter().partition(|path| path.exists() && !path.is_dir());
     let texts: Vec<PlanText> = files.into_iter().map(|file| text_of(file)).collect::<Result<_, _>>()?;
     let plans = read_all(&texts)?;
-    let selected = select(&api, &plans, names).await?;
+    let selected = select(&api, &plans, &texts, names).await?;
     let batch_size = if selected.len() <= PlanSet::FEW { 1 } else { PlanSet::BATCH_MAX };
     let body = MigrateBody {
         request: arguments.asked.request(),
@@ -179,14 +182,19 @@ fn is_starting(failure: &Failure) -> bool {
     failure.problem.message.contains(NOT_RUNNING_YET)
 }
 
-/// The families that have not been completed, with those first that others depend on.
-async fn select(api: &Api, plans: &[PlanFile], names: Vec<&PathBuf>) -> Result<Vec<Selected>, Failure> {
+/// The families whose migration has not been completed, with those first that others depend on.
+async fn select(
+    api: &Api,
+    plans: &[PlanFile],
+    texts: &[PlanText],
+    names: Vec<&PathBuf>,
+) -> Result<Vec<Selected>, Failure> {
     let known = families_once_started(api).await?.families;
-    let states = BTreeMap::from_iter(known.into_iter().map(|it| (it.family, it.state)));
+    let known = BTreeMap::from_iter(known.into_iter().map(|it| (it.family.clone(), it)));
     let of_file = |index: usize| Selected { family: plans[index].plan.family.clone(), plan: Some(index) };
     let mut selected: Vec<Selected> = link_order(plans).into_iter().map(of_file).collect();
     for family in names.into_iter().map(|name| name.display().to_string()) {
-        if !states.contains_key(&family) {
+        if !known.contains_key(&family) {
             let problem = format!("{family} is neither a plan file nor a linked family");
             return Err(Failure::caller(
                 problem,
@@ -197,16 +205,32 @@ async fn select(api: &Api, plans: &[PlanFile], names: Vec<&PathBuf>) -> Result<V
             selected.push(Selected { family, plan: None });
         }
     }
-    let (completed, selected): (Vec<_>, Vec<_>) = selected
-        .into_iter()
-        .partition(|one| states.get(&one.family).is_some_and(|state| state == "completed"));
-    let completed = Vec::from_iter(completed.iter().map(|one| one.family.as_str()));
-    if completed.len() > PlanSet::FEW {
-        note(&format!("{} are already completed", named(&completed)));
-    } else {
-        completed.iter().for_each(|family| note(&format!("{family} is already completed")));
+    let mut clusters = ConfiguredClusters::new(api);
+    let mut completed = Vec::new();
+    let mut remaining = Vec::new();
+    for one in selected {
+        let Some(last) = known.get(&one.family).filter(|it| it.state == "completed") else {
+            remaining.push(one);
+            continue;
+        };
+        if let Some(index) = one.plan
+            && clusters.is_another_migration(last, &plans[index].plan, &texts[index]).await?
+        {
+            remaining.push(one);
+        } else {
+            completed.push(last);
+        }
     }
-    Ok(selected)
+    if completed.len() > PlanSet::FEW {
+        let names = Vec::from_iter(completed.iter().map(|it| it.family.as_str()));
+        note(&format!("{} are already completed", named(&names)));
+    } else {
+        completed.iter().for_each(|it| note(&format!("{} is already completed", it.family)));
+    }
+    if remaining.is_empty() {
+        note("to move a family to another cluster, see docs/guides/completing.md#migrating-a-family-again");
+    }
+    Ok(remaining)
 }
 
 async fn families_once_started(api: &Api) -> Result<Names, Failure> {

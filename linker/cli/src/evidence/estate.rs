@@ -26,9 +26,8 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     let (api, folder) = (arguments.talk.api()?, arguments.output.as_deref().unwrap_or(Path::new(FOLDER)));
     let names: Names = api.get(&["v1", "families"], &[]).await?;
     let status: ServiceStatus = api.get(&["v1", "status"], &[]).await?;
-    let chains = Vec::from_iter(
-        names.families.iter().map(|one| &one.family).chain(status.tables.iter().map(|one| &one.table)),
-    );
+    let migrations = names.families.iter().flat_map(|one| one.earlier_evidence.iter().chain([&one.family]));
+    let chains = Vec::from_iter(migrations.chain(status.tables.iter().map(|one| &one.table)));
     let Some(first) = chains.first() else {
         return Err(Failure::caller("no family has evidence yet", "run `towpath migrate PLAN` first"));
     };
@@ -63,7 +62,7 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     }
     show::numbers(&mut table, &[1, 2, 3, 4]);
     let folder = path_argument(folder);
-    let tables = documents.split_off(names.families.len());
+    let tables = documents.split_off(chains.len() - status.tables.len());
     let and_tables = if tables.is_empty() {
         String::new()
     } else {
@@ -71,7 +70,7 @@ pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     };
     let found = format!(
         "wrote the bundle and the HTML report of {}{and_tables} to {folder}\n\n{}\n\n{}",
-        show::counted(documents.len() as u64, "family"),
+        show::counted(names.families.len() as u64, "family"),
         show::trimmed(&table.to_string()),
         verdicts.join("\n")
     );

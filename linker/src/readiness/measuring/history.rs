@@ -24,6 +24,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The unwritten history of one family. It outlives a sampler, which a changed plan replaces.
 pub(super) struct Recording {
+    /// The name of the evidence, which differs between the migrations of a family.
+    chain: String,
     recorder: Mutex<Recorder>,
     /// Locked during a write.
     writing: Arc<tokio::sync::Mutex<()>>,
@@ -36,7 +38,9 @@ impl Measuring {
             let stop = measuring.tasks.stop();
             while stop.run_until_cancelled(measuring.env.sleep(CHECK_EVERY)).await.is_some() {
                 let sampled = measuring.sampled_families();
-                measuring.recordings.lock().retain(|name, _| sampled.contains_key(name));
+                measuring.recordings.lock().retain(|name, recording| {
+                    sampled.get(name).is_some_and(|(family, _)| family.ledger.name() == recording.chain)
+                });
                 for (family, freshness) in sampled.into_values() {
                     measuring.observe_history(family, &freshness);
                 }
@@ -65,7 +69,7 @@ impl Measuring {
         let flush = async {
             let _writing = recording.writing.lock().await;
             let unwritten_ms = recording.recorder.lock().unwritten_ms();
-            if unwritten_ms >= unwritten_ms_min {
+            if unwritten_ms >= unwritten_ms_min && family.ledger.name() == recording.chain {
                 recording.write(&family, &Scope::All, Vec::new()).await;
             }
         };
@@ -85,8 +89,13 @@ impl Measuring {
     /// observation.
     fn observe_history(&self, family: MeasuredFamily, freshness: &Freshness) {
         let now_ms = self.env.now_ms();
-        let begin =
-            || Arc::new(Recording { recorder: Mutex::new(Recorder::new(now_ms)), writing: Arc::default() });
+        let begin = || {
+            Arc::new(Recording {
+                chain: family.ledger.name().to_owned(),
+                recorder: Mutex::new(Recorder::new(now_ms)),
+                writing: Arc::default(),
+            })
+        };
         let recording = self.recordings.lock().entry(family.name().to_owned()).or_insert_with(begin).clone();
         let observed_ms = recording.recorder.lock().observed_ms();
         if now_ms.abs_diff(observed_ms) < OBSERVE_EVERY_MS.min(family.plan.freshness.window_ms / 2) {

@@ -29,6 +29,7 @@ impl KafkaMigration {
             at_ms: Env::real().now_ms(),
             holds_members: true,
             written_back: Vec::new(),
+            earlier_migrations: 0,
             tenure: Default::default(),
             omitted: Default::default(),
         };

@@ -22,6 +22,7 @@ mod proof;
 mod read_ahead;
 mod recent_changes;
 mod rest;
+mod rival_links;
 mod throttles;
 mod topic_claims;
 mod topic_operators;

@@ -1,0 +1,132 @@
+//! Finds a link that mirrors the same topic in the opposite direction. Each of the two links would have the
+//! only claim on its own target, and records would circulate.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::journal::Journal;
+use towpath_plans::topic_claims::{CLAIMS_GROUP, Owner, TopicUse};
+use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata};
+use towpath_wire::private::MIRROR_APPEND;
+
+use super::{ClaimsByTopic, TopicClaims, read_claims, release_command};
+use crate::link::follow::{Follow, Selected, TopicProblem};
+
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+/// The links that have claimed these topics of the source, to mirror them from the target. Mirroring needs no
+/// group coordinator on the source, so a failure is left to the service's periodic read of the claims.
+pub(crate) async fn opposing_links(
+    journal: &Journal,
+    source: &Client,
+    target_id: &str,
+    topics: &BTreeMap<&String, &TopicMetadata>,
+) -> BTreeMap<String, Owner> {
+    if topics.is_empty() || source.supports(MIRROR_APPEND, 0) {
+        return BTreeMap::new();
+    }
+    let names = Vec::from_iter(topics.keys().copied().cloned());
+    let Ok(Ok(mut found)) = timeout(RESPONSE_MAX, read_claims(source, CLAIMS_GROUP, Some(names))).await
+    else {
+        tracing::debug!("cannot read the claims on the source");
+        return BTreeMap::new();
+    };
+    found.retain(|name, claim| {
+        claim.mirrors_from(target_id)
+            && topics.get(name).is_some_and(|topic| topic.topic_id.to_string() == claim.topic_id)
+            && journal.with(|recorded| recorded.use_of(name, &claim.owner)) != TopicUse::Ended
+    });
+    found.into_iter().map(|(name, claim)| (name, claim.owner)).collect()
+}
+
+/// The message and the fix for a topic that `owner` mirrors in the opposite direction.
+pub(crate) fn opposed_by(topic: &str, owner: &Owner) -> (String, String) {
+    (
+        format!(
+            "topic {topic} is mirrored in the opposite direction by {owner}; its records would circulate"
+        ),
+        format!(
+            "use `towpath rollback` on that service, or complete or cancel that link first; only if the store of \
+             that service is lost, run {} on the source",
+            release_command(topic)
+        ),
+    )
+}
+
+fn opposed_error(topic: &str, owner: &Owner) -> LinkerError {
+    let (problem, fix) = opposed_by(topic, owner);
+    LinkerError::Answer { side: Side::Source, problem, fix }
+}
+
+impl TopicClaims {
+    /// The selected topics that both clusters have, and whose claims on the source must be read.
+    fn unchecked<'a>(&self, selected: &Selected<'a>, target: &ClusterMetadata) -> Selected<'a> {
+        let checked = self.opponents.lock();
+        let mut unchecked = selected.clone();
+        unchecked.retain(|name, _| target.topics.contains_key(*name) && !checked.contains_key(*name));
+        unchecked
+    }
+}
+
+impl Follow {
+    fn has_offset_map(&self, topic: &str, target: &ClusterMetadata) -> bool {
+        target.topics.get(topic).is_some_and(|it| self.mirror.maps.source_of(topic, it.topic_id).is_some())
+    }
+
+    async fn opponents_of(&self, claims: &TopicClaims, topics: &Selected<'_>) -> BTreeMap<String, Owner> {
+        opposing_links(&claims.journal, &self.mirror.source, &self.mirror.target.cluster_id(), topics).await
+    }
+
+    /// Runs before the link claims new topics, because its claim would halt the other link.
+    pub(super) async fn skip_opposed_topics(
+        &self,
+        claims: &TopicClaims,
+        selected: &mut Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Vec<TopicProblem> {
+        let mut new = claims.unchecked(selected, target);
+        new.retain(|name, _| !self.has_offset_map(name, target));
+        let mut problems = Vec::new();
+        for (topic, owner) in self.opponents_of(claims, &new).await {
+            selected.remove(&topic);
+            problems.push(TopicProblem::new(&topic, opposed_error(&topic, &owner)));
+        }
+        problems
+    }
+
+    /// Runs after the link has committed its claims. [`Follow::check_claim`] then halts the mirrored topics
+    /// that have an opponent.
+    ///
+    /// # Errors
+    /// A new topic has an opponent. The next comparison skips that topic.
+    pub(super) async fn find_opponents(
+        &self,
+        claims: &TopicClaims,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Result<(), LinkerError> {
+        let unchecked = claims.unchecked(selected, target);
+        let mut found = self.opponents_of(claims, &unchecked).await;
+        if let Some((topic, owner)) = found.iter().find(|(topic, _)| !self.has_offset_map(topic, target)) {
+            return Err(opposed_error(topic, owner));
+        }
+        claims.opponents.lock().extend(unchecked.into_keys().map(|name| (name.clone(), found.remove(name))));
+        Ok(())
+    }
+
+    /// Makes the next comparison check the topics again that `on_source` shows a new opponent for.
+    pub(crate) fn recheck_opposing_claims(&self, on_source: &ClaimsByTopic) {
+        let Some(claims) = &self.claims else { return };
+        let target_id = self.mirror.target.cluster_id();
+        let mut opponents = claims.opponents.lock();
+        let before = opponents.len();
+        opponents.retain(|topic, known| {
+            known.is_some() || !on_source.get(topic).is_some_and(|claim| claim.mirrors_from(&target_id))
+        });
+        if opponents.len() < before {
+            self.mirror.request_metadata_refresh();
+        }
+    }
+}
