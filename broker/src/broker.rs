@@ -5,6 +5,7 @@
 
 mod advertised;
 mod data_directory;
+mod initial_defaults;
 mod outage;
 mod process;
 mod sockets;
@@ -415,6 +416,7 @@ async fn open(
     };
     // If the start fails, the heartbeats must end, or no other broker would take over.
     let heartbeats = cluster.as_ref().map(|cluster| cluster.left.clone().drop_guard());
+    initial_defaults::apply(&config.initial_defaults, &metadata).boxed().await?;
     let own = Registration { epoch, address };
     let partitions =
         Partitions::open(wal, storage, metadata.clone(), own, stores, env.clone(), registry).await?;

@@ -115,6 +115,10 @@ pub struct BrokerConfig {
     /// The number of partitions of a topic that is created without a partition count (Kafka's
     /// `num.partitions`).
     pub partitions_default: i32,
+    /// The cluster-wide defaults of a new cluster, under the names of Kafka's broker configs, such as
+    /// `log.retention.ms`. Once the cluster has a topic, change them with `kafka-configs.sh --entity-type brokers
+    /// --entity-default`.
+    pub initial_defaults: BTreeMap<String, String>,
     /// Rejects a replication factor above the number of brokers, as Kafka does. It is disabled by default
     /// because the object store provides the redundancy, and many applications request 3 replicas.
     pub strict_replication_factor: bool,
@@ -161,6 +165,7 @@ impl Default for BrokerConfig {
             sources: BTreeMap::new(),
             auto_create_topics: false,
             partitions_default: 1,
+            initial_defaults: BTreeMap::new(),
             strict_replication_factor: false,
             producer_ids_from_zero: false,
             groups: GroupConfig::default(),

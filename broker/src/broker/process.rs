@@ -49,6 +49,7 @@ impl Process {
     pub async fn prepare(config: BrokerConfig, env: Env) -> Result<Process, Problem> {
         let served = config.served()?;
         bounds::check(&config)?;
+        super::initial_defaults::check(&config.initial_defaults)?;
         let mapping = Arc::new(PrincipalMapping::parse(&config.principal_mapping_rules)?);
         let server = http::server(config.http_tls.clone())?;
         // The addresses are bound first, so that a port in use is reported before anything is written.

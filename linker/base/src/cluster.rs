@@ -5,6 +5,7 @@ pub mod addresses;
 pub mod authorizer;
 pub mod brokers;
 pub mod coalesced;
+pub mod defaults;
 pub mod denied;
 mod features;
 pub mod forwarding;

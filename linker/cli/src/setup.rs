@@ -15,11 +15,13 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde::Serialize;
 use towpath_env::{Env, Problem};
 use towpath_linker::discovery::UNNAMED_TARGET;
+use towpath_linker_base::cluster::defaults::retention_defaults;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::Side;
 use towpath_plans::discovery::{GroupForwarding, Inventory, TargetFacts, printable};
 use towpath_plans::gates::quoted;
-use towpath_wire::client::admin::{ConfigResource, describe_configs};
+use towpath_plans::topics::defaults::RetentionConfigs;
+use towpath_wire::client::admin::{ConfigResource, ConfigSource, describe_configs, describe_topic_configs};
 use towpath_wire::client::{Client, ClientConfig, Protocol};
 
 const FOLDER: &str = "setup";
@@ -29,6 +31,8 @@ const BROKER_FILE: &str = "broker.yaml";
 const DATA: &str = "towpath-data";
 /// The service's user on the target.
 const SERVICE_USER: &str = "towpath-service";
+/// The most topics whose configs are read to find the source's defaults.
+const SAMPLED_TOPICS_MAX: usize = 100;
 const PORTS: std::ops::Range<u16> = 9092..9192;
 
 /// The service configuration that `discover` has written for a plan file.
@@ -75,7 +79,7 @@ pub struct Setup<'a> {
     pub login: &'a ClientConfig,
     pub properties: Option<&'a Path>,
     pub admin: Option<&'a Path>,
-    pub creation: Option<TopicCreation>,
+    pub defaults: &'a SourceDefaults,
     /// `None`: the target is a new bundled broker.
     pub existing: Option<ExistingTarget<'a>>,
 }
@@ -88,20 +92,44 @@ pub struct ExistingTarget<'a> {
     pub properties: Option<&'a Path>,
 }
 
+/// The configs of the source's brokers that the bundled broker gets.
+#[derive(Default)]
+pub struct SourceDefaults {
+    creation: Option<TopicCreation>,
+    retention: RetentionConfigs,
+}
+
+impl SourceDefaults {
+    /// Omits what the source does not show to this login.
+    pub async fn read(login: ClientConfig, inventory: &Inventory) -> SourceDefaults {
+        let Ok(client) = Client::connect(login, Env::real()).await else { return SourceDefaults::default() };
+        let mut observed = retention_defaults(&client).await;
+        // A topic shows the defaults that it does not override, without a permission on the cluster.
+        let sample =
+            Vec::from_iter(inventory.topics.iter().take(SAMPLED_TOPICS_MAX).map(|topic| &topic.name));
+        for configs in describe_topic_configs(&client, &sample).await.unwrap_or_default().values().flatten() {
+            observed.push(RetentionConfigs::of_topic(|key| {
+                configs.get(key).filter(|config| config.source != ConfigSource::Resource)?.value.clone()
+            }));
+        }
+        let creation = TopicCreation::of_source(&client).await;
+        client.close();
+        SourceDefaults { creation, retention: RetentionConfigs::longest(observed) }
+    }
+}
+
 /// How the source creates topics on first use, which applications rely on for reply and dead letter topics.
 #[derive(Clone, Copy)]
-pub struct TopicCreation {
+struct TopicCreation {
     is_automatic: bool,
     partitions: i32,
 }
 
 impl TopicCreation {
     /// `None` if the source does not show its brokers' configs to this login.
-    pub async fn of_source(login: ClientConfig) -> Option<TopicCreation> {
-        let client = Client::connect(login, Env::real()).await.ok()?;
+    async fn of_source(client: &Client) -> Option<TopicCreation> {
         let broker = ConfigResource::Broker(client.brokers().first()?.id);
-        let described = describe_configs(&client, &[broker]).await;
-        client.close();
+        let described = describe_configs(client, &[broker]).await;
         let configs = described.ok()?.into_values().next()?.ok()?;
         let value = |name: &str| configs.get(name)?.value.clone();
         Some(TopicCreation {
@@ -263,7 +291,7 @@ impl Setup<'_> {
             "Applications reach the target at {address} with {protocol}. Its data is in ./{DATA}."
         ));
         let SecurityLines { listener, mut broker, service } = self.secure(draft)?;
-        match self.creation {
+        match self.defaults.creation {
             Some(TopicCreation { is_automatic, partitions }) => {
                 broker += &format!(
                     "# As on the source.\nauto_create_topics: {is_automatic}\npartitions_default: {partitions}\n"
@@ -273,6 +301,19 @@ impl Setup<'_> {
                 "If the source creates topics on first use, set `auto_create_topics: true` in broker.yaml."
                     .into(),
             ),
+        }
+        let retention = &self.defaults.retention;
+        let lines = Vec::from_iter(
+            retention.for_brokers().map(|(name, value)| format!("  {name}: {}\n", string(value))),
+        );
+        if !lines.is_empty() {
+            broker +=
+                &format!("# The source's defaults for retention.\ninitial_defaults:\n{}", lines.concat());
+        }
+        if !retention.has_retention_time() {
+            draft
+                .notes
+                .push("Set the source's `log.retention.ms` under `initial_defaults` in broker.yaml.".into());
         }
         if !self.has_login() && self.inventory.has_authorizer == Some(true) {
             draft.notes.push("Without a login in --command-config, the target gets no ACLs, and so groups are held instead of forwarded.".into());

@@ -2,7 +2,7 @@
 //! the SCRAM users that these ACLs name, copies their quotas, and checks for the gate `access` whether the
 //! source's consumers would be authorized there.
 //!
-//! [`super::access_changes`] decides what a later change on either cluster requires.
+//! [`AclComparison`] and [`super::access_changes`] decide what a later change on either cluster requires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,10 @@ use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::workers::Workers;
-use towpath_plans::acls::{self, Acl, Consumers, Differences, Operation, ResourceType, Usage};
+use towpath_plans::acls::{
+    self, Acl, AclChanges, AclComparison, AclRequest, AclWrites, Consumers, Differences, Operation,
+    ResourceType, Revocations, Situation, Usage, produced_topics,
+};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{AccessObserved, Permission};
@@ -33,11 +36,10 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
-use super::access_changes::{AccessChanges, FamilyAcls, QUOTAS, Revocations, Situation, produced_topics};
+use super::access_changes::{AccessChanges, QUOTAS};
 use super::admission::{Accounts, Admission};
 use super::agreements::{AgreedAccess, Stored};
 use super::logins::{self, Logins};
-use super::own_acls::OwnAcls;
 use super::quotas::{self, Quotas};
 use super::removals::Removal;
 use super::rights::known_principal;
@@ -275,15 +277,30 @@ impl Sides {
         })
     }
 
-    /// Adds the ACLs and users that the target lacks.
+    /// Changes the target's ACLs, and adds the users that it lacks.
     ///
     /// # Errors
-    /// The target rejects a request. Some ACLs or users may have been added.
-    pub async fn copy(&self, compared: &Compared) -> Result<(), LinkerError> {
-        add_acls(&self.target, Side::Target, &compared.missing).await?;
+    /// The target rejects a request. Some of the changes may have been made.
+    pub async fn copy(&self, writes: &AclWrites, compared: &Compared) -> Result<(), LinkerError> {
+        // The removals come last, so that no other failure keeps them out of the evidence.
+        let requests = writes.requests();
+        let (creations, deletions): (Vec<_>, Vec<_>) =
+            requests.into_iter().partition(|request| matches!(request, AclRequest::Create(_)));
+        self.write_acls(&creations).await?;
         self.create_users(&compared.changed_passwords).await?;
         logins::note_applied(&self.logins, &compared.changed_passwords);
-        self.create_users(&compared.new_users).await
+        self.create_users(&compared.new_users).await?;
+        self.write_acls(&deletions).await
+    }
+
+    async fn write_acls(&self, requests: &[AclRequest<'_>]) -> Result<(), LinkerError> {
+        for request in requests {
+            match request {
+                AclRequest::Create(acls) => add_acls(&self.target, Side::Target, acls).await?,
+                AclRequest::Delete(acls) => remove_acls(&self.target, Side::Target, acls).await?,
+            }
+        }
+        Ok(())
     }
 
     /// The future is boxed, because the commands that await it are nested deeply.
@@ -497,16 +514,15 @@ impl Access {
         let changes = self.decide(&compared, &topics, &groups, &mut agreed);
         stored.set(&agreed);
         stored.save().await?;
-        compared.missing.clone_from(&changes.added_acls);
-        let copied = self.sides.copy(&compared).await;
+        compared.missing = changes.acls.added().cloned().collect();
+        let copied = self.sides.copy(&changes.acls, &compared).await;
         *self.admission.lock() = copied.is_ok().then(|| compared.admission.clone());
         copied?;
         if let Some(sentence) = logins::changes_in_words(&compared.changed_passwords) {
             self.unwritten.lock().push(Body::Noted { sentence });
         }
-        if !changes.removed_acls.is_empty() {
-            remove_acls(&self.sides.target, Side::Target, &changes.removed_acls).await?;
-            let removed = Vec::from_iter(changes.removed_acls.iter().map(ToString::to_string));
+        let removed = Vec::from_iter(changes.acls.removed().map(ToString::to_string));
+        if !removed.is_empty() {
             compared.seen.extra.retain(|extra| !removed.contains(&extra.what));
             let sentence = format!("removed from the target, as on the source: {}", removed.join("; "));
             self.unwritten.lock().push(Body::Noted { sentence });
@@ -562,15 +578,20 @@ impl Access {
     ) -> AccessChanges {
         let Compared { listed, named_users, new_users, .. } = compared;
         let situation = self.situation(groups);
-        let acls = FamilyAcls::of(listed, topics, groups, &situation, &compared.service);
-        let mut changes = AccessChanges::default();
-        changes.decide_acls(&acls, listed, &situation, agreed);
+        let comparison = AclComparison {
+            at_source: &listed.at_source,
+            at_target: &listed.at_target,
+            topics,
+            groups,
+            situation: &situation,
+            service: &compared.service,
+            link_principal: self.sides.principal_on_target(&listed.at_target),
+        };
         let delay = Duration::from_millis(self.mirror.limits.topic_check_ms);
-        self.revocations.lock().retain_confirmed(&mut changes.removed_acls, self.mirror.env.elapsed(), delay);
-        if !changes.removed_acls.is_empty() {
-            let principal = self.sides.principal_on_target(&listed.at_target);
-            changes.keep_own_acls(&OwnAcls { principal, at_target: &listed.at_target, topics }, &situation);
-        }
+        let AclChanges { writes, restored, alarms } = comparison.decide(&mut agreed.acls, |removed| {
+            self.revocations.lock().retain_confirmed(removed, self.mirror.env.elapsed(), delay);
+        });
+        let mut changes = AccessChanges { acls: writes, restored, alarms, ..AccessChanges::default() };
         changes.decide_credentials(named_users, new_users, listed, &situation, &mut agreed.credentials);
         if let Some(target) = &compared.quotas.target {
             changes.decide_quotas(&compared.quotas.source, target, situation.phase, &mut agreed.quotas);

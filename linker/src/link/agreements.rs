@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::FamilyRecord;
+use towpath_plans::acls::AgreedAcls;
 use towpath_plans::changes::Agreed;
 use towpath_plans::model::Security;
 use towpath_plans::transition::LinkState;
@@ -46,8 +47,8 @@ pub(super) struct UncopiedDeletion {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AgreedAccess {
-    /// By resource. A resource is listed from its first comparison on.
-    pub(super) acls: BTreeMap<String, AgreedValues>,
+    #[serde(flatten)]
+    pub(super) acls: AgreedAcls,
     pub(super) quotas: AgreedValues,
     pub(super) credentials: AgreedValues,
 }

@@ -28,7 +28,6 @@ mod mutations;
 pub(crate) mod new_partitions;
 pub mod offsets;
 pub mod other_topics;
-mod own_acls;
 pub(crate) mod producer_expiry;
 pub mod quotas;
 mod rejections;

@@ -12,6 +12,7 @@ mod alarms;
 mod capacity;
 mod deny;
 mod direct;
+mod durability;
 pub(crate) mod early;
 mod end;
 mod evidence;
@@ -77,6 +78,7 @@ pub struct Producers {
     /// reached the target.
     follows_name: bool,
     transaction_alarms: parking_lot::Mutex<Vec<Alarm>>,
+    durability_alarms: parking_lot::Mutex<Vec<Alarm>>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
     unwritten: evidence::Unwritten,
@@ -141,6 +143,7 @@ impl Producers {
             redeploy: Default::default(),
             throttled: Default::default(),
             transaction_alarms: Default::default(),
+            durability_alarms: Default::default(),
         }
     }
 
@@ -433,6 +436,7 @@ impl Producers {
         Ok(ProducersEvent::Begin {
             groups: Vec::new(),
             settings_left,
+            accepted_replication: Box::pin(self.accepted_replication(verb, request)).await?,
             verb,
             actor: request.actor.name.clone(),
             reason: request.reason.clone(),

@@ -96,6 +96,7 @@ impl Producers {
             self.keep_recording_moves().boxed(),
             self.watch_redeploy(),
             Urgency::Periodic.scope(self.watch_transactions()),
+            Urgency::Periodic.scope(self.watch_durability()),
             Box::pin(self.forwarded.keep_saved())
         );
     }

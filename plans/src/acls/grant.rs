@@ -63,7 +63,7 @@ impl Acl {
     }
 
     /// Whether it applies to every resource that `other` applies to.
-    fn includes(&self, other: &Acl) -> bool {
+    pub(super) fn includes(&self, other: &Acl) -> bool {
         self.covers(other.kind, &other.name) && (self.is_prefix || !other.is_prefix || self.name == WILDCARD)
     }
 }

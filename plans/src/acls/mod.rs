@@ -2,12 +2,16 @@
 //! copied with a family.
 //!
 //! [`compare`] finds the ACLs that the target lacks, and [`rehearse`] the source's consumers that the target
-//! would deny. The linker reads the ACLs of both clusters and writes those that are missing.
+//! would deny. [`AclComparison`] decides which ACLs the link writes.
 
 mod applications;
+mod changes;
 mod compare;
+#[cfg(test)]
+mod exhaustion;
 mod grant;
 mod outputs;
+mod own;
 mod producer_ids;
 mod readers;
 mod rehearse;
@@ -16,8 +20,12 @@ mod stop;
 mod tests;
 mod transactional;
 mod workers;
+mod writes;
 
 pub use applications::{Applications, ClusterAcls, Usage};
+pub use changes::{
+    AclChanges, AclComparison, AgreedAcls, Revocations, Situation, combined, presence, produced_topics,
+};
 pub use compare::{Differences, compare, users};
 pub use grant::{CLUSTER_NAME, is_without_acl, transactional_ids_of_writers};
 pub use outputs::Writable;
@@ -27,10 +35,12 @@ pub use rehearse::{Consumers, Rehearsal, rehearse};
 pub use stop::{Stop, locking_out, stopped_operation};
 pub use transactional::{compare_transactional_ids, denied_writes};
 pub use workers::worker_principals;
+pub use writes::{AclRequest, AclWrites};
 
 use std::collections::BTreeSet;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
 use towpath_acl::WILDCARD;
 pub use towpath_acl::{EVERYBODY, Operation, ResourceType};
 
@@ -40,7 +50,7 @@ use crate::gates::quoted;
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// One ACL of a topic or a group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
     /// What kind of resource it is about.
     pub kind: ResourceType,

@@ -224,6 +224,8 @@ alarm_kinds! {
     "A config was removed from a mirror topic, or was changed so that the target deletes or rejects more than the source."
     ChangeNotFollowed "change_not_followed" Warning, Nothing, Resolved;
     "A topic, config, ACL, quota or user was changed on one cluster, and the link does not change the other."
+    DurabilityReduced "durability_reduced" Warning, Nothing, Resolved;
+    "After the producer cutover, a topic has become less durable on the target than on the source."
     ShortDeleteRetention "short_delete_retention" Warning, Migration, Resolved;
     "A compacted topic can delete its padding too early."
     UnmirroredTopic "unmirrored_topic" Warning, Migration, Resolved;

@@ -1,8 +1,13 @@
 //! The gate that keeps producers from moving onto topics that can lose records which the source would have
 //! kept.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use super::evaluate::Finding;
 use super::{Gate, GateName, Risk, Verdict, quoted};
+use crate::alarms::{Alarm, AlarmKind};
 use crate::model::format_count;
 
 /// The maximum number of topics that the gate lists.
@@ -33,6 +38,11 @@ impl Durability {
         self.min_in_sync.unwrap_or(1).min(self.replicas)
     }
 
+    fn replication(&self) -> Replication {
+        let Durability { replicas, min_in_sync, has_unclean_elections, .. } = *self;
+        Replication { replicas, min_in_sync, has_unclean_elections }
+    }
+
     fn in_sync_replicas(&self) -> usize {
         self.replicas - self.lagging_replicas
     }
@@ -42,12 +52,46 @@ impl Durability {
     }
 }
 
+/// The part of [`Durability`] that is watched after the producer cutover. Retention has its own alarms, and
+/// replicas lag after every restart of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    replicas: usize,
+    min_in_sync: Option<usize>,
+    has_unclean_elections: bool,
+}
+
+impl From<Replication> for Durability {
+    fn from(Replication { replicas, min_in_sync, has_unclean_elections }: Replication) -> Durability {
+        Durability { replicas, min_in_sync, has_unclean_elections, ..Durability::default() }
+    }
+}
+
 /// A side is `None` if its cluster did not describe the topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicDurability {
     pub topic: String,
     pub source: Option<Durability>,
     pub target: Option<Durability>,
+}
+
+impl TopicDurability {
+    /// How the target's replication is weaker than both the source's and the `accepted` one. `None` if a
+    /// cluster did not describe the topic.
+    fn weaker_replication(&self, accepted: Option<&Replication>) -> Option<Weaknesses> {
+        let mut needed = self.source.as_ref()?.replication();
+        if let Some(accepted) = accepted {
+            needed.replicas = needed.replicas.min(accepted.replicas);
+            needed.min_in_sync = needed.min_in_sync.min(accepted.min_in_sync);
+            needed.has_unclean_elections |= accepted.has_unclean_elections;
+        }
+        let target = Some(self.target.as_ref()?.replication().into());
+        Some(Weaknesses::of(&TopicDurability {
+            topic: self.topic.clone(),
+            source: Some(needed.into()),
+            target,
+        }))
+    }
 }
 
 /// The topics of a family whose target is a Kafka cluster.
@@ -130,6 +174,18 @@ impl Weaknesses {
         found
     }
 
+    fn fixes(&self, topic: &str, bootstrap: &str) -> Vec<String> {
+        let mut fixes = self.steps.clone();
+        if !self.configs.is_empty() {
+            fixes.push(format!(
+                "kafka-configs.sh --bootstrap-server {bootstrap} --alter --entity-type topics --entity-name {} --add-config {}",
+                quoted(topic),
+                quoted(&self.configs.join(","))
+            ));
+        }
+        fixes
+    }
+
     fn compare_limit(&mut self, key: &str, source: Option<i64>, target: Option<i64>) {
         let limit = |value: i64| if value < 0 { i64::MAX } else { value };
         if let Some(source) = source
@@ -150,6 +206,35 @@ impl Weaknesses {
 }
 
 impl DurabilityObserved {
+    /// What `--accept durability` accepts, by topic.
+    pub fn target_replication(&self) -> BTreeMap<String, Replication> {
+        self.topics
+            .iter()
+            .filter_map(|it| Some((it.topic.clone(), it.target.as_ref()?.replication())))
+            .collect()
+    }
+
+    /// The alarms after the producer cutover. A topic that was not described keeps its `previous` alarm.
+    pub fn alarms(&self, accepted: &BTreeMap<String, Replication>, previous: &[Alarm]) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
+        for observed in &self.topics {
+            let topic = &observed.topic;
+            let Some(found) = observed.weaker_replication(accepted.get(topic)) else {
+                alarms.extend(
+                    previous.iter().find(|alarm| alarm.subject.topic.as_ref() == Some(topic)).cloned(),
+                );
+                continue;
+            };
+            if !found.differences.is_empty() {
+                let cause =
+                    format!("{topic} is less durable on the target: {}", found.differences.join(", "));
+                let fix = found.fixes(topic, &self.bootstrap).join("; ");
+                alarms.push(Alarm::new(AlarmKind::DurabilityReduced, cause, fix).of_topic(topic));
+            }
+        }
+        alarms
+    }
+
     pub(super) fn gate(&self) -> Gate {
         self.finding().gate(GateName::Durability, "every topic as durable as on the source".into())
     }
@@ -166,15 +251,7 @@ impl DurabilityObserved {
         let mut fixes = Vec::new();
         for (topic, found) in weak.iter().take(LISTED_MAX) {
             listed.push(format!("{topic} ({})", found.differences.join(", ")));
-            fixes.extend(found.steps.iter().cloned());
-            if !found.configs.is_empty() {
-                fixes.push(format!(
-                    "kafka-configs.sh --bootstrap-server {} --alter --entity-type topics --entity-name {} --add-config {}",
-                    self.bootstrap,
-                    quoted(topic),
-                    quoted(&found.configs.join(","))
-                ));
-            }
+            fixes.extend(found.fixes(topic, &self.bootstrap));
         }
         if weak.len() > LISTED_MAX {
             listed.push(format!("and {}", format_count(weak.len() - LISTED_MAX, "more topic")));

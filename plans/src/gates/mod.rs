@@ -30,12 +30,13 @@ mod shell;
 mod soak;
 mod streams;
 mod topics;
+mod watches;
 
 pub use application::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
 pub use capacity::{CapacityObserved, KAFKAJS_FIX, ProducerLoad};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
-pub use durability::{Durability, DurabilityObserved, TopicDurability};
+pub use durability::{Durability, DurabilityObserved, Replication, TopicDurability};
 pub use evaluate::{DEFAULT_REBALANCE_DELAY_MS, GateContext, evaluate};
 pub use observe::{
     AccessObserved, ClockSkewObserved, DiffObserved, LagObserved, MemberlessObserved, MembersObserved,
@@ -67,6 +68,7 @@ pub use streams::{
     is_thread_transactional_id,
 };
 pub use topics::{NeededState, NeededTopic, TopicsObserved, evaluate_topics, mirror_fix};
+pub use watches::{OTHER_CHECKS, Watch};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -3,6 +3,7 @@
 
 mod clients;
 mod conventions;
+pub mod defaults;
 pub mod identity;
 mod outputs;
 pub mod restart;

@@ -1,10 +1,13 @@
 //! The cluster that a family's producers write to.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Event, FinalPosition, GroupMove, transition};
 use super::{MoveKind, Position};
 use crate::Side;
+use crate::gates::Replication;
 
 /// The cluster that a family's producers write to, or the move that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +67,9 @@ pub struct ProducersMove {
     /// difference raises no alarm.
     #[serde(default)]
     pub settings_left: Vec<String>,
+    /// By topic, the target's replication at a cutover with `--accept durability`. It raises no alarm.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub accepted_replication: BTreeMap<String, Replication>,
     /// The ACLs that `--deny-direct` has added on the source, or was about to add.
     #[serde(default)]
     pub denied: Vec<DeniedWriter>,
@@ -96,6 +102,8 @@ pub enum ProducersEvent {
         denied: Vec<DeniedWriter>,
         /// See [`ProducersMove::settings_left`].
         settings_left: Vec<String>,
+        /// See [`ProducersMove::accepted_replication`].
+        accepted_replication: BTreeMap<String, Replication>,
         /// The groups that move with the producers.
         groups: Vec<StoppedGroup>,
     },
@@ -130,6 +138,7 @@ impl ProducersMove {
 
             ends: Vec::new(),
             settings_left: Vec::new(),
+            accepted_replication: BTreeMap::new(),
             denied: Vec::new(),
             groups: Vec::new(),
         }
@@ -182,7 +191,16 @@ pub fn producers_transition(
     let mut next = record.clone();
     next.since_ms = at_ms;
     match event {
-        ProducersEvent::Begin { verb, actor, reason, topics, denied, settings_left, groups } => {
+        ProducersEvent::Begin {
+            verb,
+            actor,
+            reason,
+            topics,
+            denied,
+            settings_left,
+            accepted_replication,
+            groups,
+        } => {
             next.state = match (record.state, verb) {
                 (S::AtSource, MoveKind::Cutover) => S::ToTarget,
                 (S::AtTarget, MoveKind::Rollback) => S::ToSource,
@@ -196,6 +214,7 @@ pub fn producers_transition(
             next.denied.extend(denied.iter().cloned());
             if *verb == MoveKind::Cutover {
                 next.settings_left = settings_left.clone();
+                next.accepted_replication = accepted_replication.clone();
             }
         }
         ProducersEvent::Switched { ends } => {
@@ -248,6 +267,7 @@ mod tests {
             topics,
             denied,
             settings_left: Vec::new(),
+            accepted_replication: BTreeMap::new(),
             groups: Vec::new(),
         }
     }

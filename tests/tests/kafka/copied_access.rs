@@ -7,8 +7,11 @@ use kafka_protocol::ResponseError;
 use towpath_env::Env;
 use towpath_linker::link::access::{Compared, Sides};
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::acls::list_acls;
 use towpath_linker_base::config::Passwords;
 use towpath_plans::Side;
+use towpath_plans::acls::{AclComparison, AclWrites, AgreedAcls, Situation};
+use towpath_plans::changes::Phase;
 use towpath_plans::model::GroupPlan;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tool};
 use towpath_tests::ports::Port;
@@ -72,6 +75,25 @@ async fn consumes(port: &Port, user: &str, password: &str) -> Result<(), ClientE
 
 async fn compared(sides: &Sides) -> Compared {
     sides.compare([TOPIC.to_owned()], &[GroupPlan::named(GROUP)], |_| true).await.unwrap()
+}
+
+async fn first_writes(sides: &Sides) -> AclWrites {
+    let comparison = AclComparison {
+        at_source: &list_acls(&sides.source, Side::Source).await.unwrap().unwrap(),
+        at_target: &list_acls(&sides.target, Side::Target).await.unwrap().unwrap(),
+        topics: &[TOPIC.to_owned()],
+        groups: &[GroupPlan::named(GROUP)],
+        situation: &Situation {
+            phase: Phase::Linked,
+            moved_groups: Default::default(),
+            have_producers_moved: false,
+            source_bootstrap: String::new(),
+            target_bootstrap: String::new(),
+        },
+        service: &[],
+        link_principal: None,
+    };
+    comparison.decide(&mut AgreedAcls::default(), |_| {}).writes
 }
 
 /// A controller knows of a change before its broker does.
@@ -151,7 +173,7 @@ async fn consumers_of_the_source_can_log_in_read_and_commit_at_the_target_and_no
     assert_eq!(without_password, ["ann", "bob"]);
     consumes(&port, "ann", "ann's").await.unwrap_err();
 
-    sides.copy(&before).await.unwrap();
+    sides.copy(&first_writes(&sides).await, &before).await.unwrap();
     settled(&sides, "what was copied", |compared| {
         compared.missing.is_empty() && compared.new_users.is_empty()
     })

@@ -83,6 +83,7 @@ async fn broker(side: Side) {
     {
         case.configure_target(&mut config);
     }
+    crate::access::configure(&mut config);
     let broker = Broker::start(config, world::env()).await.unwrap();
     let failed = broker.failed().await;
     panic!("the {side} failed: {failed}");

@@ -226,6 +226,7 @@ impl Choices {
             plan += &format!("  - {{ name: {name}, uncommitted: earliest, {keys} }}\n");
         }
         crate::freshness::extend_plan(&mut plan);
+        crate::access::extend_plan(&mut plan);
         plan
     }
 }

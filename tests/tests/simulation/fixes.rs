@@ -118,6 +118,8 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         FillingFailed | OffsetsDiffer | RetentionChanged | ShortDeleteRetention | EarlyNameSwitch
         | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
         ChangeNotFollowed => None,
+        // Each cluster has one broker.
+        DurabilityReduced => None,
         // The plan has no budgets, and requires no domain.
         FreshnessExceeded | ReadinessFailed => None,
         // The plan has no connectors, schemas or tables.

@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout)]
 
+mod access;
 mod administrator;
 mod agenda;
 mod alarm_watch;

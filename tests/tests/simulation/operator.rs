@@ -65,6 +65,9 @@ pub async fn run() {
     note(format_args!("{:?}", *ESTATE));
     let mut operator = Operator::default();
     operator.link().await;
+    if crate::access::is_selected() {
+        return Box::pin(crate::access::run(&mut operator)).await;
+    }
     if let Some(situation) = crate::freshness::Situation::named() {
         return Box::pin(crate::freshness::run(situation, &mut operator)).await;
     }

@@ -198,13 +198,13 @@ pub async fn remove_acls(cluster: &Cluster, side: Side, acls: &[Acl]) -> Result<
             .await
             .map_err(LinkerError::cluster(side, "remove ACLs"))?;
         for (acl, result) in some.iter().zip(&answer.filter_results) {
-            ClientError::check(
-                "DeleteAcls",
-                || acl.to_string(),
-                result.error_code,
-                result.error_message.as_deref(),
-            )
-            .map_err(|error| refused(cluster, side, Operation::Alter, "remove ACLs", error))?;
+            // A filter can succeed although the deletion of an ACL that it matches has failed.
+            let of_matches =
+                result.matching_acls.iter().map(|matched| (matched.error_code, &matched.error_message));
+            for (code, message) in of_matches.chain([(result.error_code, &result.error_message)]) {
+                ClientError::check("DeleteAcls", || acl.to_string(), code, message.as_deref())
+                    .map_err(|error| refused(cluster, side, Operation::Alter, "remove ACLs", error))?;
+            }
         }
     }
     Ok(())

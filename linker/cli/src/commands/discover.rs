@@ -27,7 +27,7 @@ use towpath_wire::client::{Client, ClientConfig, ClientProperties};
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::service::Talk;
-use crate::setup::{ExistingTarget, Setup, SetupWritten, TopicCreation};
+use crate::setup::{ExistingTarget, Setup, SetupWritten, SourceDefaults};
 use crate::show;
 
 /// The source's name in plans if no configuration names it.
@@ -148,15 +148,22 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     grouping.shared_principals.extend(own_principal);
     let admin = arguments.source_admin.as_deref();
     let mut configured = None;
-    let mut creation = None;
+    let mut defaults = SourceDefaults::default();
     if let Some((login, folder)) = login.as_ref().zip(arguments.plans.as_deref()) {
         if target_login.is_some() {
             configured = Some((login, folder));
         } else if arguments.target.is_none() {
             configured = Some((login, folder));
-            creation = TopicCreation::of_source(scanning_client(&arguments, login)?).await;
-            target =
-                Setup { inventory: &inventory, login, properties, admin, creation, existing: None }.target();
+            defaults = SourceDefaults::read(scanning_client(&arguments, login)?, &inventory).await;
+            target = Setup {
+                inventory: &inventory,
+                login,
+                properties,
+                admin,
+                defaults: &defaults,
+                existing: None,
+            }
+            .target();
         }
     }
     let discovery = discovery(inventory, target, &grouping);
@@ -172,7 +179,8 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         let Discovery { inventory, target: facts, .. } = &discovery;
         let existing =
             target_login.as_ref().map(|login| ExistingTarget { facts, login, properties: target_properties });
-        setup = Some(Setup { inventory, login, properties, admin, creation, existing }.write(folder)?);
+        setup =
+            Some(Setup { inventory, login, properties, admin, defaults: &defaults, existing }.write(folder)?);
     }
     let discovered = Discovered { setup, plans, since, discovery };
     let text = match output.is_json() {

@@ -1,7 +1,7 @@
 //! The gates, from the doc comments of [`GateName`].
 
 use syn::Item;
-use towpath_plans::gates::{GateName, RISKS};
+use towpath_plans::gates::{GateName, OTHER_CHECKS, RISKS, Watch};
 
 use super::markdown::description;
 use super::source;
@@ -13,7 +13,15 @@ pub fn page() -> String {
     };
     let mut sections: Vec<String> = names.variants.iter().map(section).collect();
     sections.sort();
-    overrides() + &sections.concat()
+    overrides() + &other_checks() + &sections.concat()
+}
+
+fn other_checks() -> String {
+    let mut text = "## Checks without a gate\n\n| Condition | Afterwards |\n| --- | --- |\n".to_owned();
+    for (condition, watch) in OTHER_CHECKS {
+        text.push_str(&format!("| {condition} | {watch} |\n"));
+    }
+    text + "\n"
 }
 
 fn overrides() -> String {
@@ -36,7 +44,7 @@ fn section(variant: &syn::Variant) -> String {
             item.unwrap_or_else(|| panic!("the doc comment of gate {name} lacks the item `- {label}: …`"));
         text.push_str(&format!("- **{label}:** {}\n", item.replace("\n  ", " ")));
     }
-    text + "\n"
+    text + &format!("- **Afterwards:** {}\n\n", Watch::of(gate))
 }
 
 #[test]

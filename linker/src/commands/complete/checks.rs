@@ -19,6 +19,7 @@ use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::Capability;
 
 use super::omitted::omitted_notes;
+use super::overrides::override_notes;
 use super::retention::check_target_retains;
 use crate::family::Running;
 use crate::link::start::whole::check_whole_topics;
@@ -120,6 +121,12 @@ impl Checks<'_> {
                 error.one_line()
             )),
         }
+        let link = &self.running.link;
+        if link.mirror.origin() == Side::Target {
+            let topics = Vec::from_iter(link.mirror.topics());
+            found.notes.extend(override_notes(Some(&link.source), &link.target, &topics).await);
+        }
+        found.notes.extend(self.running.producers.durability_alarms().iter().map(|alarm| alarm.sentence()));
         // Until the producers have moved, the family's other obstacles are also those of its tables.
         if self.running.link.mirror.origin() == Side::Target {
             let dry_run = Request { dry_run: true, ..self.request.clone() };

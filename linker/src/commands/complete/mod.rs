@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 mod diff;
 mod omitted;
+mod overrides;
 mod readers;
 mod retention;
 pub(super) mod source_lost;

@@ -23,6 +23,7 @@ use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
 use super::checks::has_moved;
 use super::completed_outcome;
+use super::overrides::override_notes;
 use crate::commands::tables::move_tables;
 use crate::runner::{self, requested};
 use crate::service::Service;
@@ -130,6 +131,7 @@ impl SourceLost<'_> {
         if !have_producers_moved(record) {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
+        notes.extend(override_notes(None, &target, &topics).await);
         notes.iter().for_each(|note| operation.step(None, note));
         if let Some(blocked) = move_tables(service, family, Side::Target, request, operation).await {
             return Ok(blocked);

@@ -2,6 +2,7 @@
 
 mod caution;
 pub mod commands;
+mod defaults;
 mod scale;
 
 use std::sync::atomic::{AtomicBool, Ordering};

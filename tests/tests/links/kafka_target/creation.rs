@@ -3,13 +3,15 @@
 
 use towpath_api::{Request, exit};
 use towpath_linker::producers::Direct;
+use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
+use towpath_tests::wait;
 use towpath_wire::client::admin::{NewTopic, QuotaEntity, alter_client_quotas, create_topic};
 
 use super::configs::{config, set};
-use super::{Estate, FAMILY, TOPIC, assert_done, assert_fails_with, partition, request, topic};
+use super::{Estate, FAMILY, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request, topic};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 const TIERING: &str = "remote.storage.enable";
@@ -162,5 +164,32 @@ async fn a_throttled_link_sends_no_creation_and_keeps_mirroring() {
     assert_eq!(creation_requests(&estate), before + 2);
     produce(&estate.source.client, &partition(), 3).await.unwrap();
     estate.mirrored(Side::Source, 3).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_weakness_after_the_cutover_raises_an_alarm_unless_it_was_accepted() {
+    let estate = Estate::checking_topics_every(100, &[(MIN_IN_SYNC, "2")]).await;
+    estate.source.rules.lock().followers = 3;
+    estate.target.rules.lock().followers = 2;
+    estate.link().await;
+    let accepting = Request { accept: vec!["durability".parse().unwrap()], ..request() };
+    let moving =
+        estate.service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &accepting).await;
+    assert_done(&moving.unwrap().ended().await);
+    let running = estate.service.family(FAMILY).unwrap();
+    let await_alarm = async |text: &str, is_active: bool| {
+        let is_listed = || status::family(&running).alarms.iter().any(|alarm| alarm.contains(text));
+        wait::until(text, LIMIT, async || Ok((is_listed() == is_active).then_some(()))).await.unwrap();
+    };
+    for (key, weak, strong) in [(MIN_IN_SYNC, "1", "2"), ("unclean.leader.election.enable", "true", "false")]
+    {
+        set(&estate.target, key, weak).await;
+        await_alarm(&format!("less durable on the target: {key} {weak}"), true).await;
+        set(&estate.target, key, strong).await;
+        await_alarm("less durable", false).await;
+    }
+    estate.target.rules.lock().followers = 0;
+    await_alarm("1 replica instead of 3", true).await;
     estate.stop().await;
 }

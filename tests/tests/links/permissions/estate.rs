@@ -118,8 +118,12 @@ impl RestrictedService {
 
     /// Produces one record as the application.
     pub async fn produce_as_shop(&self, folder: &Path, side: Side) -> anyhow::Result<i64> {
+        self.produce_as("shop", folder, side).await
+    }
+
+    pub async fn produce_as(&self, user: &str, folder: &Path, side: Side) -> anyhow::Result<i64> {
         let config =
-            ClientConfig::new(&self.cluster(side).address, serde_json::from_value(login(folder, "shop"))?);
+            ClientConfig::new(&self.cluster(side).address, serde_json::from_value(login(folder, user))?);
         produce(&Client::connect(config, Env::real()).await?, &partition(), 1).await
     }
 

@@ -85,6 +85,31 @@ async fn changes_on_either_cluster_are_followed_or_reported_with_the_bundled_bro
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wildcard_grant_after_the_producer_cutover_does_not_admit_a_denied_user() {
+    let (brokers, mut estate) = Brokers::start(json!({})).await;
+    estate.grant_everything().await;
+    estate.plan.push_str("security: copy\n");
+    estate.succeeds(Command::Link).await;
+    estate.move_producers_when_ready(MoveKind::Cutover).await;
+    let denial = Acl { principal: "User:worker".into(), allows: false, ..producer_at_source() };
+    estate.add([&denial, &Acl { principal: "User:*".into(), ..producer_at_source() }]).await;
+    estate.service.family(FAMILY).unwrap().access.as_ref().unwrap().sync().await;
+
+    estate.produce_as("ranker", brokers.folder.path(), Side::Target).await.unwrap();
+    estate.produce_as("worker", brokers.folder.path(), Side::Target).await.unwrap_err();
+
+    // This denial could be the lockout of a moved producer, so neither ACL is copied.
+    let grant = Acl { operation: Operation::Delete, ..producer_at_source() };
+    let lockout = Acl { operation: Operation::All, allows: false, ..producer_at_source() };
+    estate.add([&lockout, &grant]).await;
+    estate.await_alarm(AlarmKind::AccessNotCopied, "User:shop may Delete", true).await;
+    estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap();
+    estate.add([&Acl { side: Side::Target, ..lockout }]).await;
+    estate.await_alarm(AlarmKind::AccessNotCopied, "User:shop may Delete", false).await;
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_source_topic_that_is_created_after_the_producer_cutover_is_reported_until_it_is_mirrored() {
     let (brokers, mut estate) = Brokers::start(json!({})).await;
     estate.grant_everything().await;

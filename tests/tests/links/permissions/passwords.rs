@@ -36,7 +36,7 @@ async fn sides(folder: &Path, source: &Cluster, target: &Cluster) -> Sides {
 
 async fn sync(sides: &Sides) -> Compared {
     let compared = Box::pin(sides.compare([TOPIC.to_owned()], &[], |_| true)).await.unwrap();
-    sides.copy(&compared).await.unwrap();
+    sides.copy(&Default::default(), &compared).await.unwrap();
     compared
 }
 

@@ -1,7 +1,7 @@
 //! Finds the ACLs of the target that the link may depend on, so that no revocation on the source removes them.
 //! Pure.
 
-use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType};
+use super::{Acl, EVERYBODY, Operation, ResourceType};
 
 /// The link's access to the target.
 pub(super) struct OwnAcls<'a> {

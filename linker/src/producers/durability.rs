@@ -1,0 +1,56 @@
+//! Watches the condition of the gate `durability` while producers write to a Kafka target. Until the link has
+//! written a record back, only the target's replicas protect it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use towpath_api::Request;
+use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::alarms::Alarm;
+use towpath_plans::gates::{DurabilityObserved, Replication, Risk};
+use towpath_plans::transition::MoveKind;
+
+use super::Producers;
+
+const TOPIC_CHECKS_PER_POLL: u32 = 6;
+
+impl Producers {
+    pub(crate) fn durability_alarms(&self) -> Vec<Alarm> {
+        self.durability_alarms.lock().clone()
+    }
+
+    pub(super) async fn accepted_replication(
+        &self,
+        verb: MoveKind,
+        request: &Request,
+    ) -> Result<BTreeMap<String, Replication>, LinkerError> {
+        if verb == MoveKind::Rollback || !request.allows(Risk::Durability) {
+            return Ok(BTreeMap::new());
+        }
+        Ok(self.observe_durability().await?.map(|observed| observed.target_replication()).unwrap_or_default())
+    }
+
+    /// A failed poll keeps the alarms. An outage or a missing permission has its own alarm.
+    pub(super) async fn watch_durability(&self) {
+        let mirror = &self.link.mirror;
+        if !mirror.features.relies_on_replicas {
+            return;
+        }
+        loop {
+            if mirror.origin() == Side::Source {
+                self.durability_alarms.lock().clear();
+            } else if let Ok(Some(observed)) = self.observe_durability().await {
+                let alarms = observed.alarms(&self.record().accepted_replication, &self.durability_alarms());
+                *self.durability_alarms.lock() = alarms;
+            }
+            mirror
+                .sleep_until_poll(Duration::from_millis(mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL)
+                .await;
+        }
+    }
+
+    async fn observe_durability(&self) -> Result<Option<DurabilityObserved>, LinkerError> {
+        let topics = Vec::from_iter(self.link.mirror.topics());
+        Box::pin(self.link.follow.observe_durability(&topics)).await
+    }
+}

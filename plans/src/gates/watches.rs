@@ -1,0 +1,114 @@
+//! A gate checks its condition once, but the link may depend on that condition for weeks. This table names the
+//! alarms that watch each condition afterwards, and what no alarm watches. The gate reference publishes it.
+
+use std::fmt;
+
+use self::Watch::{OnlyDuringMove, PartlyWatched, Unwatched, Watched};
+use super::GateName as G;
+use crate::alarms::AlarmKind as A;
+
+/// What happens if a condition ends after its check. A text names what no alarm watches.
+#[derive(Clone, Copy, Debug)]
+pub enum Watch {
+    OnlyDuringMove,
+    Watched(&'static [A]),
+    PartlyWatched(&'static [A], &'static str),
+    Unwatched(&'static str),
+}
+
+impl Watch {
+    pub fn of(gate: G) -> Watch {
+        match gate {
+            G::DiffTail | G::OrderlyStop | G::ClockSkew | G::After | G::Pause | G::OnTarget | G::Alarms => {
+                OnlyDuringMove
+            }
+            G::Diff => Watched(&[A::Differences]),
+            G::MirrorLag => PartlyWatched(
+                &[A::MirrorHalted, A::Starvation],
+                "`gates.lag_max`, for which Prometheus has the alert `TowpathMirrorLagging`",
+            ),
+            G::OpenTransactions => Watched(&[A::OpenTransaction]),
+            G::Members => PartlyWatched(
+                &[A::UnmirroredTopic, A::JobOnInactiveSide, A::HoldExpired],
+                "a new source topic that only a subscription pattern selects",
+            ),
+            G::MembersReady => Watched(&[A::GroupWithoutMembers, A::GroupStopped]),
+            G::Permissions => Watched(&[A::MirrorDenied, A::MissingPermission, A::PaddingDenied]),
+            G::EvidenceWritable => Watched(&[A::StoreUnavailable]),
+            G::WayBack => {
+                Unwatched("the rollback window, for which Prometheus has the alert `TowpathWayBackShort`")
+            }
+            G::Writes | G::Topics => PartlyWatched(
+                &[A::UnmirroredTopic, A::RejectedWrites, A::DirectWrites],
+                "the requests that a Kafka target rejects",
+            ),
+            G::Streams => Watched(&[A::TargetOnlyChangelog, A::UnmirroredTopic]),
+            G::ExactlyOnce => Watched(&[A::HoldExpired, A::ConsumedWhileInactive, A::TransactionalIdExpiry]),
+            G::Positions => Watched(&[A::OffsetSync, A::OffsetUntranslatable, A::RecordsSkipped]),
+            G::Settings => PartlyWatched(
+                &[A::RetentionChanged, A::ChangeNotFollowed, A::ShortDeleteRetention],
+                "the source's timestamp type and message format",
+            ),
+            G::Durability => PartlyWatched(
+                &[A::DurabilityReduced, A::RetentionChanged],
+                "lagging replicas and tiered storage",
+            ),
+            G::OpenFiles => Watched(&[A::OpenFiles]),
+            G::Access => PartlyWatched(
+                &[A::AccessRemoved, A::AccessNotCopied, A::ChangeNotFollowed],
+                "`super.users` and `allow.everyone.if.no.acl.found`, which no cluster reports",
+            ),
+            G::Schemas => Watched(&[A::SchemasUnresolved, A::SchemaCopy, A::SchemaLate]),
+            G::Reading => {
+                PartlyWatched(&[A::GroupWithoutMembers, A::Starvation], "members that stop committing")
+            }
+            G::Forwarding => Watched(&[A::RejectedWrites, A::WritesRetried]),
+            G::DirectWriters => PartlyWatched(
+                &[A::DirectWrites, A::DirectWritesLost],
+                "the ACLs of `--deny-direct`; `complete` checks the ACLs again",
+            ),
+            G::Readiness => Watched(&[A::ReadinessFailed]),
+            G::Capacity => Unwatched("the producers' rates"),
+            G::Kafkajs => Unwatched("a KafkaJS producer that starts after the cutover"),
+        }
+    }
+}
+
+/// The lasting conditions that `link` and `complete` check without a gate.
+pub const OTHER_CHECKS: &[(&str, Watch)] = &[
+    ("The service has its permissions", Watched(&[A::MirrorDenied, A::MissingPermission])),
+    (
+        "No other link or replicator writes the topics",
+        Watched(&[A::RivalService, A::OtherReplicator, A::DirectWrites]),
+    ),
+    (
+        "The topics exist, and have matching partitions",
+        Watched(&[A::MirrorHalted, A::TopicRecreated, A::TopicSync]),
+    ),
+    ("The target accepts the source's retention", Watched(&[A::RetentionChanged, A::ChangeNotFollowed])),
+    ("Both clusters have an authorizer, with `security: copy`", Watched(&[A::AccessNotCopied])),
+    ("A forwarded group does not bypass the source's authorizer", Watched(&[A::Forwarding])),
+    ("No other application uses a group's ID on the target", Watched(&[A::ForeignMember])),
+    (
+        "The plan has all groups, and all their topics",
+        Watched(&[A::UnplannedGroups, A::GroupTopicsMissing, A::UnmirroredTopic]),
+    ),
+    (
+        "Deny ACLs stop the applications on the source",
+        Unwatched("these ACLs after `complete`, also that of a single group"),
+    ),
+];
+
+impl fmt::Display for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            OnlyDuringMove => f.write_str("The condition matters only for the move."),
+            Watched(kinds) => {
+                let names = Vec::from_iter(kinds.iter().map(|kind| format!("`{}`", kind.spec().name)));
+                write!(f, "Watched by {}.", names.join(", "))
+            }
+            PartlyWatched(kinds, rest) => write!(f, "{} {}", Watched(kinds), Unwatched(rest)),
+            Unwatched(what) => write!(f, "No alarm watches {what}."),
+        }
+    }
+}
