@@ -116,7 +116,7 @@ pub struct BrokerConfig {
     /// `num.partitions`).
     pub partitions_default: i32,
     /// The cluster-wide defaults of a new cluster, under the names of Kafka's broker configs, such as
-    /// `log.retention.ms`. Once the cluster has a topic, change them with `kafka-configs.sh --entity-type brokers
+    /// `log.retention.ms`. After the first start, change them with `kafka-configs.sh --entity-type brokers
     /// --entity-default`.
     pub initial_defaults: BTreeMap<String, String>,
     /// Rejects a replication factor above the number of brokers, as Kafka does. It is disabled by default

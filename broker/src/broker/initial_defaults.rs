@@ -22,8 +22,7 @@ pub(super) fn check(defaults: &Configs) -> Result<(), Problem> {
 pub(super) async fn apply(defaults: &Configs, metadata: &Metadata) -> Result<(), Problem> {
     let image = metadata.image();
     let stored = image.broker_configs.get("");
-    let mut set = defaults.clone();
-    set.retain(|name, value| stored.and_then(|stored| stored.get(name)) != Some(&*value));
+    let set = missing(defaults, stored);
     if set.is_empty() {
         return Ok(());
     }
@@ -40,4 +39,25 @@ pub(super) async fn apply(defaults: &Configs, metadata: &Metadata) -> Result<(),
     proposed
         .map(drop)
         .map_err(|error| error.problem().within("the broker could not store `initial_defaults`"))
+}
+
+/// A stored default stays as it is, because an operator may have set it.
+fn missing(defaults: &Configs, stored: Option<&Configs>) -> Configs {
+    let mut missing = defaults.clone();
+    missing.retain(|name, _| stored.is_none_or(|stored| !stored.contains_key(name)));
+    missing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_default_is_not_overwritten() {
+        let one = |name: &str, value: &str| Configs::from([(name.to_owned(), value.to_owned())]);
+        let defaults = one("log.retention.ms", "1");
+        assert!(missing(&defaults, Some(&one("log.retention.ms", "9"))).is_empty());
+        assert_eq!(missing(&defaults, Some(&one("log.retention.bytes", "9"))), defaults);
+        assert_eq!(missing(&defaults, None), defaults);
+    }
 }

@@ -304,7 +304,7 @@ impl Setup<'_> {
         }
         let retention = &self.defaults.retention;
         let lines = Vec::from_iter(
-            retention.for_brokers().map(|(name, value)| format!("  {name}: {}\n", string(value))),
+            retention.for_brokers().map(|(name, value)| format!("  {name}: {}\n", string(&value))),
         );
         if !lines.is_empty() {
             broker +=

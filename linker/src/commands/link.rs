@@ -63,14 +63,18 @@ pub(super) fn announce(checked: &Checked, request: &Request, operation: &Operati
 /// Reports the ACLs, users and quotas that only one side has.
 fn announce_access(access: &Compared, operation: &Operation) {
     let users = access.users().into_iter().map(|user| format!("user {user}"));
-    let missing: Vec<String> = access.acls().into_iter().chain(users).chain(access.quotas.listed()).collect();
+    let missing: Vec<String> = users.chain(access.quotas.listed()).collect();
     let extra: Vec<String> = access
         .seen
         .extra
         .iter()
         .map(|extra| format!("{}; to remove it: {}", extra.what, extra.remove))
         .collect();
-    for (what, lines) in [("to copy from the source to the target", missing), ("only on the target", extra)] {
+    for (what, lines) in [
+        ("to copy unless it widens access", access.acls()),
+        ("to copy from the source to the target", missing),
+        ("only on the target", extra),
+    ] {
         let more = lines.len().saturating_sub(ACCESS_LISTED_MAX);
         for line in lines.iter().take(ACCESS_LISTED_MAX) {
             operation.step(None, format!("{what}: {line}"));

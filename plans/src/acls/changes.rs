@@ -44,6 +44,16 @@ impl FamilyAcls {
             if listed.at_target.contains(&acl) {
                 target.insert(acl.clone());
             }
+            if acl.allows {
+                // The rule for access copies further denials with a grant. Only a compared ACL is ever removed.
+                let limits = listed.at_source.iter().filter(|denial| denial.limits(&acl));
+                for denial in limits.map(|denial| denial.narrowed_to(&acl)) {
+                    if !service.contains(&denial.principal) && listed.at_target.contains(&denial) {
+                        source.insert(denial.clone());
+                        target.insert(denial);
+                    }
+                }
+            }
             source.insert(acl);
         }
         FamilyAcls { resources, source, target }
@@ -149,7 +159,7 @@ impl AclComparison<'_> {
                 .as_ref()
                 .filter(|own| self.service.contains(own))
                 .map(String::as_str),
-            may_copy_denial: &|denial| !is_for_all_clients(denial) && !self.is_lockout(denial),
+            may_copy_denial: &|denial| self.may_copy_denial(denial, &family),
         };
         let (writes, withheld) = rule.permit(&added_acls, &removed_acls);
         let mut withheld = Vec::from_iter(
@@ -211,6 +221,18 @@ impl AclComparison<'_> {
         grants
     }
 
+    /// After a move, a deny ACL for a principal that uses the target may only be meant to retire the source.
+    fn may_copy_denial(&self, denial: &Acl, family: &FamilyAcls) -> bool {
+        if is_for_all_clients(denial) || self.is_lockout(denial) {
+            return false;
+        }
+        let mut limited = self.at_source.iter().filter(|acl| acl.allows && denial.limits(acl));
+        let is_exception = limited.all(|grant| grant.principal == EVERYBODY);
+        let uses_target =
+            family.target.iter().any(|acl| acl.allows && names_principal(denial, &acl.principal));
+        self.situation.phase == Phase::Linked || is_exception || !uses_target
+    }
+
     /// Whether a deny ACL of the source only keeps moved applications from returning. An exception from a grant
     /// to `User:*` does not, because the source stays open to all other clients.
     fn is_lockout(&self, denial: &Acl) -> bool {
@@ -229,6 +251,10 @@ impl AclComparison<'_> {
         let is_exception = grants.peek().is_some() && grants.all(|grant| grant.principal == EVERYBODY);
         is_for_all_clients(denial) || !is_exception
     }
+}
+
+fn names_principal(acl: &Acl, principal: &str) -> bool {
+    acl.principal == EVERYBODY || acl.principal == principal
 }
 
 fn is_for_all_clients(acl: &Acl) -> bool {
@@ -344,18 +370,23 @@ fn resource_name(kind: ResourceType, name: &str) -> String {
     }
 }
 
-/// The target's grants of transactional IDs that were compared before, and that no ACL of the source covers any
-/// more. A grant that merely has no part in this family any more may still serve another family.
+/// The target's ACLs of transactional IDs that were compared before, and that no ACL of the source covers any
+/// more. An ACL that merely has no part in this family any more may still serve another family.
 fn revoked_transactional_ids(listed: &AclComparison<'_>, agreed: &AgreedAcls) -> BTreeSet<Acl> {
     let Some(known) = agreed.acls.get(TRANSACTIONAL_IDS) else { return BTreeSet::new() };
     let is_revoked = |acl: &&Acl| {
-        let still_grants = |other: &Acl| {
-            other.allows && other.principal == acl.principal && other.covers(acl.kind, &acl.name)
+        let still_covers = |other: &Acl| {
+            // A denial for `User:*` is copied under the principal of the grant that it limits.
+            let has_principal = if acl.allows {
+                other.principal == acl.principal
+            } else {
+                names_principal(other, &acl.principal)
+            };
+            other.allows == acl.allows && has_principal && other.covers(acl.kind, &acl.name)
         };
         acl.kind == ResourceType::TransactionalId
-            && acl.allows
             && known.contains_key(&acl.to_string())
-            && !listed.at_source.iter().any(still_grants)
+            && !listed.at_source.iter().any(still_covers)
     };
     listed.at_target.iter().filter(is_revoked).cloned().collect()
 }
@@ -464,7 +495,7 @@ mod tests {
             let comparison = AclComparison {
                 at_source,
                 at_target,
-                topics: &["views".to_owned()],
+                topics: &["views".to_owned(), "v2".to_owned()],
                 groups: &[],
                 situation: &situation,
                 service: &["User:towpath".to_owned()],
@@ -548,6 +579,34 @@ mod tests {
             let denied = changes(at_source, Situation::phase_of(producers, is_client_away, true));
             assert_eq!(denied.writes.added().count(), 0);
             assert_eq!(denied.alarms.len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_denial_that_may_retire_the_source_is_not_copied_to_a_new_topic() {
+        for (granted, uses_target, is_copied) in
+            [("User:ann", true, false), ("User:ann", false, true), (EVERYBODY, true, true)]
+        {
+            let source = [acl(granted, Operation::Read, true), acl("User:ann", Operation::Read, false)]
+                .map(|acl| Acl { name: "v".into(), is_prefix: true, ..acl });
+            let target = if uses_target { readers() } else { Vec::new() };
+            let decided = last_of(&[(&source, &target)], Phase::WritingBack);
+            let copied = decided.writes.added().filter(|acl| acl.name == "v2").count();
+            assert_eq!(copied, if is_copied { 2 } else { 0 }, "{granted} {uses_target}");
+            assert!(is_copied || decided.alarms.iter().any(|alarm| alarm.cause.contains("is not copied")));
+        }
+    }
+
+    #[test]
+    fn the_denial_of_a_transactional_id_is_removed_when_the_source_drops_it() {
+        for granted in ["User:shop", EVERYBODY] {
+            let topic = acl(granted, Operation::Write, true);
+            let kind = ResourceType::TransactionalId;
+            let grant = Acl { kind, name: "till-".into(), is_prefix: true, ..topic.clone() };
+            let denial = Acl { kind, name: "till-9".into(), ..acl("User:shop", Operation::Write, false) };
+            let all = [denial, topic, grant];
+            let writes = last_of(&[(&all, &all), (&all[1..], &all)], Phase::Linked).writes;
+            assert!(writes.removed().eq(&all[..1]), "{granted}: {writes:?}");
         }
     }
 }

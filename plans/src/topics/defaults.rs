@@ -44,7 +44,7 @@ impl RetentionConfigs {
             [("log.retention.ms", 1), ("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
         let ms = units
             .into_iter()
-            .find_map(|(name, unit)| Some(value(name)?.parse::<i64>().ok()?.saturating_mul(unit)));
+            .find_map(|(name, unit)| Some(value(name)?.parse::<i128>().ok()?.saturating_mul(unit)));
         configs.extend(ms.map(|ms| (RETENTION_MS, ms.max(-1).to_string())));
         RetentionConfigs(configs)
     }
@@ -61,12 +61,12 @@ impl RetentionConfigs {
     }
 
     pub fn has_retention_time(&self) -> bool {
-        self.0.contains_key(RETENTION_MS)
+        self.0.get(RETENTION_MS).is_some_and(|value| normalized(RETENTION_MS, value).is_some())
     }
 
-    /// The values under the names of the broker configs.
-    pub fn for_brokers(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        BROKER_NAMES.iter().filter_map(|&(key, name)| Some((name, self.0.get(key)?)))
+    /// The valid values, under the names of the broker configs.
+    pub fn for_brokers(&self) -> impl Iterator<Item = (&'static str, String)> {
+        BROKER_NAMES.iter().filter_map(|&(key, name)| Some((name, normalized(key, self.0.get(key)?)?)))
     }
 
     /// Those configs of a topic that are `undeclared` overrides, and that the default of one of the `brokers`
@@ -91,6 +91,23 @@ impl RetentionConfigs {
         let needed_policy = if key.starts_with("retention.") { "delete" } else { "compact" };
         key == POLICY || self.0.get(POLICY).is_none_or(|policy| policy.contains(needed_policy))
     }
+}
+
+/// The value in a form that Kafka accepts, if there is one. Redpanda reports "no limit" as -1 or as `u64::MAX`.
+fn normalized(key: &str, value: &str) -> Option<String> {
+    if key == POLICY {
+        let is_valid = value.split(',').all(|policy| ["compact", "delete"].contains(&policy.trim()));
+        return is_valid.then(|| value.to_owned());
+    }
+    let number = value.parse::<i128>().ok()?;
+    let limit = i64::try_from(number).ok().filter(|limit| *limit >= 0);
+    let valid = match key {
+        RETENTION_MS | "retention.bytes" => limit.unwrap_or(-1),
+        "min.compaction.lag.ms" => limit?,
+        "max.compaction.lag.ms" if number == 0 => return None,
+        _ => limit.unwrap_or(i64::MAX),
+    };
+    Some(valid.to_string())
 }
 
 fn retains_less(key: &str, value: &str, other: &str) -> bool {
@@ -134,6 +151,25 @@ mod tests {
         ] {
             let needed = topic.needed_overrides(|_| true, &brokers);
             assert_eq!(Vec::from_iter(needed.iter().map(|it| it.key)), expected, "{brokers:?}");
+        }
+    }
+
+    #[test]
+    fn brokers_get_only_values_that_kafka_accepts() {
+        for (name, reported, expected) in [
+            ("log.retention.bytes", "18446744073709551615", Some("-1")),
+            ("log.retention.ms", "18446744073709551615", Some("-1")),
+            ("log.retention.ms", "9", Some("9")),
+            ("log.retention.ms", "null", None),
+            ("log.cleaner.delete.retention.ms", "-1", Some("9223372036854775807")),
+            ("log.cleaner.max.compaction.lag.ms", "0", None),
+            ("log.cleaner.min.compaction.lag.ms", "-1", None),
+            ("log.cleanup.policy", "compact,delete", Some("compact,delete")),
+            ("log.cleanup.policy", "none", None),
+        ] {
+            let configs = broker(&[(name, reported)]);
+            let written = configs.for_brokers().next().map(|(_, value)| value);
+            assert_eq!(written.as_deref(), expected, "{name}={reported}");
         }
     }
 }

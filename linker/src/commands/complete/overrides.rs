@@ -10,6 +10,8 @@ use towpath_plans::Side;
 use towpath_plans::topics::defaults::{NeededOverride, RetentionConfigs};
 use towpath_wire::client::admin::{ConfigSource, ConfigValue, describe_topic_configs};
 
+use crate::link::are_set_by_link;
+
 /// One note for all topics that need the same overrides. If the source is lost or does not describe a topic,
 /// each override of the topic counts as undeclared.
 pub(super) async fn override_notes(
@@ -42,9 +44,8 @@ async fn by_overrides(
     for (topic, target) in on_target {
         let target = target.map_err(failed())?;
         let source = on_source.remove(&topic).and_then(Result::ok).unwrap_or_default();
-        let is_override = |config: &ConfigValue| config.source == ConfigSource::Resource;
         let undeclared =
-            |key: &str| target.get(key).is_some_and(is_override) && !source.get(key).is_some_and(is_override);
+            |key: &str| target.get(key).is_some_and(|config| is_undeclared(key, config, &source));
         let configs = RetentionConfigs::of_topic(|key| target.get(key)?.value.clone());
         let needed = configs.needed_overrides(undeclared, &brokers);
         if !needed.is_empty() {
@@ -52,6 +53,16 @@ async fn by_overrides(
         }
     }
     Ok(by_overrides)
+}
+
+/// An override of the source shows what the topic's owner has declared, unless its value differs, or the link of
+/// an earlier migration has set it.
+fn is_undeclared(key: &str, on_target: &ConfigValue, source: &BTreeMap<String, ConfigValue>) -> bool {
+    let is_override = |config: &ConfigValue| config.source == ConfigSource::Resource;
+    let is_same =
+        source.get(key).is_some_and(|config| is_override(config) && config.value == on_target.value);
+    let is_declared = is_same && !are_set_by_link(source);
+    is_override(on_target) && !is_declared
 }
 
 fn note(target: &str, needed: &[NeededOverride], topics: &[String]) -> String {
@@ -65,4 +76,33 @@ fn note(target: &str, needed: &[NeededOverride], topics: &[String]) -> String {
         topics.join(", "),
         Vec::from_iter(configs).join(", ")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_equal_override_that_no_link_has_set_is_declared() {
+        let set = |value: &str| ConfigValue {
+            value: Some(value.to_owned()),
+            source: ConfigSource::Resource,
+            read_only: false,
+        };
+        let key = "retention.ms";
+        let mut source = BTreeMap::from([(key.to_owned(), set("1"))]);
+        assert!(!is_undeclared(key, &set("1"), &source));
+        assert!(is_undeclared(key, &set("9"), &source));
+
+        let set_by_link = [
+            "cleanup.policy",
+            "delete.retention.ms",
+            "max.message.bytes",
+            "message.timestamp.type",
+            "min.compaction.lag.ms",
+            "retention.bytes",
+        ];
+        source.extend(set_by_link.map(|name| (name.to_owned(), set("1"))));
+        assert!(is_undeclared(key, &set("1"), &source));
+    }
 }
