@@ -128,11 +128,12 @@ impl Filling<'_> {
     }
 
     /// Retries until the topic is filled or the link stops, and returns the topic's name.
-    async fn fill(&self, topic: Topic) -> String {
-        let (link, name) = (self.link, &topic.name);
+    async fn fill(&self, mut topic: Topic) -> String {
+        let link = self.link;
+        let name = &topic.name.clone();
         let (mut delays, mut failures) = (RetryPolicy::FOREVER.delays(&link.env), 0);
         while !self.stop.is_cancelled() {
-            match Box::pin(self.attempt(&topic)).await {
+            match Box::pin(self.attempt(&mut topic)).await {
                 Ok(attempt) => {
                     failures = 0;
                     link.filling.0.lock().alarms.remove(name);
@@ -173,7 +174,7 @@ impl Filling<'_> {
             || topic.replicators.iter().any(|it| it.halted().is_some())
     }
 
-    async fn attempt(&self, topic: &Topic) -> Result<Attempt, LinkerError> {
+    async fn attempt(&self, topic: &mut Topic) -> Result<Attempt, LinkerError> {
         let _turn = self.turns.acquire().await;
         if self.is_interrupted(topic) {
             return Ok(Attempt::Postponed);
@@ -197,17 +198,29 @@ impl Filling<'_> {
         for (id, log) in &target {
             let mut start = Both { source: source.get(id).map_or(0, |log| log.start), target: log.start };
             if !log.is_empty() && cleanup.deletes && start.source > 0 {
-                let remaining = self.fillers.of(id).await.delete_fillers(id).await?;
+                let mut filler = self.fillers.of(id).await;
+                let remaining = filler.delete_fillers(id).await?;
                 start.target = remaining.start;
                 // After the producer cutover, applications may write here. Their records must be written back,
                 // although the offsets then differ, which raises an alarm.
                 if !remaining.is_empty() && mirror.origin() == Side::Target {
-                    self.link.filling.0.lock().reached.remove(id);
+                    if let Some(offsets) = Box::pin(filler.remaining_fillers(id, remaining)).await? {
+                        tracing::warn!(partition = %id, ?offsets, "filler records remain on the target");
+                        self.link.filling.0.lock().remaining_fillers.insert(id.clone(), offsets);
+                    }
                     in_use.insert(id.clone(), start);
                     continue;
                 }
             }
             starts.insert(id.clone(), start);
+        }
+        // The records of applications must not wait for the filling of the other partitions.
+        if !in_use.is_empty() {
+            Box::pin(self.end(topic, &in_use, alignment)).await?;
+            topic.replicators.retain(|it| !in_use.contains_key(&it.id));
+            if topic.replicators.is_empty() {
+                return Ok(Attempt::Finished);
+            }
         }
         if alignment == Alignment::Identical
             && cleanup.deletes
@@ -215,15 +228,29 @@ impl Filling<'_> {
         {
             return Ok(Attempt::Postponed);
         }
-        starts.append(&mut in_use);
+        Box::pin(self.end(topic, &starts, alignment)).await?;
+        Ok(Attempt::Finished)
+    }
+
+    /// Lets the mirror start for the partitions in `starts`.
+    async fn end(
+        &self,
+        topic: &Topic,
+        starts: &BTreeMap<TopicPartition, Both<i64>>,
+        alignment: Alignment,
+    ) -> Result<(), LinkerError> {
+        let mirror = &self.link.mirror;
         segments::resume_rolling(&mirror.target, &topic.name).await?;
-        self.record(topic, &starts).await?;
+        self.record(topic, starts).await?;
         for replicator in &topic.replicators {
             if let Some(start) = starts.get(&replicator.id) {
                 mirror.end_filling(replicator, *start, alignment);
+                if start.target < start.source {
+                    self.link.filling.0.lock().reached.remove(&replicator.id);
+                }
             }
         }
-        Ok(Attempt::Finished)
+        Ok(())
     }
 
     /// The source's logs, from the plan's start on.
@@ -236,7 +263,8 @@ impl Filling<'_> {
         Ok(source)
     }
 
-    /// Fills until no log starts later on the source, where retention continues meanwhile.
+    /// Fills until no log starts later on the source, where retention continues meanwhile, or until
+    /// [`OtherGroups::ConsumeAtOrigin`].
     async fn reach(
         &self,
         topic: &Topic,
@@ -248,8 +276,19 @@ impl Filling<'_> {
             if starts.values().all(|start| start.target >= start.source) {
                 return Ok(Attempt::Finished);
             }
-            if self.is_interrupted(topic) || !self.may_write(topic).await? {
+            if self.is_interrupted(topic) {
                 return Ok(Attempt::Postponed);
+            }
+            let others = self.readers.check(link, &topic.name).await?;
+            if self.waits_for_patterns(topic, &others) {
+                return Ok(Attempt::Postponed);
+            }
+            if others == OtherGroups::ConsumeAtOrigin {
+                tracing::warn!(
+                    topic = topic.name,
+                    "a group consumes the topic on the target; ending the filling"
+                );
+                return Ok(Attempt::Finished);
             }
             link.filling.0.lock().alarms.remove(&topic.name);
             // After a restart, only its offset map identifies a topic with fillers as the link's.
@@ -267,12 +306,11 @@ impl Filling<'_> {
         }
     }
 
-    async fn may_write(&self, topic: &Topic) -> Result<bool, LinkerError> {
+    fn waits_for_patterns(&self, topic: &Topic, others: &OtherGroups) -> bool {
         let until_ms = topic.since_ms + PATTERNS_RESOLVED_MS;
-        let others = self.readers.check(self.link, &topic.name).await?;
-        let waits = others == OtherGroups::HaveMembers && self.link.env.now_ms() < until_ms;
+        let waits = *others == OtherGroups::HaveMembers && self.link.env.now_ms() < until_ms;
         self.link.filling.0.lock().waits_until_ms = if waits { until_ms } else { 0 };
-        Ok(!waits)
+        waits
     }
 
     async fn fill_partition(
@@ -289,7 +327,11 @@ impl Filling<'_> {
         start.target = filler.clean(id).await?;
         while start.target < start.source && !self.is_interrupted(topic) {
             // A member that has started after the topic was created shows its whole subscription at once.
-            self.readers.check(link, &topic.name).await?;
+            if self.readers.check(link, &topic.name).await? == OtherGroups::ConsumeAtOrigin {
+                // The last step has not waited for the followers to delete its fillers.
+                start.target = filler.clean(id).await?;
+                break;
+            }
             link.filling.0.lock().began.get_or_insert(link.env.elapsed());
             let filled = Box::pin(filler.step(id, start.target..start.source)).await?;
             {

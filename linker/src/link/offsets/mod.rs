@@ -7,6 +7,7 @@ mod searches;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use towpath_wire::client::TopicPartition;
 
 pub(crate) use self::filling::run;
 pub use self::searches::Searches;
+use towpath_linker_base::error::Side;
 use towpath_linker_base::outage::named;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
@@ -44,6 +46,8 @@ struct Reported {
     written: u64,
     /// The end of the wait for consumers that subscribe by pattern.
     waits_until_ms: i64,
+    /// The offsets of fillers that follow an application's record, so that the link cannot delete them.
+    remaining_fillers: BTreeMap<TopicPartition, Range<i64>>,
     /// By topic.
     alarms: BTreeMap<String, Alarm>,
 }
@@ -201,6 +205,30 @@ impl Link {
         }
         let mut alarms = one_for_each_topic(of_partitions);
         alarms.truncate(ALARMS_MAX);
+        alarms.extend(self.remaining_filler_alarms());
+        alarms
+    }
+
+    fn remaining_filler_alarms(&self) -> Vec<Alarm> {
+        let remaining = self.filling.0.lock().remaining_fillers.clone();
+        let mut alarms = Vec::new();
+        for MirroredPartition { replicator, .. } in self.mirror.partitions() {
+            let id = &replicator.id;
+            let Some(offsets) = remaining.get(id) else { continue };
+            if replicator.positions().of(Side::Target).start >= offsets.end {
+                continue;
+            }
+            let cause = format!(
+                "{id} has filler records from {} to {} on the target, behind a record of an application; \
+                 `read_uncommitted` consumers receive them with null values",
+                offsets.start,
+                offsets.end - 1
+            );
+            let fix = "set `isolation.level=read_committed` in its consumers, or let them skip that range"
+                .to_owned();
+            alarms
+                .push(Alarm::new(AlarmKind::OffsetsDiffer, cause, fix).of_partition(&id.topic, id.partition));
+        }
         alarms
     }
 }

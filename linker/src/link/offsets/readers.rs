@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use towpath_api::Activity;
-use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::GroupState;
@@ -21,17 +21,19 @@ pub(super) struct Readers {
     fresh_until: tokio::sync::Mutex<Duration>,
 }
 
-/// The groups on the target, none of which consumes the topic.
+/// The groups on the target that no link holds.
 #[derive(PartialEq, Eq)]
 pub(super) enum OtherGroups {
     Idle,
     /// A member may subscribe by a pattern, which only its next metadata refresh reveals.
     HaveMembers,
+    /// A group consumes the topic after the producer cutover, so it cannot be expected to stop.
+    ConsumeAtOrigin,
 }
 
 impl Readers {
     /// # Errors
-    /// A group consumes the topic, or some groups are not visible.
+    /// A group consumes the topic before the producer cutover, or some groups are not visible.
     pub async fn check(&self, link: &Link, topic: &str) -> Result<OtherGroups, LinkerError> {
         let mut fresh_until = self.fresh_until.lock().await;
         let began = link.env.elapsed();
@@ -50,6 +52,9 @@ impl Readers {
         let reading = others.groups.iter().filter(|group| group.topics.iter().any(|name| name == topic));
         let reading: Vec<&str> = reading.map(|group| group.group.as_str()).collect();
         if !reading.is_empty() {
+            if link.mirror.origin() == Side::Target {
+                return Ok(OtherGroups::ConsumeAtOrigin);
+            }
             return Err(LinkerError::refused(
                 format!(
                     "these groups consume it on the target, and could receive filler records: {}",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
 use towpath_api::{FamilyStatus, OffsetsState, Outcome, Request};
 use towpath_env::Env;
 use towpath_linker::link::follow::{
@@ -21,11 +22,11 @@ use towpath_tests::mirroring::produce;
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, views};
-use towpath_wire::client::To;
 use towpath_wire::client::admin::{
     NewTopic, OffsetSpec, committed, create_topic, delete_records, describe_topic_configs, list_offset,
     may_write_transactional_ids, read_batches,
 };
+use towpath_wire::client::{To, TopicPartition};
 use towpath_wire::private::{MirrorAppendPartition, MirrorAppendRequest, MirrorAppendTopic};
 use towpath_wording::report::report;
 
@@ -374,6 +375,72 @@ async fn a_producer_that_has_moved_ends_the_filling_and_loses_no_record() {
         wait::until("the copies", LIMIT, has_all).await.unwrap();
     }
     estate.assert_equal().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_filler_follows_a_record_that_was_written_between_two_steps() {
+    let estate = joined_after_the_producer_cutover().await;
+    let step = estate.target.pause_requests(ApiKey::AddPartitionsToTxn);
+    let estate = estate.restarted().await;
+    step.await_first().await;
+    produce(&estate.target.client, &partition(), 1).await.unwrap();
+    step.release();
+    alarm(&estate, "the offsets of views-0 differ").await;
+    assert!(values(&estate.target, false).await.values().all(Option::is_some));
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_names_the_fillers_that_a_record_has_overtaken() {
+    let estate = joined_after_the_producer_cutover().await;
+    let step = estate.target.pause_requests(ApiKey::AddPartitionsToTxn);
+    let estate = estate.restarted().await;
+    step.await_first().await;
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    mirror.check_tails().await.unwrap();
+    let fillers = estate.target.pause_requests(ApiKey::Produce);
+    step.release();
+    fillers.await_first().await;
+    estate.target.rules.lock().paused = None;
+    let next = produce(&estate.target.client, &partition(), 1).await.unwrap() + 1;
+    fillers.release();
+    alarm(&estate, &format!("views-0 has filler records from {next} to {next}")).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applications_that_have_moved_do_not_stall_a_joining_topic() {
+    let estate = starting_at(0, &[]).await;
+    let (source, target) = (&estate.source.client, &estate.target.client);
+    create_topic(source, NewTopic::new("clicks", 2)).await.unwrap();
+    let ids = [0, 1].map(|partition| TopicPartition { topic: "clicks".into(), partition });
+    for id in &ids {
+        produce(source, id, 20).await.unwrap();
+        delete_records(source, &[(id.clone(), 10)]).await.unwrap();
+    }
+    link(&estate, IDENTICAL).await;
+    assert_identical(&estate, 0..10).await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    let bystander = Member::join(&estate.target, "audit", "range", &[TOPIC]).await;
+    let plan = format!(
+        "family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}, clicks]\n{IDENTICAL}\n"
+    );
+    assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    status_when(&estate, |status| format!("{:?}", status.offsets).contains("subscribes by pattern")).await;
+
+    produce(target, &ids[0], 1).await.unwrap();
+    alarm(&estate, "the offsets of clicks-0 differ").await;
+
+    let reader = Member::join(&estate.target, "reader", "range", &["clicks"]).await;
+    wait::until("the copies of the other partition", LIMIT, async || {
+        let end = list_offset(target, &ids[1], OffsetSpec::Latest).await.unwrap().offset;
+        Ok((end >= 20).then_some(()))
+    })
+    .await
+    .unwrap();
+    reader.stop().await;
+    bystander.stop().await;
     estate.stop().await;
 }
 
