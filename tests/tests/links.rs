@@ -16,6 +16,8 @@ mod distant_move;
 mod doctor;
 #[path = "links/evidence_size.rs"]
 mod evidence_size;
+#[path = "links/http_api.rs"]
+mod http_api;
 #[path = "links/idle_families.rs"]
 mod idle_families;
 #[path = "links/invariants.rs"]
@@ -64,6 +66,8 @@ mod stored_batches;
 mod streams;
 #[path = "links/unseen/mod.rs"]
 mod unseen;
+#[path = "links/without_clusters.rs"]
+mod without_clusters;
 #[path = "links/worker_api.rs"]
 mod worker_api;
 #[path = "links/workers.rs"]

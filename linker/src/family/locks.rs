@@ -21,7 +21,6 @@ impl FamilyLocks {
     }
 
     /// Whether a task holds the family's lock.
-    #[cfg(test)]
     pub(crate) fn is_locked(&self, family: &str) -> bool {
         self.by_family.lock().get(family).is_some_and(|lock| lock.try_lock().is_err())
     }

@@ -25,8 +25,6 @@ mod readiness;
 mod routes;
 mod standby;
 mod tables;
-#[cfg(test)]
-mod tests;
 mod workers;
 
 use std::sync::Arc;
@@ -108,6 +106,12 @@ impl Api {
     /// Also serves the console, unless the service configuration disables it.
     pub fn with_console(self, console: Console) -> Api {
         Api { console: Some(console), ..self }
+    }
+
+    /// The routes of the API without a listener, and without the console.
+    pub fn into_router(self, service: Arc<Service>, stop: CancellationToken) -> Router {
+        let worker_slots = workers::slots(service.config());
+        router(Shared { service, stop, limiter: self.limiter, worker_slots, report: self.report }, self.guard)
     }
 
     /// Serves `service` on `socket` until `stop`; requests under way are answered, streams of events end.

@@ -9,8 +9,7 @@ mod scans;
 mod standby;
 mod startup;
 mod status;
-#[cfg(test)]
-mod tests;
+mod test_access;
 mod workers;
 
 pub use self::standby::Standby;

@@ -8,6 +8,7 @@ use prometheus::Registry;
 use tokio::net::TcpListener;
 use towpath_api::{Request, exit};
 use towpath_env::Env;
+use towpath_linker::service::Service;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::journal::Journal;
@@ -17,8 +18,6 @@ use towpath_plans::evidence::Actor;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, LinkRecord, LinkState, Route};
 use towpath_shared_log::open_store;
-
-use super::Service;
 
 /// A service of this name on the store under `folder`, with a cache of its own; both clusters are at
 /// `address`.
@@ -66,7 +65,7 @@ async fn a_service_that_does_nothing_notices_its_successor_and_drops_what_runs()
     let folder = tempfile::tempdir().unwrap();
     let first = open(folder.path(), "first").await;
     let under_way = first.operations().begin("cutover", "views", &ann());
-    first.runner.run(&under_way, std::future::pending());
+    first.run_without_end(&under_way);
     let second = open(folder.path(), "second").await;
     let superseded = first.superseded().await.to_string();
     assert!(
@@ -88,7 +87,7 @@ async fn a_family_whose_cluster_hangs_is_cancelled_at_once_and_delays_no_other()
     let service = open_towards(folder.path(), "towpath", &address).await;
     assert_eq!(service.starting().len(), 2);
     // The attempt to start it is under way, and waits for the cluster.
-    while !service.locks.is_locked("views") {
+    while !service.is_family_locked("views") {
         tokio::task::yield_now().await;
     }
     let begun = service.env().elapsed();
@@ -128,7 +127,7 @@ async fn a_service_that_waits_for_a_cluster_stops_within_the_grace_period() {
     journaled(folder.path(), &["views"]).await;
     let service = open_towards(folder.path(), "towpath", &address).await;
     let stuck = service.operations().begin("cutover", "views", &ann());
-    service.runner.run(&stuck, std::future::pending());
+    service.run_without_end(&stuck);
     let begun = service.env().elapsed();
     service.close().await;
     assert!(service.env().elapsed() - begun <= Duration::from_secs(6));
@@ -154,7 +153,7 @@ async fn a_plan_is_not_replaced_under_a_group_that_began_to_move_since_it_was_ch
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
     let refused =
-        service.supervisor.activate(newer(&["ranker"]), &ann(), &operation).await.unwrap_err().to_string();
+        service.activate_unchecked(newer(&["ranker"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.contains("group ranker is") && refused.contains("fix: wait"), "{refused}");
     assert!(service.journal().recorded().families["views"].linked.plan.groups.is_empty());
     service.close().await;
@@ -172,7 +171,7 @@ async fn a_group_is_not_dropped_while_its_route_at_the_target_cannot_be() {
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
     let refused =
-        service.supervisor.activate(newer(&["audit"]), &ann(), &operation).await.unwrap_err().to_string();
+        service.activate_unchecked(newer(&["audit"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.starts_with("group ranker is no longer in the plan, but its route on the target cannot be deleted because family views"), "{refused}");
     assert!(refused.contains("towpath cancel views"), "{refused}");
     assert_eq!(service.journal().recorded().families["views"].linked.plan.groups.len(), 2);
@@ -184,7 +183,7 @@ async fn a_plan_in_force_that_does_not_start_is_reported_and_retried() {
     let folder = tempfile::tempdir().unwrap();
     let service = open(folder.path(), "towpath").await;
     let operation = service.operations().begin("link", "views", &ann());
-    let ending = service.supervisor.activate(newer(&["ranker"]), &ann(), &operation).await.unwrap();
+    let ending = service.activate_unchecked(newer(&["ranker"]), &ann(), &operation).await.unwrap();
     assert_eq!(ending.exit_code, exit::RUNNING, "{ending:?}");
     let problem = ending.problem.unwrap().to_string();
     assert!(
@@ -221,7 +220,7 @@ async fn the_status_has_an_alarm_while_the_store_is_unavailable() {
     let folder = tempfile::tempdir().unwrap();
     let service = open(folder.path(), "towpath").await;
     let alarms_become = async |count: usize| {
-        while crate::service::status(&service).alarms.len() != count {
+        while towpath_linker::service::status(&service).alarms.len() != count {
             service.env().sleep(Duration::from_secs(1)).await;
         }
     };

@@ -13,17 +13,14 @@ use tower::ServiceExt;
 use towpath_api::outcome::DryRunOutcome;
 use towpath_api::{OperationState, OperationView, Outcome, Request};
 use towpath_env::Env;
+use towpath_linker::http;
+use towpath_linker::service::Service;
 use towpath_linker_base::config::{Role, ServiceConfig, TokenConfig};
 use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, Linked};
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupMove, GroupState};
-
-use super::guard::Guard;
-use super::limits::Limiter;
-use super::{Shared, router};
-use crate::service::Service;
 
 struct Api {
     router: Router,
@@ -47,20 +44,22 @@ impl Api {
             "clusters: {{ legacy: {{ bootstrap: 127.0.0.1:1 }} }}\nstore: {store}\ndata: {}\n",
             data.path().display()
         );
-        let config = ServiceConfig::parse(&text, "service.yaml").unwrap();
+        let mut config = ServiceConfig::parse(&text, "service.yaml").unwrap();
+        config.tokens = tokens.to_vec();
+        config.limits.http_requests_max = 2;
         let registry = Registry::new();
         let service = Service::open(config, Env::seeded(seed, 0), registry.clone()).await.unwrap();
         let stop = CancellationToken::new();
-        let limiter = Limiter::new(2, &registry).unwrap();
-        let report: super::ReportPage = |bundle| {
+        let report: http::ReportPage = |bundle| {
             Box::pin(async move {
                 let bundle = to_bytes(axum::body::Body::from_stream(bundle), 1 << 20).await.unwrap();
                 Ok(Ok(format!("<html>{}", String::from_utf8_lossy(&bundle))))
             })
         };
-        let worker_slots = super::workers::slots(service.config());
-        let shared = Shared { service: service.clone(), stop: stop.clone(), limiter, worker_slots, report };
-        Api { router: router(shared, Arc::new(Guard::new(tokens).unwrap())), service, stop, _data: data }
+        let router = http::Api::new(service.config(), &registry, report)
+            .unwrap()
+            .into_router(service.clone(), stop.clone());
+        Api { router, service, stop, _data: data }
     }
 
     async fn answer(&self, method: &str, path: &str, body: Option<Value>) -> axum::response::Response {
@@ -131,10 +130,9 @@ async fn a_service_with_nothing_linked_is_ready_and_shows_its_bounds() {
     assert_eq!(api.answer("GET", "/readyz", None).await.status(), 200);
     let (_, status) = api.ask("GET", "/v1/status", None).await;
     assert_eq!((&status["families"], &status["service"]), (&json!([]), &json!("towpath")));
-    super::gauges::register(api.service.registry(), &api.service.config().limits).unwrap();
     let metrics = api.answer("GET", "/metrics", None).await;
     let text = to_bytes(metrics.into_body(), 1 << 20).await.unwrap();
-    assert!(String::from_utf8_lossy(&text).contains("towpath_linker_limit_http_requests_max 64"));
+    assert!(String::from_utf8_lossy(&text).contains("towpath_linker_limit_http_requests_max 2"));
     api.stop.cancel();
     assert_eq!(api.answer("GET", "/readyz", None).await.status(), 503);
 }
@@ -146,7 +144,10 @@ async fn names_and_answering_clusters_are_listed_without_anything_linked() {
     journaled(&store, "views").await;
     let api = Api::open_on(&store, 1).await;
     let (_, names) = api.ask("GET", "/v1/families", None).await;
-    let expected = json!([{ "family": "views", "state": "created", "linked": true, "groups": [] }]);
+    let expected = json!([{
+        "family": "views", "state": "created", "linked": true, "groups": [],
+        "source": { "name": "legacy", "cluster_id": "s" }, "target": { "name": "towpath", "cluster_id": "t" },
+    }]);
     assert_eq!(names["families"], expected);
     for about in ["", "?names=legacy,other", "?family=views"] {
         let (_, seen) = api.ask("GET", &format!("/v1/clusters{about}"), None).await;
