@@ -10,10 +10,10 @@ use towpath_plans::transition::MoveKind;
 use crate::commands::{Command, status};
 use crate::daemons::active_host;
 use crate::estate::{ESTATE, INPUT, SHORT_HOLD_MS};
-use crate::ledger::LEDGER;
+use crate::ledger::{Fate, LEDGER};
 use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
-use crate::producer::produce_for;
+use crate::producer::{Producer, produce_for};
 use crate::world::{self, Host, NEVER, sleep};
 use crate::{checker, expired_holds, faults, growth, seed, storage};
 
@@ -44,6 +44,9 @@ pub enum Case {
     SteadyTraffic,
     /// The service is suspended in the middle of a move, for longer than its holds last.
     HoldsExpire,
+    /// A group moves from an offset among records whose order differs between the clusters, and the service crashes
+    /// after the switch.
+    CrashAmongDirectWrites,
 }
 
 impl Case {
@@ -61,6 +64,7 @@ impl Case {
             OutageBeforeEvidence,
             SteadyTraffic,
             HoldsExpire,
+            CrashAmongDirectWrites,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -105,6 +109,7 @@ impl Case {
             Case::RestartWithoutTarget => restart_without_target(operator).await,
             Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
             Case::SteadyTraffic => growth::run().await,
+            Case::CrashAmongDirectWrites => crash_among_direct_writes().await,
             Case::HoldsExpire => expired_holds::run(operator).await,
         }
     }
@@ -151,6 +156,30 @@ async fn fence_expires_before_switch() {
     // The checker permits what an expired hold reports, but this expiry was detectable before the switch.
     let repeats = checker::repeats(&ESTATE.groups[0], false).len();
     assert!(repeats == 0, "committed twice: {repeats} records from before the switch");
+}
+
+/// The group consumes the source's direct writes, but not the record that precedes their copies on the target.
+async fn crash_among_direct_writes() {
+    PRODUCER_CUTOVER.repeat_until_done().await;
+    produce_for(3).await;
+    faults::plant("cutover:before:journal:fencing", |service| {
+        world::pause(service, 2_000);
+        network::disturb(Host::Target, service, Disturbance::LateFetches, 5_000);
+    });
+    let write_on_target = async {
+        while faults::is_planted() {
+            sleep(10).await;
+        }
+        faults::plant("cutover:after:switch", |service| world::restart(service, 1_000));
+        let mut producer = Producer::new(Side::Target, "redeployed", false);
+        for partition in 0..ESTATE.partitions {
+            let record = LEDGER.lock().add(INPUT, partition, usize::MAX);
+            producer.write(INPUT, partition, &[record]).await.unwrap();
+            LEDGER.lock().settle(record, Fate::Acknowledged);
+        }
+    };
+    futures::join!(group_cutover().repeat_until_done(), write_on_target);
+    assert!(!faults::is_planted(), "the service has not crashed");
 }
 
 async fn restart_without_target(operator: &mut Operator) {

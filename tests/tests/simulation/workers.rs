@@ -18,6 +18,7 @@ use towpath_wire::batch::{Codec, decompress};
 use towpath_wire::client::ClientConfig;
 use towpath_wire::private::{MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse};
 
+use crate::cases::Case;
 use crate::estate::{INPUT, cluster_name};
 use crate::history::note;
 use crate::network::{self, Hop};
@@ -198,7 +199,10 @@ fn redelivers(seed: u64) -> bool {
 
 #[test]
 fn repeats_among_direct_writes_are_reported_after_a_crash() {
-    assert!(redelivers(610));
+    let choices = Case::CrashAmongDirectWrites.choices("Workers,Kafka,Single,Idempotent");
+    let outcome = Runner::new(&choices, "").run(0);
+    assert_eq!(outcome.violation, None, "{}", outcome.history);
+    assert!(outcome.history.contains("covered: redelivery"), "{}", outcome.history);
 }
 
 #[test]
