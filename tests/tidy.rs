@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use towpath_plans::changes::Change;
 use towpath_tests::cache::repository;
 use towpath_wire::versions::{BROKER_VERSIONS, is_private};
 
@@ -564,6 +565,39 @@ fn the_compatibility_page_lists_the_api_versions_that_the_broker_advertises() {
     let public = BROKER_VERSIONS.iter().filter(|(key, _, _)| !is_private(*key));
     let advertised: Vec<Vec<i16>> = public.map(|&(key, min, max)| vec![key, min, max]).collect();
     assert_eq!(listed, advertised);
+}
+
+/// The demo deletes only the topics that it has created.
+#[test]
+fn only_one_file_of_the_linking_service_sends_requests_that_can_remove_records() {
+    const REQUESTS: [&str; 6] = [
+        "alter_configs",
+        "delete_records",
+        "delete_topics",
+        "AlterConfigsRequest",
+        "DeleteRecordsRequest",
+        "DeleteTopicsRequest",
+    ];
+    let mut senders = product_sources();
+    senders.retain(|file| {
+        let sends = |line: &str| REQUESTS.iter().any(|request| line.contains(request));
+        file.path.starts_with("linker/") && file.product_lines().iter().any(|(_, line)| sends(line))
+    });
+    let paths = Vec::from_iter(senders.iter().map(|file| file.path.as_str()));
+    assert_eq!(paths, ["linker/base/src/cluster/removal.rs", "linker/cli/src/demo/clusters.rs"]);
+}
+
+#[test]
+fn the_linking_service_looks_up_every_row_of_the_table_of_changes() {
+    let mut unused = Vec::from_iter(Change::ALL.iter().map(|change| format!("Change::{change:?}")));
+    for file in product_sources()
+        .iter()
+        .filter(|file| file.path.starts_with("linker/src/") || file.path.starts_with("plans/src/acls/"))
+    {
+        let lines = file.product_lines();
+        unused.retain(|change| !lines.iter().any(|(_, line)| line.contains(change)));
+    }
+    nothing_in(unused);
 }
 
 #[test]

@@ -46,6 +46,7 @@ pub mod model;
 pub mod offset_copies;
 pub mod offsets;
 pub mod readiness;
+pub mod removal;
 pub mod rollout;
 pub mod start;
 pub mod starvation;

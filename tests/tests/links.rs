@@ -34,6 +34,8 @@ mod name_switch;
 mod names;
 #[path = "links/omitted.rs"]
 mod omitted;
+#[path = "links/only_copy.rs"]
+mod only_copy;
 #[path = "links/openapi/mod.rs"]
 mod openapi;
 #[path = "links/own_offsets.rs"]

@@ -84,7 +84,8 @@ async fn delete(
         error.code()
     })?;
     if topic.is_written_back() {
-        partition.note_deleted(log_start);
+        // Retention may have advanced the log start further, and the link must not repeat that on the source.
+        partition.note_deleted(before);
         // The next owner may have received the partition without this note, so the client must repeat the
         // request there.
         if partition.is_frozen() {

@@ -80,13 +80,13 @@ impl Shared {
 
 impl Partition {
     /// The new log start, if retention or the source has advanced it past the one in the metadata. A mirror
-    /// follows its source and has no retention of its own.
+    /// follows its source, unless its link has handed the retention over.
     fn retained_from(&self, now_ms: i64) -> Option<i64> {
         let view = self.view()?;
         let image = self.shared.metadata.image();
         let known = image.partition(self.name.topic_id, self.name.index)?.log_start;
         let log_start = self.offsets().log_start;
-        if view.mirror().is_some() || !view.settings.cleanup.delete {
+        if view.mirror().is_some_and(|mirror| !mirror.has_own_retention) || !view.settings.cleanup.delete {
             return (log_start > known).then_some(log_start);
         }
         let held = image.segments(self.name.topic_id, self.name.index)?;

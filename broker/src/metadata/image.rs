@@ -142,6 +142,8 @@ pub struct MirrorState {
     pub state: String,
     /// How often producers have returned to the source.
     pub returns: u32,
+    /// Whether retention and DeleteRecords apply, instead of only the deletions that the link repeats.
+    pub has_own_retention: bool,
 }
 
 /// A broker of this cluster.

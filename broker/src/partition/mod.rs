@@ -265,7 +265,9 @@ impl Partition {
     /// Deletes everything below `before` (-1: the high watermark); returns the new log start.
     pub async fn delete_records(&self, before: i64) -> Result<i64, AppendError> {
         let view = self.view().ok_or_else(|| self.refused(Refusal::Deleted))?;
-        if let Some(mirror) = view.mirror() {
+        if let Some(mirror) = view.mirror()
+            && !mirror.has_own_retention
+        {
             return Err(self.refused(Refusal::Mirrored { link: mirror.link.clone() }));
         }
         let Offsets { log_start, high_watermark, .. } = self.offsets();

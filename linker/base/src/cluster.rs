@@ -13,7 +13,9 @@ pub mod limits;
 pub mod permissions;
 pub mod reachability;
 pub mod rejected_logins;
+pub mod removal;
 pub mod shared_query;
+pub mod sizes;
 pub mod topics;
 
 use std::collections::BTreeMap;

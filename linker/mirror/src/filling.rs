@@ -13,14 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
 use tokio::sync::Semaphore;
+use towpath_linker_base::cluster::removal::{not_permitted, remove_records, remove_records_on_leader};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::gates::padding_id_prefix;
+use towpath_plans::removal::{Basis, Permit, Removal, authorize};
 use towpath_wire::batch::{Batch, BatchBuilder, Codec, split};
-use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, delete_records, list_offset, read_batches};
+use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, list_offset, read_batches};
 use towpath_wire::client::{ClientError, Connection, Records, To, TopicPartition};
 
 use crate::Mirror;
@@ -133,10 +132,19 @@ impl Filler {
         if log.is_empty() {
             return Ok(log.end);
         }
-        Err(LinkerError::refused(
-            format!("another producer has written to {id} on the target, at offset {}", log.start),
-            "stop that producer, save its records, and remove them with kafka-delete-records.sh",
-        ))
+        Err(written_by_another_producer(id, log.start))
+    }
+
+    /// The offsets of the batch of fillers that another producer's record has overtaken, if `log` has one.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub async fn remaining_fillers(
+        &self,
+        id: &TopicPartition,
+        log: Range<i64>,
+    ) -> Result<Option<Range<i64>>, LinkerError> {
+        self.first_batch(id, log, has_fillers).await.map_err(failed(id))
     }
 
     /// Fills the first of `offsets`. The log must be empty, and end at their start.
@@ -160,8 +168,11 @@ impl Filler {
         let missing = (room - reserved).max(room.min(1));
         let limit = if std::mem::take(&mut self.is_first) { 1 } else { self.records_max };
         let records = if missing <= limit + REMAINDER_MAX { missing } else { limit };
-        let written =
-            if records > 0 { self.produce(id, identity, records).await } else { Ok(Duration::ZERO) };
+        let written = if records > 0 {
+            self.produce(id, identity, offsets.start, records).await
+        } else {
+            Ok(Duration::ZERO)
+        };
         if written.is_ok() {
             towpath_linker_base::failpoint::reach(|| "filling:written".into());
         }
@@ -234,6 +245,7 @@ impl Filler {
         &mut self,
         id: &TopicPartition,
         identity: ProducerIdentity,
+        log_start: i64,
         records: i64,
     ) -> Result<Duration, LinkerError> {
         let (env, target) = (&self.mirror.env, &self.mirror.target);
@@ -262,6 +274,12 @@ impl Filler {
                 target.connection(To::Leader(id.topic.clone(), id.partition)).await.map_err(failed(id))?
             }
         };
+        // Fillers behind another producer's record cannot be deleted. Kafka has no conditional append, so
+        // this check comes as late as possible.
+        let log = log_start..self.offset(id, OffsetSpec::LogEnd).await?;
+        if let Some(offset) = self.first_direct_write(id, log).await.map_err(failed(id))? {
+            return Err(written_by_another_producer(id, offset));
+        }
         let transactional_id = Some(self.producer.transactional_id.as_str());
         let pending = connection.begin_produce_as(transactional_id, ACKS, RESPONSE_TIMEOUT, &records).await;
         let response =
@@ -278,12 +296,23 @@ impl Filler {
     async fn first_direct_write(
         &self,
         id: &TopicPartition,
-        mut log: Range<i64>,
+        log: Range<i64>,
     ) -> Result<Option<i64>, ClientError> {
+        let found = self.first_batch(id, log, |batch| !has_fillers(batch)).await?;
+        Ok(found.map(|offsets| offsets.start))
+    }
+
+    /// The offsets of the first matching batch that is not a marker.
+    async fn first_batch(
+        &self,
+        id: &TopicPartition,
+        mut log: Range<i64>,
+        matches: fn(&Batch) -> bool,
+    ) -> Result<Option<Range<i64>>, ClientError> {
         while let Some(read) = read_batches(&self.mirror.target, id, log.clone(), false).await? {
             for batch in split(read.records).map_while(Result::ok) {
-                if !batch.is_control() && !has_fillers(&batch) {
-                    return Ok(Some(batch.base_offset()));
+                if !batch.is_control() && matches(&batch) {
+                    return Ok(Some(batch.base_offset()..batch.next_offset()));
                 }
                 log.start = batch.next_offset();
             }
@@ -300,14 +329,9 @@ impl Filler {
     ///
     /// A new leader may still have these fillers. The partition's last deletion includes them, and waits.
     async fn delete_on_leader(&mut self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
-        let partition =
-            DeleteRecordsPartition::default().with_partition_index(id.partition).with_offset(before);
-        let topic = DeleteRecordsTopic::default()
-            .with_name(TopicName(StrBytes::from_string(id.topic.clone())))
-            .with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(0);
-        // Kafka deletes before it reports the timeout, so only the log start offset shows the outcome.
-        let response = self.control_connection(id).await?.send(request).await;
+        let permit = fillers_before(id, before)?;
+        let connection = self.control_connection(id).await?;
+        let response = remove_records_on_leader(&connection, &permit).await;
         if response.is_ok() && self.offset(id, OffsetSpec::Earliest).await? >= before {
             return Ok(());
         }
@@ -317,9 +341,23 @@ impl Filler {
 
     async fn delete(&self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
         let mut outcomes =
-            delete_records(&self.mirror.target, &[(id.clone(), before)]).await.map_err(failed(id))?;
+            remove_records(&self.mirror.target, &[fillers_before(id, before)?]).await.map_err(failed(id))?;
         outcomes.remove(id).transpose().map(drop).map_err(failed(id))
     }
+}
+
+/// The caller has read or counted the offsets before `before`, and has found only fillers and their markers.
+fn fillers_before(id: &TopicPartition, before: i64) -> Result<Permit, LinkerError> {
+    let removal = Removal::Records { partition: id.partition, before };
+    authorize(&id.topic, removal, Basis::NothingRetained { before })
+        .ok_or_else(|| failed(id)(not_permitted(&id.topic)))
+}
+
+fn written_by_another_producer(id: &TopicPartition, offset: i64) -> LinkerError {
+    LinkerError::refused(
+        format!("another producer has written to {id} on the target, at offset {offset}"),
+        "stop that producer, save its records, and remove them with kafka-delete-records.sh",
+    )
 }
 
 fn has_fillers(batch: &Batch) -> bool {

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use towpath_api::Halt;
 use towpath_env::Env;
 use towpath_env::retry::{Delays, RetryPolicy};
+use towpath_plans::removal::Permit;
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
@@ -445,7 +446,8 @@ impl Replicator {
         self.state.lock().deletable_to = 0;
     }
 
-    pub fn allow_deletion(&self, before: i64) {
+    pub fn allow_deletion(&self, permit: &Permit) {
+        let Some((_, before)) = permit.records() else { return };
         let mut state = self.state.lock();
         state.deletable_to = state.deletable_to.max(before);
     }

@@ -63,6 +63,9 @@ impl Cancel<'_> {
         if let Some(blocked) = move_tables(service, family, Side::Source, request, operation).await {
             return Ok(blocked);
         }
+        for note in link.follow.known_only_copies() {
+            operation.step(None, format!("warning: {note}"));
+        }
         if request.dry_run {
             return Ok(dry(
                 operation,

@@ -67,6 +67,7 @@ impl Running {
     ) -> Result<CommandResult, LinkerError> {
         let _producers = self.producers.hold()?;
         for id in accept_loss {
+            Box::pin(self.link.follow.prepare_for_loss(id)).await?;
             let lost = self.link.mirror.accept_loss(id).await?;
             if !lost.is_empty() {
                 let reason =

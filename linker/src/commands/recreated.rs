@@ -182,8 +182,9 @@ impl RestartTopics<'_> {
 
     fn target_log(&self, id: &TopicPartition, offsets: std::ops::Range<i64>) -> TargetLog {
         let mirror = &self.running.link.mirror;
+        let only_copy_before = self.running.link.follow.only_copy_before(id);
         let Some(mapping) = mirror.maps.get(id) else {
-            return TargetLog { offsets, mapped_to: 0, direct_writes: None };
+            return TargetLog { offsets, mapped_to: 0, direct_writes: None, only_copy_before };
         };
         let mapping = mapping.lock();
         let mapped_to = mapping.end().target;
@@ -193,7 +194,7 @@ impl RestartTopics<'_> {
         {
             direct_writes = Some(direct_writes.map_or(mapped_to, |known| known.start)..offsets.end);
         }
-        TargetLog { offsets, mapped_to, direct_writes }
+        TargetLog { offsets, mapped_to, direct_writes, only_copy_before }
     }
 
     async fn readers_on_target(

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::cluster::removal::{alter_topic, remove_topic};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, ConfigSource, OffsetSpec, alter_configs, delete_topics,
-    describe_topic_configs,
-};
+use towpath_plans::removal::{Basis, Removal, authorize};
+use towpath_wire::client::admin::{ConfigChange, ConfigSource, OffsetSpec, describe_topic_configs};
 use towpath_wire::client::{Client, TopicMetadata, TopicPartition};
 use towpath_wire::private::{ADOPTING, TOPIC_USE};
 
@@ -98,18 +97,16 @@ async fn recreate(
             format!("replace the empty topic {name}, which has too many partitions"),
         )
     };
-    let resource = ConfigResource::Topic(name.to_owned());
-    alter_configs(target, &resource, &[ConfigChange::Set(SIZE_LIMIT.into(), "0".into())])
+    alter_topic(target, name, &[ConfigChange::Set(SIZE_LIMIT.into(), "0".into())], &[])
         .await
         .map_err(failed())?;
     env.sleep(SETTLE).await;
     let deleting = async {
         // The high watermark omits records that were acknowledged with acks=1 while a follower is down.
         let ends = offsets(target, Side::Target, &partitions(name, existing), OffsetSpec::LogEnd).await?;
-        if ends.values().any(|end| *end != 0) {
-            return Ok(false);
-        }
-        let request = |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
+        let removal = Removal::Topic { ends: ends.into_values().collect() };
+        let Some(permit) = &authorize(name, removal, Basis::Unused) else { return Ok(false) };
+        let request = |client| async move { remove_topic(&client, permit).await };
         creator.mutations.send(target, request).await.map_err(failed()).map(|_| true)
     };
     let deleted = deleting.await;
@@ -122,7 +119,7 @@ async fn recreate(
             Some(limit) => ConfigChange::Set(SIZE_LIMIT.into(), limit),
             None => ConfigChange::Unset(SIZE_LIMIT.into()),
         };
-        alter_configs(target, &resource, &[restored]).await.map_err(failed())?;
+        alter_topic(target, name, &[restored], &[]).await.map_err(failed())?;
         return deleted;
     }
     // With ZooKeeper, a deletion takes a moment. If a client creates the topic again first, the next

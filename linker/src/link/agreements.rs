@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::acls::AgreedAcls;
-use towpath_plans::changes::Agreed;
+use towpath_plans::changes::{Agreed, RetentionIntent};
 use towpath_plans::model::Security;
 use towpath_plans::transition::LinkState;
 
@@ -34,6 +34,14 @@ pub(crate) struct AgreedTopic {
     pub(super) configs: AgreedValues,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) uncopied_deletions: Vec<UncopiedDeletion>,
+    /// `None` if an earlier version has stored this topic.
+    pub(super) retention: Option<RetentionIntent>,
+}
+
+impl AgreedTopic {
+    pub(super) fn intent(&self) -> RetentionIntent {
+        self.retention.clone().unwrap_or_else(|| RetentionIntent::from_agreed(&self.configs))
+    }
 }
 
 /// A deletion that still waited for a group on `side` when the producers moved there.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind};
-use towpath_plans::changes::{Action, Values};
+use towpath_plans::changes::{Action, Decision, Step, Values};
 
-use super::config_changes::{ComparedConfigs, Decision, Step};
+use super::config_changes::ComparedConfigs;
 use super::retention::deletes_more;
 use super::settings::{AFTER, BEFORE, Configs, DIFFERENCE, value};
 
@@ -165,16 +165,18 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
             let replaced = value(target, key).map(str::to_owned);
             restored = Some(Restored { replaced, alarm_until: now + Duration::from_millis(kind.lasts_ms()) });
             let recently = format!("{topic} on the target in the last {} minutes", kind.lasts_ms() / 60_000);
+            let restored_value = decision.written().unwrap_or(on_source);
+            let like_restored = instruction(key, &decision.written().map(str::to_owned));
             let mut cause = if compared.is_overridden(key) {
                 format!("{key}={on_target} was set for {recently}, and the link has undone that")
             } else {
-                format!("{key}={on_source} was removed from {recently}, and the link has undone that")
+                format!("{key}={restored_value} was removed from {recently}, and the link has undone that")
             };
             if endangers_records {
                 cause.push_str(&format!("; {on_target} can delete or reject records that the source keeps"));
             }
             let fix = format!(
-                "{like_source} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give \
+                "{like_restored} in the tool that manages the target's topics, such as a Strimzi KafkaTopic, or give \
                  MirrorMaker 2 sync.topic.configs.enabled=false; {if_intended}; the alarm ends by itself unless \
                  the change is repeated"
             );
@@ -194,8 +196,10 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
                 "{key} of {topic} was changed on the {changed} only: it is {on_source} on the source, and {on_target} on \
                  the target"
             );
+            let is_shortened = changed == Side::Source && deletes_more(key, target, source);
+            let warning = if is_shortened { ", which deletes the last copy of older records" } else { "" };
             let fix = format!(
-                "if the change is meant for both clusters, {} on the {}; otherwise undo it",
+                "if the change is meant for both clusters, {} on the {}{warning}; otherwise undo it",
                 instruction(key, values.on(changed)),
                 changed.other()
             );

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_plans::Side;
-use towpath_plans::changes::{Action, Agreed, Change, Phase, Values};
+use towpath_plans::changes::{
+    Action, Agreed, Change, ComparedConfig, Decision, Phase, RetentionIntent, Step, Values,
+};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::ConfigSource;
 
@@ -25,24 +27,7 @@ pub(super) struct ComparedConfigs<'a> {
     pub phase: Phase,
     /// The producer cutover; `None` while the producers write to the source.
     pub moved: Option<&'a ProducersMove>,
-}
-
-/// What one config requires.
-pub(super) struct Decision {
-    pub key: String,
-    pub values: Values,
-    pub step: Step,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// The target has no config of this name.
-    Unsupported,
-    /// Set the source's value on the target's topic, which so far only inherits the same value.
-    Pin,
-    /// Set the source's value on the target, which has never had it. The target's policy may reject that.
-    Initialize,
-    Reconcile(Action),
+    pub intent: &'a RetentionIntent,
 }
 
 impl ComparedConfigs<'_> {
@@ -67,7 +52,7 @@ impl ComparedConfigs<'_> {
                 self.is_overridden(&key) || COPIED.contains(&key.as_str()) || inherited_or_own == source;
             let values = Values { source, target: if counts { inherited_or_own } else { None } };
             if !self.target.contains_key(&key) {
-                decisions.push(Decision { key, values, step: Step::Unsupported });
+                decisions.push(Decision { key, values, step: Step::Unsupported, permit: None });
                 continue;
             }
             let mut state = previous.remove(&key).unwrap_or_default();
@@ -77,20 +62,21 @@ impl ComparedConfigs<'_> {
             } else if is_first && self.accepts_first_difference(&key) {
                 state = Agreed::on(values.clone());
             }
-            let step = match state.reconcile(&values, self.phase, |side| self.change_on(side, &key, &values))
-            {
-                Action::Nothing if values.source.is_some() && !self.is_overridden(&key) => Step::Pin,
-                Action::Keep if self.source_leads() => {
-                    state.begin_write(Side::Target, &values);
-                    Step::Initialize
-                }
-                action => Step::Reconcile(action),
+            let compared = ComparedConfig {
+                topic: self.topic,
+                key: &key,
+                values: &values,
+                is_overridden_on_target: self.is_overridden(&key),
+                source_leads: self.source_leads(),
+                phase: self.phase,
+                intended: self.intent.intended(&key),
             };
+            let decision = compared.decide(&mut state, |side| self.change_on(side, &key, &values));
             if !state.is_empty() {
                 agreed.insert(key.clone(), state);
             }
-            if step != Step::Reconcile(Action::Nothing) {
-                decisions.push(Decision { key, values, step });
+            if decision.step != Step::Reconcile(Action::Nothing) {
+                decisions.push(decision);
             }
         }
         decisions
@@ -207,6 +193,7 @@ mod tests {
                 features: KAFKA,
                 phase: Phase::BothWays,
                 moved: Some(&self.moved),
+                intent: &RetentionIntent::default(),
             };
             let decisions = compared.decide(&mut self.agreed);
             self.alarms.update(&compared, &decisions, Duration::ZERO);
@@ -293,6 +280,7 @@ mod tests {
                 features: KAFKA,
                 phase: Phase::BothWays,
                 moved: Some(&moved),
+                intent: &RetentionIntent::default(),
             };
             let decisions = compared.decide(&mut agreed);
             alarms.update(&compared, &decisions, now);

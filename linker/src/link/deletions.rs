@@ -10,7 +10,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::removal::permitted_records;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::positions::{Committed, committed};
@@ -18,14 +20,13 @@ use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::{consumes_on, first_needed};
 use towpath_plans::gates::shell_option;
-use towpath_wire::batch::views;
-use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offset, read_batches};
-use towpath_wire::client::{Client, ClientError, TopicPartition};
+use towpath_plans::removal::Permit;
+use towpath_wire::client::TopicPartition;
 
 use super::agreements::UncopiedDeletion;
 use super::alarms::one_for_each_topic;
 use super::follow::Follow;
-use super::settings::value;
+use super::retained::first_retained;
 
 /// A delay raises the alarm after this many topic checks, which is a minute by default.
 const TOPIC_CHECKS_UNTIL_ALARM: u32 = 12;
@@ -70,8 +71,9 @@ struct Obstacle {
 type PolledGroups = BTreeMap<String, Result<Committed, String>>;
 
 impl Follow {
-    /// Delays deletions for the groups that `journal` has.
-    pub(crate) fn with_journal(mut self, journal: Journal) -> Follow {
+    /// Delays deletions for the groups that `journal` has, and records purges in `ledger`.
+    pub(crate) fn with_journal(mut self, journal: Journal, ledger: Ledger) -> Follow {
+        self.purge_evidence.ledger = Some(ledger);
         self.deletions.journal = Some(journal);
         self
     }
@@ -83,36 +85,22 @@ impl Follow {
         }
     }
 
-    /// Lets the mirror delete from the bundled broker what the source has deleted, and no group needs.
-    pub(super) async fn approve_deletions(&self) {
-        let mut due = Vec::new();
-        for placed in self.mirror.partitions() {
-            let (replicator, seen) = (&placed.replicator, placed.replicator.positions());
-            if seen.source_log_start > seen.target_log_start.max(replicator.deletable_to()) {
-                due.push((replicator.id.clone(), seen.source_log_start));
-            }
-        }
-        for (id, before) in self.limit_deletions(Side::Target, due).await {
-            if let Some(placed) = self.mirror.partition(&id) {
-                placed.replicator.allow_deletion(before);
-            }
-        }
+    /// When records that wait for their deletion are examined again, on the monotonic clock.
+    pub(super) fn next_examination(&self) -> Duration {
+        self.mirror.env.elapsed()
+            + Duration::from_millis(self.mirror.limits.topic_check_ms) * TOPIC_CHECKS_UNTIL_ALARM
     }
 
     /// Returns the part of each deletion on `side` that may happen now. `due` has all deletions that wait.
-    pub(super) async fn limit_deletions(
-        &self,
-        side: Side,
-        due: Vec<(TopicPartition, i64)>,
-    ) -> Vec<(TopicPartition, i64)> {
+    pub(super) async fn limit_deletions(&self, side: Side, due: Vec<Permit>) -> Vec<Permit> {
         let Some(journal) = &self.deletions.journal else { return due };
         let now = self.mirror.env.elapsed();
-        let examine_at =
-            now + Duration::from_millis(self.mirror.limits.topic_check_ms) * TOPIC_CHECKS_UNTIL_ALARM;
+        let examine_at = self.next_examination();
         let mut polled = PolledGroups::new();
         let mut delays = BTreeMap::new();
         let mut allowed = Vec::new();
-        for (id, before) in due {
+        for permit in due {
+            let Some((id, before)) = permitted_records(&permit) else { continue };
             let key = (side, id.clone());
             let log_start = self.log_start(side, &id).unwrap_or(0);
             let approved = self.deletions.approved.lock().get(&key).copied().unwrap_or(0);
@@ -150,7 +138,7 @@ impl Follow {
             }
             if limit > log_start {
                 self.deletions.approved.lock().insert(key, limit);
-                allowed.push((id, limit));
+                allowed.push(permit.limited_to(limit));
             }
         }
         let mut known = self.deletions.delays.lock();
@@ -159,14 +147,18 @@ impl Follow {
         allowed
     }
 
-    /// The topic's deletions that no longer follow, because the producers have moved. No cluster can report them
-    /// after a restart, so the caller stores the result. `stored` is its previous result.
+    /// The topic's deletions that no longer follow, because the producers were rolled back. No cluster can report
+    /// them after a restart, so the caller stores the result. `stored` is its previous result.
     pub(super) fn uncopied_deletions(
         &self,
         topic: &str,
         stored: &[UncopiedDeletion],
     ) -> Vec<UncopiedDeletion> {
         let side = self.mirror.origin();
+        if side == Side::Target {
+            // `purges` reports the records that only the target has.
+            return Vec::new();
+        }
         let key = |partition| (side, TopicPartition::new(topic, partition));
         let mut delays = self.deletions.delays.lock();
         for deletion in stored.iter().filter(|deletion| deletion.side == side) {
@@ -192,7 +184,7 @@ impl Follow {
         for ((side, id), Delay { latest_before: before, alarm, .. }) in delays {
             if side != self.mirror.origin() {
                 alarms.extend(alarm);
-            } else if self.log_start(side, &id).is_some_and(|start| start < before) {
+            } else if side == Side::Source && self.log_start(side, &id).is_some_and(|start| start < before) {
                 let cause = format!(
                     "{id}: the {side} keeps records that the {} has deleted, because the producers moved while that \
                      deletion was delayed",
@@ -251,31 +243,14 @@ impl Follow {
     /// The first of `offsets` from which a group can still receive a record, or their end. A committed offset may
     /// stay before a transaction's marker forever. A failed request keeps the records.
     async fn first_kept(&self, side: Side, id: &TopicPartition, offsets: Range<i64>) -> i64 {
-        let mut start = offsets.start;
-        if side == Side::Target
-            && self.mirror.features.has_mirror_topics
-            && let Some(unexpired) = self.first_unexpired(id).await
-        {
-            start = start.max(unexpired.min(offsets.end));
+        let mut expired_before_ms = None;
+        if side == Side::Target && self.mirror.features.has_mirror_topics {
+            let retention_ms = self.purges.of(id).and_then(|examined| examined.retention_ms);
+            expired_before_ms = retention_ms.map(|ms| self.mirror.env.now_ms() - ms);
         }
-        match has_records(self.mirror.client(side), id, start..offsets.end).await {
-            Ok(false) => offsets.end,
-            Ok(true) | Err(_) => start,
-        }
-    }
-
-    /// The target's first offset within `retention.ms`; `None` if records do not expire, or if a request fails.
-    async fn first_unexpired(&self, id: &TopicPartition) -> Option<i64> {
-        let target = &self.mirror.target;
-        let mut described = describe_topic_configs(target, &[id.topic.as_str()]).await.ok()?;
-        let configs = described.remove(&id.topic)?.ok()?;
-        let retention_ms: i64 = value(&configs, "retention.ms")?.parse().ok()?;
-        let now_ms = self.mirror.env.now_ms();
-        if !(0..now_ms).contains(&retention_ms) || !value(&configs, "cleanup.policy")?.contains("delete") {
-            return None;
-        }
-        let found = list_offset(target, id, OffsetSpec::At(now_ms - retention_ms)).await.ok()?;
-        Some(if found.offset < 0 { i64::MAX } else { found.offset })
+        first_retained(self.mirror.client(side), id, offsets.clone(), expired_before_ms)
+            .await
+            .unwrap_or(offsets.start)
     }
 
     fn delay_alarm(&self, side: Side, id: &TopicPartition, kept: Range<i64>, obstacle: &Obstacle) -> Alarm {
@@ -333,19 +308,4 @@ fn readers(recorded: &Recorded, family: &str, side: Side, id: &TopicPartition) -
         groups.extend(connectors.filter_map(|moved| moved.group.clone()));
     }
     groups
-}
-
-/// Whether `offsets` contain more than markers and aborted records.
-async fn has_records(client: &Client, id: &TopicPartition, offsets: Range<i64>) -> Result<bool, ClientError> {
-    let mut next = offsets.start;
-    while let Some(read) = read_batches(client, id, next..offsets.end, true).await? {
-        let last = views(&read.records).map_while(Result::ok).last();
-        let Some(end) = last.map(|batch| batch.next_offset()) else { return Ok(true) };
-        let mut batches = towpath_linker_mirror::committed(read.records, read.aborted);
-        if batches.any(|batch| batch.base_offset() < offsets.end) {
-            return Ok(true);
-        }
-        next = end;
-    }
-    Ok(false)
 }

@@ -16,6 +16,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Difference;
+use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
@@ -26,14 +27,14 @@ use towpath_plans::gates::Resource;
 use towpath_plans::start::Omitted;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs, create_partitions,
-    describe_topic_configs, list_offsets,
+    ConfigChange, NewTopic, OffsetSpec, create_partitions, describe_topic_configs, list_offsets,
 };
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition, Urgency};
 use towpath_wire::private::MIRROR_APPEND;
 use uuid::Uuid;
 
 use super::agreements::{AgreedTopics, Stored};
+use super::broker_defaults::Leaders;
 use super::config_alarms::ConfigAlarms;
 use super::create::{TopicCreator, WantedTopic};
 use super::deletions::Deletions;
@@ -43,6 +44,8 @@ use super::follow_gone::GoneSince;
 use super::follow_maps::occupied;
 use super::linked_topics::LinkedTopics;
 use super::mutations::Mutations;
+use super::purge_evidence::PurgeEvidence;
+use super::purges::Purges;
 use super::rejections::Rejections;
 use super::rights::lacking;
 use super::settings;
@@ -56,6 +59,8 @@ pub const MIRROR_SOURCE_CLUSTER: &str = "towpath.mirror.source.cluster.id";
 pub const MIRROR_SOURCE_TOPIC: &str = "towpath.mirror.source.topic.id";
 /// Config of a mirror topic: `mirroring`, or a later state.
 pub const MIRROR_STATE: &str = "towpath.mirror.state";
+/// Config of a mirror topic: set while the broker applies the retention, and accepts DeleteRecords.
+pub const MIRROR_RETENTION: &str = "towpath.mirror.retention";
 /// Value of [`MIRROR_STATE`] while the link writes the topic.
 pub const MIRRORING: &str = "mirroring";
 /// Value of [`MIRROR_STATE`] after a producer cutover.
@@ -110,6 +115,8 @@ pub struct Follow {
     pub(super) agreed: Stored<AgreedTopics>,
     pub(super) config_alarms: ConfigAlarms,
     pub(super) deletions: Deletions,
+    pub(super) purges: Purges,
+    pub(super) purge_evidence: PurgeEvidence,
     /// About the source's topics that the link cannot add after the producer cutover.
     pub(super) late_topics: Mutex<Option<Alarm>>,
 }
@@ -150,6 +157,8 @@ impl Follow {
             agreed: Stored::default(),
             config_alarms: ConfigAlarms::default(),
             deletions: Deletions::default(),
+            purges: Purges::default(),
+            purge_evidence: PurgeEvidence::default(),
             late_topics: Mutex::default(),
         }
     }
@@ -190,6 +199,7 @@ impl Follow {
         let mut alarms: Vec<Alarm> = self.alarms.lock().values().cloned().collect();
         alarms.extend(self.config_alarms.all(self.mirror.env.elapsed()));
         alarms.extend(self.deletion_alarms());
+        alarms.extend(self.purge_alarms());
         alarms.extend(self.late_topics.lock().clone());
         alarms
     }
@@ -199,7 +209,7 @@ impl Follow {
     }
 
     /// The groups' routes do not matter for a change of a topic.
-    pub(super) fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> Phase {
         match self.mirror.direction() {
             Direction::Forward => Phase::Linked,
             Direction::Back if self.mirror.features.forwards_producers => Phase::WritingBack,
@@ -367,22 +377,8 @@ impl Follow {
         }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.compare_replicas(&selected, &placed_on, &mut found);
-        Box::pin(self.follow_configs(&selected, &placed_on, &mut found)).await?;
-        if self.mirror.features.has_mirror_topics {
-            Box::pin(self.approve_deletions()).await;
-        } else {
-            let placed = self.mirror.partitions().into_iter();
-            let starts = placed
-                .map(|placed| (placed.replicator.id.clone(), placed.replicator.positions().source_log_start));
-            for (id, refused) in self.delete_at(Side::Target, starts.collect()).await? {
-                self.differ(
-                    &mut found,
-                    &id.topic,
-                    "the target has records that the source has deleted".into(),
-                    &refused.one_line(),
-                );
-            }
-        }
+        let compared = Box::pin(self.follow_configs(&selected, &placed_on, &mut found)).await?;
+        Box::pin(self.follow_source_deletions(&compared, &mut found)).await?;
         self.set_findings(found, problems, &source)
     }
 
@@ -524,12 +520,10 @@ impl Follow {
                 continue;
             }
             let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), topic.topic_id.to_string());
-            alter_configs(&self.mirror.target, &ConfigResource::Topic((*name).clone()), &[id])
-                .await
-                .map_err(LinkerError::cluster(
-                    Side::Target,
-                    format!("record the source topic id on {name}"),
-                ))?;
+            alter_topic(&self.mirror.target, name, &[id], &[]).await.map_err(LinkerError::cluster(
+                Side::Target,
+                format!("record the source topic id on {name}"),
+            ))?;
             self.identities.lock().insert((*name).clone(), topic.topic_id);
             for placed in self.mirror.partitions() {
                 if placed.replicator.id.topic == **name {
@@ -655,7 +649,8 @@ impl Follow {
             _ => LinkerError::cluster(Side::Source, format!("describe configs of {name}"))(error),
         };
         let mut described = describe_topic_configs(source, &[name]).await.map_err(failed)?;
-        let configs = described.remove(name).transpose().map_err(failed)?.unwrap_or_default();
+        let mut configs = described.remove(name).transpose().map_err(failed)?.unwrap_or_default();
+        Box::pin(Leaders::of(source).confirm(name, topic, &mut configs, |_| None)).await;
         let mut new = NewTopic::new(name, topic.partitions.len() as i32);
         if self.mirror.features.has_mirror_topics {
             new = new

@@ -68,7 +68,8 @@ impl Follow {
             }
         }
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
-            Box::pin(self.follow_configs(&selected, &target, &mut found)).await?;
+            let compared = Box::pin(self.follow_configs(&selected, &target, &mut found)).await?;
+            Box::pin(self.follow_source_deletions(&compared, &mut found)).await?;
             if follows(Change::RecordsDeleted, Side::Target) {
                 self.delete_at_source(&moved, &mut found, &mut problems).await?;
             }
@@ -111,23 +112,8 @@ impl Follow {
             let each = topic.deleted_before.iter().enumerate();
             each.map(|(index, before)| (TopicPartition::new(topic.topic.as_str(), index as i32), *before))
         });
-        let mut due = Vec::new();
-        for (id, before) in deleted {
-            // DeleteRecords removes a prefix of the log, which would include the only copy of the omitted
-            // records.
-            match self.mirror.partition(&id).and_then(|placed| placed.replicator.omitted_from(0)) {
-                None => due.push((id, before)),
-                Some(omitted) if before > omitted.end => self.differ(
-                    found,
-                    &id.topic,
-                    "the source has records that the target has deleted".into(),
-                    "kept, because the records before the plan's start would be deleted too; to delete both, run \
-                     kafka-delete-records.sh on the source",
-                ),
-                Some(_) => {}
-            }
-        }
-        for (id, error) in self.delete_at(Side::Source, due).await? {
+        let deleted = Vec::from_iter(deleted);
+        for (id, error) in Box::pin(self.follow_target_deletions(deleted, found)).await? {
             problems.push(TopicProblem::new(&id.topic, error));
         }
         Ok(())

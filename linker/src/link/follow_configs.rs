@@ -4,16 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError;
 use towpath_api::Difference;
+use towpath_linker_base::cluster::removal::{alter_topic, permitted_change};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::changes::Action;
+use towpath_plans::changes::{Action, Decision, RetentionIntent, Step};
+use towpath_plans::removal::Permit;
 use towpath_plans::transition::ProducersMove;
-use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs, describe_topic_configs};
-use towpath_wire::client::{ClientError, ClusterMetadata};
+use towpath_wire::client::admin::{ConfigChange, describe_topic_configs};
+use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata};
 
 use super::agreements::{AgreedTopic, AgreedValues};
-use super::config_changes::{ComparedConfigs, Decision, Step};
+use super::config_changes::ComparedConfigs;
 use super::durability::SourceDurability;
 use super::follow::{Follow, Selected};
+use super::follow_intent::Intents;
 use super::settings::{self, Configs};
 
 /// A request that a cluster may reject.
@@ -30,6 +33,12 @@ pub(super) struct Described {
     pub target: Configs,
 }
 
+/// The topics whose configs a comparison has covered.
+pub(super) struct ComparedTopics {
+    pub described: BTreeMap<String, Described>,
+    pub intents: Intents,
+}
+
 /// One config to change.
 struct ConfigWrite {
     change: ConfigChange,
@@ -44,24 +53,36 @@ impl Follow {
         selected: &Selected<'_>,
         target: &ClusterMetadata,
         found: &mut BTreeSet<Difference>,
-    ) -> Result<(), LinkerError> {
+    ) -> Result<ComparedTopics, LinkerError> {
         let names: Vec<&str> = selected.keys().map(|name| name.as_str()).collect();
-        let described = self.describe_configs(&names).await?;
+        let mut described = self.describe_configs(&names).await?;
         let moved = self.cutover();
         let mut agreed = self.agreed.get();
-        let mut decided = BTreeMap::new();
-        for (name, configs) in &described {
+        let mut intents = Intents::new();
+        for name in described.keys() {
             let copy = target.topics.get(name).filter(|copy| copy.error.is_none());
             let (Some(topic), Some(copy)) = (selected.get(name), copy) else { continue };
-            let ids = [topic.topic_id, copy.topic_id].map(|id| id.to_string());
+            let known = agreed.get(name).filter(|known| known.ids == topic_ids(topic, copy));
+            intents.insert(name.clone(), known.map(AgreedTopic::intent).unwrap_or_default());
+        }
+        Box::pin(self.update_intents(selected, &mut described, &mut intents)).await;
+        let mut decided = BTreeMap::new();
+        for (name, intent) in &intents {
+            let (Some(topic), Some(copy), Some(configs)) =
+                (selected.get(name), target.topics.get(name), described.get(name))
+            else {
+                continue;
+            };
+            let ids = topic_ids(topic, copy);
             let known = agreed.remove(name).filter(|known| known.ids == ids);
             let stored = known.as_ref().map(|known| known.uncopied_deletions.as_slice());
             let uncopied_deletions = self.uncopied_deletions(name, stored.unwrap_or_default());
             let mut state = known.map(|known| known.configs);
-            let decisions = self.decide_configs(name, configs, moved.as_ref(), &mut state);
+            let decisions = self.decide_configs(name, configs, moved.as_ref(), intent, &mut state);
+            let retention = Some(intent.clone());
             agreed.insert(
                 name.clone(),
-                AgreedTopic { ids, configs: state.unwrap_or_default(), uncopied_deletions },
+                AgreedTopic { ids, configs: state.unwrap_or_default(), uncopied_deletions, retention },
             );
             let mut raised = BTreeMap::new();
             if self.mirror.features.relies_on_replicas && moved.is_none() {
@@ -88,13 +109,14 @@ impl Follow {
                 let write = ConfigWrite { change: ConfigChange::Set(key, value), what };
                 writes.entry(Side::Target).or_default().push(write);
             }
+            let permits = Vec::from_iter(decisions.iter().filter_map(|decision| decision.permit.clone()));
             for (side, writes) in writes {
-                let outcomes = self.change_configs(side, name, writes, found).await;
+                let outcomes = self.change_configs(side, name, writes, &permits, found).await;
                 self.record_outcomes(side, name, &decisions, &outcomes, &mut state.configs);
             }
         }
         self.agreed.set(&agreed);
-        Ok(())
+        Ok(ComparedTopics { described, intents })
     }
 
     /// The configs with which the target keeps fewer records than the source, from a new description of both
@@ -110,8 +132,9 @@ impl Follow {
             };
             let mut agreed = self.agreed.get();
             for (name, configs) in &described {
+                let intent = agreed.get(name).map(AgreedTopic::intent).unwrap_or_default();
                 let mut state = agreed.remove(name).map(|known| known.configs);
-                self.decide_configs(name, configs, Some(&moved), &mut state);
+                self.decide_configs(name, configs, Some(&moved), &intent, &mut state);
             }
         }
         let alarms = self.config_alarms.endangering_records(self.mirror.env.elapsed());
@@ -156,6 +179,7 @@ impl Follow {
         topic: &str,
         configs: &Described,
         moved: Option<&ProducersMove>,
+        intent: &RetentionIntent,
         agreed: &mut Option<AgreedValues>,
     ) -> Vec<Decision> {
         let Described { source, target } = configs;
@@ -166,6 +190,7 @@ impl Follow {
             features: self.mirror.features,
             phase: self.phase(),
             moved,
+            intent,
         };
         let decisions = compared.decide(agreed);
         self.config_alarms.update(&compared, &decisions, self.mirror.env.elapsed());
@@ -184,7 +209,7 @@ impl Follow {
     ) -> BTreeMap<Side, Vec<ConfigWrite>> {
         let mut writes: BTreeMap<Side, Vec<ConfigWrite>> = BTreeMap::new();
         for decision in decisions {
-            let Decision { key, values, step } = decision;
+            let Decision { key, values, step, permit } = decision;
             let on_source = settings::described(key, values.source.as_deref().unwrap_or("default"));
             let what = format!("{on_source}, target {}", settings::value(target, key).unwrap_or("unset"));
             let to = match *step {
@@ -219,10 +244,7 @@ impl Follow {
                     continue;
                 }
             };
-            let change = match values.on(to.other()) {
-                Some(value) => ConfigChange::Set(key.clone(), value.clone()),
-                None => ConfigChange::Unset(key.clone()),
-            };
+            let Some(change) = permit.as_ref().and_then(permitted_change) else { continue };
             let what = if *step == Step::Pin { None } else { Some(what) };
             writes.entry(to).or_default().push(ConfigWrite { change, what });
         }
@@ -264,6 +286,7 @@ impl Follow {
         side: Side,
         topic: &str,
         mut writes: Vec<ConfigWrite>,
+        permits: &[Permit],
         found: &mut BTreeSet<Difference>,
     ) -> BTreeMap<String, Result<(), ClientError>> {
         let now = self.mirror.env.elapsed();
@@ -272,10 +295,9 @@ impl Follow {
             let request = TopicChange { side, topic: topic.to_owned(), change: change.clone() };
             self.rejected_changes.check(&request, now).is_err()
         });
-        let resource = ConfigResource::Topic(topic.to_owned());
         let all_set = all.len() > 1
             && !has_rejected
-            && alter_configs(self.mirror.client(side), &resource, &all).await.is_ok();
+            && alter_topic(self.mirror.client(side), topic, &all, permits).await.is_ok();
         // The policy `delete` comes last. Without the other side's retention, it would delete records that the
         // other side keeps.
         writes.sort_by_key(|write| enables_deletion(&write.change));
@@ -286,7 +308,8 @@ impl Follow {
             let reported = if lacks_retention && enables_deletion(&change) {
                 format!("not copied until the {side} accepts the {}'s retention", side.other())
             } else {
-                let outcome = if all_set { Ok(()) } else { self.change_config(side, topic, &change).await };
+                let outcome =
+                    if all_set { Ok(()) } else { self.change_config(side, topic, &change, permits).await };
                 lacks_retention |=
                     outcome.is_err() && what.is_some() && settings::RETAINING.contains(&key.as_str());
                 let reported = match &outcome {
@@ -304,14 +327,24 @@ impl Follow {
     }
 
     /// Changes one config, unless the cluster has recently rejected the same change.
-    async fn change_config(&self, side: Side, topic: &str, change: &ConfigChange) -> Result<(), ClientError> {
+    pub(super) async fn change_config(
+        &self,
+        side: Side,
+        topic: &str,
+        change: &ConfigChange,
+        permits: &[Permit],
+    ) -> Result<(), ClientError> {
         let request = TopicChange { side, topic: topic.to_owned(), change: change.clone() };
         self.rejected_changes.check(&request, self.mirror.env.elapsed())?;
-        let resource = ConfigResource::Topic(topic.to_owned());
-        let outcome = alter_configs(self.mirror.client(side), &resource, std::slice::from_ref(change)).await;
+        let outcome =
+            alter_topic(self.mirror.client(side), topic, std::slice::from_ref(change), permits).await;
         self.rejected_changes.record(request, &outcome, self.mirror.env.elapsed());
         outcome
     }
+}
+
+fn topic_ids(source: &TopicMetadata, target: &TopicMetadata) -> [String; 2] {
+    [source.topic_id, target.topic_id].map(|id| id.to_string())
 }
 
 fn enables_deletion(change: &ConfigChange) -> bool {

@@ -1,21 +1,22 @@
 //! Attaches offset maps to partitions, and trims the maps. On a Kafka target the maps also identify the
 //! link's topics, because Kafka has no topic config to mark them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::offsets;
+use towpath_linker_base::cluster::removal::remove_records;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_groups::positions::committed;
 use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
 use towpath_linker_mirror::replicator::{HaltKind, Replicator};
+use towpath_plans::removal::{Basis, Removal, authorize};
 use towpath_plans::transition::ProducersMove;
-use towpath_wire::client::admin::{OffsetSpec, delete_records};
+use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
 use super::adopt::{Content, content};
 use super::follow::Follow;
+use super::retained::first_retained;
 
 /// Why the link cannot mirror `partitions` partitions into an existing topic of a Kafka target. `None` if the
 /// topic is empty, or already this link's mirror.
@@ -62,7 +63,7 @@ impl Follow {
             // With a new offset map, every record would be written twice.
             let reason = format!("{id}: the offset map is missing from the object store");
             let fix =
-                format!("restore linker/maps/{} in the object store, and restart the service", mirror.link);
+                format!("restore {} in the object store, and restart the service", mirror.maps.location());
             return mirror.halt_until_restart(replicator, reason, fix);
         }
         let mut start = Both { source: replicator.start, target: 0 };
@@ -141,72 +142,22 @@ impl Follow {
                 && *start < mapping.start().target
                 && replicator.halted().is_none()
             {
-                returned.push((replicator.id.clone(), mapping.start().target));
+                returned.push((replicator.id.clone(), *start..mapping.start().target));
             }
         }
-        if !returned.is_empty() {
-            delete_records(&mirror.target, &returned)
+        let failed = || LinkerError::cluster(side, "delete filler records");
+        for (id, offsets) in returned {
+            // The offsets before a map can also have the records of a topic that the source has re-created.
+            let before = Box::pin(first_retained(&mirror.target, &id, offsets.clone(), None))
                 .await
-                .map_err(LinkerError::cluster(side, "delete filler records"))?;
+                .map_err(failed())?;
+            let removal = Removal::Records { partition: id.partition, before };
+            if before > offsets.start
+                && let Some(permit) = authorize(&id.topic, removal, Basis::NothingRetained { before })
+            {
+                remove_records(&mirror.target, &[permit]).await.map_err(failed())?;
+            }
         }
         Ok(())
-    }
-
-    /// Limits the deletions in repartition topics to the application's committed offsets on the source, where
-    /// it resumes if the target is lost.
-    async fn keep_unconsumed(
-        &self,
-        mut due: Vec<(TopicPartition, i64)>,
-    ) -> Result<Vec<(TopicPartition, i64)>, LinkerError> {
-        let applications: BTreeSet<String> =
-            due.iter().flat_map(|(id, _)| self.mirror.repartitioned_by(&id.topic)).cloned().collect();
-        let mut offsets = Vec::new();
-        for application in &applications {
-            offsets.push(committed(&self.mirror.source, application).await?);
-        }
-        due.retain_mut(|(id, before)| {
-            if self.mirror.is_repartition_topic(&id.topic) {
-                let consumed = offsets.iter().filter_map(|offsets| Some(offsets.get(id)?.offset)).min();
-                *before = consumed.unwrap_or(0).min(*before);
-            }
-            *before > 0
-        });
-        Ok(due)
-    }
-
-    /// Deletes the records on `side` that the other side has deleted before these offsets. Returns the
-    /// rejections.
-    pub(super) async fn delete_at(
-        &self,
-        side: Side,
-        deleted: Vec<(TopicPartition, i64)>,
-    ) -> Result<Vec<(TopicPartition, LinkerError)>, LinkerError> {
-        let due = deleted.into_iter().filter_map(|(id, before)| {
-            let replicator = self.mirror.partition(&id)?.replicator;
-            let mapping = replicator.mapping()?.lock();
-            // The deletion must spare direct writes, and the tail that a restart reads.
-            let kept = mapping.position(side.other(), before).min(mapping.saved_end()[side]);
-            let before = mapping.last_counterpart(side.other(), before).min(kept);
-            (before > replicator.positions().of(side).start).then_some((id, before))
-        });
-        let mut due: Vec<(TopicPartition, i64)> = due.collect();
-        if side == Side::Source {
-            due = self.keep_unconsumed(due).await?;
-        }
-        let due = Box::pin(self.limit_deletions(side, due)).await;
-        if due.is_empty() {
-            return Ok(Vec::new());
-        }
-        let answered = delete_records(self.mirror.client(side), &due)
-            .await
-            .map_err(LinkerError::cluster(side, "delete records"))?;
-        let refused = answered.into_iter().filter_map(|(id, outcome)| {
-            // A topic that is only compacted rejects DeleteRecords. Its log cleaner advances the log start
-            // offset.
-            let error = outcome.err().filter(|error| error.code() != Some(ResponseError::PolicyViolation))?;
-            let what = format!("delete records of {id} that were deleted on the {}", side.other());
-            Some((id, LinkerError::cluster(side, what)(error)))
-        });
-        Ok(refused.collect())
     }
 }

@@ -12,6 +12,7 @@ use towpath_linker_mirror::halts::HaltedPartition;
 use towpath_linker_mirror::replicator::{HaltKind, Replicator};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use towpath_plans::changes::{Change, alarm_kind};
 use towpath_plans::gates::Risk;
 use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_plans::transition::Route;
@@ -75,7 +76,10 @@ impl Link {
             if let Some(failure) = self.follow.restart_failure(topic) {
                 cause.push_str(&format!(", and the link could not continue with it: {failure}"));
             }
-            let alarm = Alarm::new(AlarmKind::MirrorHalted, cause, self.follow.fix_of_change(topic, *change));
+            // A topic that exists again was deleted first.
+            let side = if change.source == TopicState::Same { Side::Target } else { Side::Source };
+            let kind = alarm_kind(Change::TopicDeleted, side, self.follow.phase());
+            let alarm = Alarm::new(kind, cause, self.follow.fix_of_change(topic, *change));
             alarms.push(alarm.of_topic(topic).named(name_of(HaltKind::TopicDeleted)));
         }
         for ((topic, kind), halted) in by_reason {

@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::topics::restart::{Restart, TargetAction};
-use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, ConfigSource, alter_configs, describe_topic_configs,
-};
+use towpath_wire::client::admin::{ConfigChange, ConfigSource, describe_topic_configs};
 
 use super::follow::Follow;
 use super::settings::MESSAGE_BYTES;
@@ -84,7 +83,7 @@ impl Follow {
         name: &str,
         change: ConfigChange,
     ) -> Result<(), LinkerError> {
-        alter_configs(&self.mirror.target, &ConfigResource::Topic(name.to_owned()), &[change])
+        alter_topic(&self.mirror.target, name, &[change], &[])
             .await
             .map_err(LinkerError::cluster(Side::Target, format!("change {MESSAGE_BYTES} of topic {name}")))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::cluster::permissions::lacking_at;
+use towpath_linker_base::cluster::removal::{alter_topic, remove_topic};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
@@ -18,13 +19,11 @@ use towpath_linker_mirror::SourceTopic;
 use towpath_linker_mirror::maps::{Alignment, Both, OffsetMapping, incarnation};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Resource;
+use towpath_plans::removal::{Basis, Permit, Removal, authorize};
 use towpath_plans::start::OmittedTopic;
 use towpath_plans::topics::identity::{LinkedTopic, TopicPhase};
 use towpath_plans::topics::restart::{Restart, TargetAction};
-use towpath_wire::client::admin::{
-    CommitAs, CommittedOffset, ConfigChange, ConfigResource, OffsetSpec, alter_configs, delete_topics,
-    offset_commit,
-};
+use towpath_wire::client::admin::{CommitAs, CommittedOffset, ConfigChange, OffsetSpec, offset_commit};
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata, TopicPartition};
 use uuid::Uuid;
 
@@ -234,12 +233,10 @@ impl Follow {
         self.check_no_other_link(name, &kept).await?;
         if self.mirror.features.has_mirror_topics {
             let id = ConfigChange::Set(MIRROR_SOURCE_TOPIC.to_owned(), source.topic_id.to_string());
-            alter_configs(&self.mirror.target, &ConfigResource::Topic(name.to_owned()), &[id])
-                .await
-                .map_err(LinkerError::cluster(
-                    Side::Target,
-                    format!("record the source topic id on {name}"),
-                ))?;
+            alter_topic(&self.mirror.target, name, &[id], &[]).await.map_err(LinkerError::cluster(
+                Side::Target,
+                format!("record the source topic id on {name}"),
+            ))?;
         }
         Ok(kept)
     }
@@ -257,16 +254,14 @@ impl Follow {
         self.check_no_other_link(name, &old).await?;
         let ids = partitions(name, &old);
         if !is_writable {
-            self.check_not_grown(&ids, ends).await?;
-            return self.send_deletion(name).await;
+            return self.send_deletion(&self.permit_unless_grown(name, &ids, ends).await?).await;
         }
         // The first check spares running producers the rejections.
-        self.check_not_grown(&ids, ends).await?;
+        self.permit_unless_grown(name, &ids, ends).await?;
         let admit_writes = self.change_that_admits_writes(name).await?;
         let deletion = async {
             self.reject_writes(name).await?;
-            self.check_not_grown(&ids, ends).await?;
-            self.send_deletion(name).await
+            self.send_deletion(&self.permit_unless_grown(name, &ids, ends).await?).await
         };
         let Err(error) = deletion.await else { return Ok(()) };
         if self.change_target_config(name, admit_writes).await.is_ok() {
@@ -281,22 +276,25 @@ impl Follow {
         ))
     }
 
-    async fn check_not_grown(&self, ids: &[TopicPartition], ends: &[i64]) -> Result<(), LinkerError> {
-        for (id, end) in offsets(&self.mirror.target, Side::Target, ids, OffsetSpec::Latest).await? {
-            if end > ends.get(id.partition as usize).copied().unwrap_or(0) {
-                return Err(LinkerError::refused(
-                    format!(
-                        "{id} has received records on the target since the command, so the link has not deleted the topic"
-                    ),
-                    "stop the producers that write to it on the target",
-                ));
-            }
-        }
-        Ok(())
+    async fn permit_unless_grown(
+        &self,
+        name: &str,
+        ids: &[TopicPartition],
+        counted_ends: &[i64],
+    ) -> Result<Permit, LinkerError> {
+        let ends = offsets(&self.mirror.target, Side::Target, ids, OffsetSpec::Latest).await?;
+        let removal = Removal::Topic { ends: ends.into_values().collect() };
+        authorize(name, removal, Basis::AcceptedReplacement { counted_ends }).ok_or_else(|| {
+            LinkerError::refused(
+                format!("{name} has received records on the target since the command, so the link has not deleted the topic"),
+                "stop the producers that write to it on the target",
+            )
+        })
     }
 
-    async fn send_deletion(&self, name: &str) -> Result<(), LinkerError> {
-        let request = |client| async move { delete_topics(&client, &[name]).await?.remove(name).transpose() };
+    async fn send_deletion(&self, permit: &Permit) -> Result<(), LinkerError> {
+        let name = permit.topic();
+        let request = |client| async move { remove_topic(&client, permit).await };
         let deleted = self.creator.mutations.send(&self.mirror.target, request).await;
         deleted.map_err(|error| {
             self.target_error(

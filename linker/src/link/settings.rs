@@ -32,7 +32,7 @@ pub(super) const COPIED: &[&str] = &[
 ];
 /// The configs that decide which records a topic deletes. With its own defaults, a target could delete
 /// records that the source keeps.
-pub(super) const RETAINING: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+pub(super) const RETAINING: [&str; 3] = towpath_plans::removal::EXPIRY_CONFIGS;
 pub(super) const MESSAGE_BYTES: &str = "max.message.bytes";
 pub(super) const TIMESTAMPS: &str = "message.timestamp.type";
 /// Both bounds in one, until Kafka 3.9; it applies where they are not set (KIP-937).

@@ -8,6 +8,7 @@ use towpath_api::Bottleneck;
 use towpath_linker_mirror::replicator::HaltKind;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, Starvation};
+use towpath_plans::changes::{Change, alarm_kind};
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::model::format_rounded;
 use towpath_plans::transition::Route;
@@ -147,7 +148,8 @@ fn recreated_source(watch: &StarvationWatch, topic: &str) -> Alarm {
          its records"
     );
     let fix = link.fix_of_permanent_halt(topic, HaltKind::TopicRecreated);
-    Alarm::new(AlarmKind::TopicRecreated, cause, fix).of_topic(topic)
+    Alarm::new(alarm_kind(Change::TopicRecreated, Side::Source, link.follow.phase()), cause, fix)
+        .of_topic(topic)
 }
 
 /// The oldest backlog decides the cause.

@@ -328,7 +328,7 @@ impl Supervisor {
         let mirror_guard = MirrorGuard(Some(mirror.clone()));
         let follow = Follow::new(mirror.clone(), selection(&plan)?, moved)
             .with_agreed(agreed.topics)
-            .with_journal(self.journal.clone())
+            .with_journal(self.journal.clone(), ledger.clone())
             .with_claims(self.claims.topic_claims(linked))
             .with_lister(self.surveys.topics.of(&source));
         let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));

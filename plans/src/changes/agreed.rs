@@ -37,6 +37,10 @@ pub struct Agreed {
     /// change if the origin changed again before the next comparison.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     write: Option<Write>,
+    /// The values whose difference the link has reported instead of copying it. A later phase may copy such
+    /// changes, but this one was made for the situation of its own time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    declined: Option<Values>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +59,7 @@ pub enum Action {
     Keep,
     /// Give the side `to` the other side's value.
     Copy { to: Side },
-    /// Give the target the source's value, and raise the alarm.
+    /// Undo the target's change, and raise the alarm.
     Restore(AlarmKind),
     /// Raise the alarm about a change on the side `changed`.
     Alarm { kind: AlarmKind, changed: Side },
@@ -66,7 +70,7 @@ pub enum Action {
 impl Agreed {
     /// Accepts `values` as they are.
     pub fn on(values: Values) -> Agreed {
-        Agreed { values, write: None }
+        Agreed { values, write: None, declined: None }
     }
 
     pub fn values(&self) -> &Values {
@@ -105,6 +109,9 @@ impl Agreed {
             },
         };
         match response_on(changed) {
+            Response::Follow if self.declined.as_ref() == Some(observed) => {
+                Action::Alarm { kind: AlarmKind::ChangeNotFollowed, changed }
+            }
             Response::Follow => {
                 self.begin_write(changed.other(), observed);
                 Action::Copy { to: changed.other() }
@@ -113,7 +120,10 @@ impl Agreed {
                 self.begin_write(Side::Target, observed);
                 Action::Restore(kind)
             }
-            Response::Alarm(kind) => Action::Alarm { kind, changed },
+            Response::Alarm(kind) => {
+                self.declined = Some(observed.clone());
+                Action::Alarm { kind, changed }
+            }
             Response::Check | Response::Prevent | Response::Local => {
                 *self = Agreed::on(observed.clone());
                 Action::Keep

@@ -30,7 +30,8 @@ pub const REQUESTS: &[(&str, &[Change])] = &[
     ("CreateAcls", &[AclAdded, DenyAclAdded, ApplicationsLockedOut]),
     ("DeleteAcls", &[AclRemoved, DenyAclRemoved]),
     ("AlterClientQuotas", &[QuotaChanged, QuotaRemoved]),
-    ("AlterUserScramCredentials", &[UserCreated, UserDeleted, PasswordChanged]),
+    // No request reveals that a password has changed.
+    ("AlterUserScramCredentials", &[UserCreated, UserDeleted]),
     ("AlterReplicaLogDirs", &[ClusterSettingChanged]),
     ("CreateDelegationToken", &[ClusterSettingChanged]),
     ("RenewDelegationToken", &[ClusterSettingChanged]),

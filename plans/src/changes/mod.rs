@@ -1,17 +1,24 @@
 //! One rule for everything that teams change on either cluster during a migration.
 //!
 //! [`Agreed::reconcile`] finds the side that has changed a value, and [`respond`] decides what the link does
-//! about it. [`REQUESTS`] and [`EXPIRIES`] list where changes come from.
+//! about it. That table considers one change at a time, so [`RetentionIntent`] remembers which records must
+//! outlast a sequence of changes. [`REQUESTS`] and [`EXPIRIES`] list where changes come from.
 
 mod agreed;
 mod causes;
+mod config;
 mod deletions;
+mod intent;
+#[cfg(test)]
+mod sequences;
 #[cfg(test)]
 mod tests;
 
 pub use self::agreed::{Action, Agreed, Values};
 pub use self::causes::{EXPIRIES, REQUESTS};
+pub use self::config::{ComparedConfig, Decision, Step};
 pub use self::deletions::{consumes_on, first_needed};
+pub use self::intent::{RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod};
 use crate::Side;
 use crate::alarms::AlarmKind;
 
@@ -59,7 +66,6 @@ changes! {
     QuotaRemoved "Remove a quota"
     UserCreated "Create a SCRAM user"
     UserDeleted "Delete a SCRAM user"
-    PasswordChanged "Change a password"
     OffsetsAltered "Commit or reset a group's offsets"
     OffsetsDeleted "Delete a group or its offsets"
     OffsetsExpired "Leave a group's offsets unchanged until they expire"
@@ -81,12 +87,22 @@ pub enum Phase {
     WritingBack,
 }
 
+impl Phase {
+    /// The phase for a change of a group that is active on this side.
+    pub fn of_group_on(active: Side) -> Phase {
+        match active {
+            Side::Source => Phase::Linked,
+            Side::Target => Phase::GroupsMoved,
+        }
+    }
+}
+
 /// What Towpath does about a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Response {
     /// Makes the same change on the other cluster.
     Follow,
-    /// Gives the changed side the other side's value again, because applications or records are at risk
+    /// Undoes the change, because applications or records are at risk
     /// meanwhile, and raises this alarm.
     Restore(AlarmKind),
     /// Changes nothing, and raises this alarm.
@@ -97,6 +113,16 @@ pub enum Response {
     Prevent,
     /// The change concerns only its own cluster.
     Local,
+}
+
+/// The kind of the alarm with which the code that has detected `change` reports it.
+pub fn alarm_kind(change: Change, side: Side, phase: Phase) -> AlarmKind {
+    match respond(change, side, phase) {
+        Response::Restore(kind) | Response::Alarm(kind) => kind,
+        Response::Follow | Response::Check | Response::Prevent | Response::Local => {
+            AlarmKind::ChangeNotFollowed
+        }
+    }
 }
 
 /// The response to `change` on `side`.
@@ -144,7 +170,8 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         // the source's disks must not delete the target's records.
         (C::RetentionShortened, Source) => by_producers(Follow, not_followed),
         (C::RetentionShortened, Target) => by_producers(Restore(RetentionChanged), Alarm(RetentionChanged)),
-        (C::RecordsDeleted | C::RecordsExpired, Source) => by_producers(Follow, Local),
+        (C::RecordsDeleted, Source) => by_producers(Follow, not_followed),
+        (C::RecordsExpired, Source) => by_producers(Follow, Local),
         (C::RecordsExpired, Target) => Check,
         // Only the bundled broker reports whether DeleteRecords or retention advanced a log start offset.
         (C::RecordsDeleted, Target) => match phase {
@@ -167,7 +194,7 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         (C::QuotaChanged, Target) => Local,
         // Other families may need the user, and nobody can read a deleted password again.
         (C::UserDeleted, Source) => not_followed,
-        (C::UserCreated, Target) | (C::PasswordChanged, Source | Target) => Check,
+        (C::UserCreated, Target) => Check,
 
         (C::OffsetsAltered, Source) => by_groups(Follow, Restore(AlarmKind::ConsumedWhileInactive)),
         (C::OffsetsAltered, Target) => by_groups(Restore(OffsetsChanged), Follow),

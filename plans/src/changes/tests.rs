@@ -55,6 +55,17 @@ fn a_change_after_an_acknowledged_write_is_no_conflict() {
 }
 
 #[test]
+fn a_declined_change_is_not_copied_in_a_later_phase_but_a_new_one_is() {
+    let mut agreed = Agreed::on(values("a", "a"));
+    let mut compare =
+        |target, phase| agreed.reconcile(&values("a", target), phase, |_| Change::ConfigChanged);
+    let alarm = Action::Alarm { kind: AlarmKind::ChangeNotFollowed, changed: Side::Target };
+    assert_eq!(compare("b", Phase::Linked), alarm);
+    assert_eq!(compare("b", Phase::BothWays), alarm);
+    assert_eq!(compare("c", Phase::BothWays), TO_SOURCE);
+}
+
+#[test]
 fn no_config_or_expiry_on_the_target_shortens_the_history_of_the_source() {
     for phase in PHASES {
         for change in [Change::RetentionShortened, Change::ConfigRemoved, Change::RecordsExpired] {

@@ -14,6 +14,7 @@ use crate::Side;
 use crate::model::format_count;
 
 const NOT_COPIED: &str = "were produced to the target, and not copied to the source";
+const ONLY_COPY: &str = "were kept on the target when the source deleted them before a rollback";
 const MAYBE_TRUNCATED: &str = "may have the only copy of records that the source has lost (without topic IDs, a \
                                truncation looks like a re-creation)";
 const MAYBE_TWICE: &str = "; if the link has written records back to the source's new topic, consumers on the \
@@ -45,6 +46,8 @@ pub struct TargetLog {
     pub mapped_to: i64,
     /// The direct writes that the link has not copied to the source.
     pub direct_writes: Option<Range<i64>>,
+    /// The source lost the records before this offset while it was inactive.
+    pub only_copy_before: i64,
 }
 
 pub struct TargetReader {
@@ -214,7 +217,9 @@ fn replace_target(seen: &RestartObserved) -> Result<Restart, RestartBlocked> {
             (Some(log.offsets.clone()), MAYBE_TRUNCATED)
         };
         let mut loss = if is_copy { unconsumed(seen, partition, log.offsets.clone()) } else { None };
-        if let Some(offsets) = only_on_target.filter(|offsets| !offsets.is_empty()) {
+        let kept = is_copy.then(|| log.offsets.start..log.only_copy_before.min(log.offsets.end));
+        for (offsets, reason) in [(only_on_target, reason), (kept, ONLY_COPY)] {
+            let Some(offsets) = offsets.filter(|offsets| !offsets.is_empty()) else { continue };
             loss = Some(match loss {
                 None => Loss { partition, offsets, reason: reason.to_owned() },
                 Some(other) => Loss {
@@ -283,7 +288,12 @@ mod tests {
             has_mirror_topics: false,
             has_source_id: true,
             target_id: Some(Uuid::from_u128(2)),
-            target_logs: vec![TargetLog { offsets: 0..100, mapped_to: 80, direct_writes: None }],
+            target_logs: vec![TargetLog {
+                offsets: 0..100,
+                mapped_to: 80,
+                direct_writes: None,
+                only_copy_before: 0,
+            }],
             groups: vec![ranker],
         }
     }

@@ -61,6 +61,6 @@ async fn the_deletions_that_wait_at_the_producer_cutover_are_reported_after_a_re
     done(moved.unwrap().ended().await);
     estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
     let estate = estate.restarted().await;
-    raised(&estate.service, |alarm: &Alarm| alarm.fix.text.contains("before offset 8")).await;
+    raised(&estate.service, |alarm: &Alarm| alarm.cause.contains("before offset 8")).await;
     estate.stop().await;
 }

@@ -29,6 +29,7 @@ mod idle;
 mod ledger;
 mod mishaps;
 mod network;
+mod only_copy;
 mod operator;
 mod producer;
 mod runner;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize};
 use towpath_plans::Side;
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs, create_partitions, create_topic,
-    delete_topics, describe_topic_configs, list_offset,
+    delete_records, delete_topics, describe_topic_configs, list_offset,
 };
 use towpath_wire::client::{Client, ClientConfig, ClientError, TopicPartition};
 
@@ -102,9 +102,29 @@ impl Admin {
     }
 
     pub async fn message_bytes_max(&self, topic: &str) -> usize {
+        self.config(topic, MESSAGE_BYTES).await.parse().unwrap()
+    }
+
+    pub async fn config(&self, topic: &str, key: &str) -> String {
         let mut described = describe_topic_configs(&self.client, &[topic.to_owned()]).await.unwrap();
         let configs = described.remove(topic).unwrap().unwrap();
-        configs[MESSAGE_BYTES].value.as_deref().unwrap().parse().unwrap()
+        configs[key].value.clone().unwrap()
+    }
+
+    pub async fn set_retention(&self, topic: &str, ms: Option<&str>) {
+        let key = "retention.ms".to_owned();
+        let change = match ms {
+            Some(ms) => ConfigChange::Set(key, ms.to_owned()),
+            None => ConfigChange::Unset(key),
+        };
+        alter_configs(&self.client, &ConfigResource::Topic(topic.to_owned()), &[change]).await.unwrap();
+    }
+
+    /// Deletes all records.
+    pub async fn purge(&self, topic: &str) {
+        let ends =
+            Vec::from_iter((0..partitions(topic)).map(|index| (TopicPartition::new(topic, index), -1)));
+        assert!(delete_records(&self.client, &ends).await.unwrap().values().all(Result::is_ok));
     }
 
     pub async fn set_message_bytes_max(&self, topic: &str, bytes: usize) -> Result<(), ClientError> {

@@ -11,8 +11,8 @@ use super::hold::Hold;
 use super::owners::{End, settle_all};
 use super::{refused, writes};
 use crate::metadata::config::{
-    MIRROR_LINK, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,
-    WRITTEN_BACK,
+    MIRROR_LINK, MIRROR_RETENTION, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID,
+    MIRROR_STATE, MIRRORING, WRITTEN_BACK,
 };
 use crate::metadata::entry::{ConfigResource, ConfigsAltered};
 use crate::metadata::{Entry, ProposeError};
@@ -54,8 +54,14 @@ impl Producers<'_> {
     }
 
     pub async fn forget(&self) -> Result<(), LinkGroupError> {
-        let own =
-            [MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRROR_RETURNS];
+        let own = [
+            MIRROR_LINK,
+            MIRROR_SOURCE_CLUSTER_ID,
+            MIRROR_SOURCE_TOPIC_ID,
+            MIRROR_STATE,
+            MIRROR_RETURNS,
+            MIRROR_RETENTION,
+        ];
         self.hold.end(self, None, self.altered(&BTreeMap::new(), &own)).await
     }
 
@@ -83,7 +89,8 @@ impl Producers<'_> {
             let returns = mirrors.map(|mirror| mirror.returns).max().unwrap_or(0) + 1;
             changed.insert(MIRROR_RETURNS.to_owned(), returns.to_string());
         }
-        let moved = self.hold.end(self, hold.map(|hold| hold.id), self.altered(&changed, &[])).await;
+        let moved =
+            self.hold.end(self, hold.map(|hold| hold.id), self.altered(&changed, &[MIRROR_RETENTION])).await;
         // If an attempt with an unknown outcome took effect, it has ended the hold, and its repetition was
         // rejected.
         if self.write_to(to) { Ok(()) } else { moved }

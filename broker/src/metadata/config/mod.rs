@@ -27,8 +27,8 @@ pub use group::{
 };
 pub use settings::{Cleanup, TimestampType, TopicSettings, value_set};
 pub use topic::{
-    MIRROR_LINK, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,
-    PROMOTED, TOPIC_CONFIGS, WRITTEN_BACK,
+    MIRROR_LINK, MIRROR_RETENTION, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID,
+    MIRROR_STATE, MIRRORING, PROMOTED, TOPIC_CONFIGS, WRITTEN_BACK,
 };
 
 /// One key of a table.
@@ -278,6 +278,7 @@ pub fn mirror_state(configs: &BTreeMap<String, String>) -> Option<MirrorState> {
         source_topic_id: Uuid::try_parse(&value(MIRROR_SOURCE_TOPIC_ID)).unwrap_or_default(),
         state: value(MIRROR_STATE),
         returns: value(MIRROR_RETURNS).parse().unwrap_or(0),
+        has_own_retention: configs.contains_key(MIRROR_RETENTION),
     })
 }
 

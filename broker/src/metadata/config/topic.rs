@@ -12,6 +12,8 @@ pub const MIRROR_SOURCE_TOPIC_ID: &str = "towpath.mirror.source.topic.id";
 pub const MIRROR_STATE: &str = "towpath.mirror.state";
 /// How often the topic's producers have returned from here to the source.
 pub const MIRROR_RETURNS: &str = "towpath.mirror.returns";
+/// Set while the mirror has records whose deletion on the source its link does not repeat.
+pub const MIRROR_RETENTION: &str = "towpath.mirror.retention";
 /// [`MIRROR_STATE`] while the link is the only writer.
 pub const MIRRORING: &str = "mirroring";
 /// [`MIRROR_STATE`] of a topic whose clients write here, while its link writes everything back to the source.
@@ -301,4 +303,10 @@ pub const TOPIC_CONFIGS: &[ConfigDef] = &[
         ConfigType::Int,
         "How often the producers were rolled back to the source.",
     ),
+    ConfigDef::new(
+        MIRROR_RETENTION,
+        ConfigType::String,
+        "Set by the link while the mirror applies its own retention, and accepts DeleteRecords.",
+    )
+    .rule(Rule::OneOf(&["own"])),
 ];

@@ -175,6 +175,11 @@ impl Maps {
         self.wanted.notify_one();
     }
 
+    /// The prefix of the maps in the object store.
+    pub fn location(&self) -> &str {
+        self.log.prefix()
+    }
+
     pub fn owned_by(self, journal: &Journal) -> Maps {
         Maps { owner: Some(journal.clone()), ..self }
     }

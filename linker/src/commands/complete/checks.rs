@@ -127,6 +127,13 @@ impl Checks<'_> {
             found.notes.extend(override_notes(Some(&link.source), &link.target, &topics).await);
         }
         found.notes.extend(self.running.producers.durability_alarms().iter().map(|alarm| alarm.sentence()));
+        match Box::pin(self.running.link.follow.only_copy_notes()).await {
+            Ok(notes) => found.notes.extend(notes),
+            Err(error) => found.notes.push(format!(
+                "whether the target has records that the source has purged is unknown: {}",
+                error.one_line()
+            )),
+        }
         // Until the producers have moved, the family's other obstacles are also those of its tables.
         if self.running.link.mirror.origin() == Side::Target {
             let dry_run = Request { dry_run: true, ..self.request.clone() };

@@ -8,11 +8,10 @@
 
 use std::time::Duration;
 
+use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::Client;
-use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, ConfigSource, alter_configs, describe_topic_configs,
-};
+use towpath_wire::client::admin::{ConfigChange, ConfigSource, describe_topic_configs};
 
 use crate::link::rejections::is_rejection;
 use crate::link::settings::Configs;
@@ -54,7 +53,7 @@ async fn own_value(target: &Client, topic: &str) -> Result<i64, LinkerError> {
 }
 
 async fn change(target: &Client, topic: &str, change: ConfigChange) -> Result<(), LinkerError> {
-    match alter_configs(target, &ConfigResource::Topic(topic.to_owned()), &[change]).await {
+    match alter_topic(target, topic, &[change], &[]).await {
         Ok(()) => target.env().sleep(SETTLE).await,
         Err(error) if is_rejection(&error) => {
             tracing::warn!(topic, %error, "the target rejects {KEY}; searches by timestamp may miss the mirrored backlog");

@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use kafka_protocol::messages::{DescribeLogDirsRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
 use tokio::sync::Mutex;
 use towpath_env::Env;
+use towpath_linker_base::cluster::sizes::partition_bytes;
 use towpath_wire::client::admin::{ConfigValue, Each, describe_topic_configs};
-use towpath_wire::client::{Client, ClientError, To, TopicPartition};
+use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::FamilyGroups;
 
@@ -104,7 +102,7 @@ impl Retained {
             .collect();
         let is_by_size = |kept: &Result<Retention, _>| kept.as_ref().is_ok_and(|kept| kept.bytes.is_some());
         let by_size = retention.iter().filter(|(_, kept)| is_by_size(kept)).map(|(topic, _)| topic.as_str());
-        let mirrored_bytes = mirrored_bytes(target, &Vec::from_iter(by_size)).await;
+        let mirrored_bytes = partition_bytes(target, &Vec::from_iter(by_size)).await;
         Ok(Retained { retention, mirrored_bytes })
     }
 }
@@ -118,38 +116,6 @@ impl Retention {
         let limit = |name| value(name).and_then(|limit| limit.parse().ok()).filter(|limit: &i64| *limit >= 0);
         Retention { ms: limit("retention.ms"), bytes: limit("retention.bytes") }
     }
-}
-
-/// The size of each partition of these topics, in one request per broker.
-async fn mirrored_bytes(
-    target: &Client,
-    topics: &[&str],
-) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-    let mut sizes = BTreeMap::new();
-    if topics.is_empty() {
-        return Ok(sizes);
-    }
-    let metadata = target.metadata(topics).await?;
-    let asked = metadata.topics.iter().map(|(name, topic)| {
-        DescribableLogDirTopic::default()
-            .with_topic(TopicName(StrBytes::from_string(name.clone())))
-            .with_partitions(topic.partitions.iter().map(|partition| partition.index).collect())
-    });
-    let request = DescribeLogDirsRequest::default().with_topics(Some(asked.collect()));
-    let partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
-    let brokers: BTreeSet<i32> = partitions.filter_map(|partition| partition.leader).collect();
-    for broker in brokers {
-        let response = target.send(To::Broker(broker), request.clone()).await?;
-        for topic in response.results.iter().flat_map(|log_dir| &log_dir.topics) {
-            for partition in &topic.partitions {
-                let id = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                // Several replicas may report a partition, and the largest size counts.
-                let size = sizes.entry(id).or_insert(0);
-                *size = partition.partition_size.max(*size);
-            }
-        }
-    }
-    Ok(sizes)
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_groups::positions::Committed;
+use towpath_plans::Side;
+use towpath_plans::changes::{Change, Phase, Response, respond};
 use towpath_plans::offset_copies::CopyRefresh;
 use towpath_plans::transition::{GroupMove, GroupState, HoldKind};
 use towpath_wire::client::admin::{ConfigResource, describe_configs};
@@ -34,6 +36,10 @@ async fn offsets_retention(client: &Client) -> Option<Duration> {
     Some(Duration::from_secs(u64::from(minutes) * 60))
 }
 
+fn is_refreshed_on(inactive: Side) -> bool {
+    respond(Change::OffsetsExpired, inactive, Phase::of_group_on(inactive.other())) == Response::Prevent
+}
+
 impl LinkedGroup {
     /// The bundled broker needs no refresh, because it keeps the offsets of a held group.
     pub(super) async fn refresh_on_target(
@@ -55,7 +61,7 @@ impl LinkedGroup {
             }
         }
         let now = self.link.env.elapsed();
-        if refresh.is_due(&offsets, now) {
+        if is_refreshed_on(Side::Target) && refresh.is_due(&offsets, now) {
             self.target.sync(copies).await?;
             learn_retention(refresh, &self.link.target.client).await;
             refresh.restart(&offsets, now);
@@ -83,7 +89,7 @@ impl LinkedGroup {
         let offsets: BTreeMap<TopicPartition, i64> =
             copies.iter().map(|(id, at)| (id.clone(), at.offset)).collect();
         let now = self.link.env.elapsed();
-        if refresh.is_due(&offsets, now) {
+        if is_refreshed_on(Side::Source) && refresh.is_due(&offsets, now) {
             self.source.refresh_copies(hold, &copies).await;
             learn_retention(refresh, &self.link.source.client).await;
             refresh.restart(&offsets, now);

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::replicator::Replicator;
-use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::alarms::Alarm;
+use towpath_plans::changes::{Change, Phase, alarm_kind};
 use towpath_plans::offset_copies::{OffsetChange, OffsetHistory, PolledOffsets};
 use towpath_plans::transition::Position;
 use towpath_wire::client::TopicPartition;
@@ -176,7 +177,8 @@ fn deletion_alarm(group: &LinkedGroup, active_side: Side, deleted: &[String]) ->
         "set the offsets at which the group must resume on {active}, with `kafka-consumer-groups.sh \
          --reset-offsets`, or let its consumers commit there; until then, {until_next_commit}"
     );
-    Alarm::new(AlarmKind::OffsetsChanged, cause, fix).of_cluster(active)
+    let kind = alarm_kind(Change::OffsetsDeleted, active_side, Phase::of_group_on(active_side));
+    Alarm::new(kind, cause, fix).of_cluster(active)
 }
 
 fn copy_alarm(group: &LinkedGroup, active_side: Side, changed: &[String]) -> Alarm {
@@ -189,7 +191,10 @@ fn copy_alarm(group: &LinkedGroup, active_side: Side, changed: &[String]) -> Ala
     let fix = format!(
         "if the change was intended, repeat it on {active}; otherwise stop the client that commits on {inactive}"
     );
-    Alarm::new(AlarmKind::OffsetsChanged, cause, fix).of_cluster(inactive)
+    // `source_side` reports the commits on an inactive source.
+    let change = if active_side == Side::Source { Change::OffsetsAltered } else { Change::OffsetsDeleted };
+    Alarm::new(alarm_kind(change, active_side.other(), Phase::of_group_on(active_side)), cause, fix)
+        .of_cluster(inactive)
 }
 
 fn listed(partitions: &[String]) -> String {

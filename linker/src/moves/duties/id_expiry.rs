@@ -2,7 +2,9 @@
 //! ID has expired fails with `InvalidPidMappingException` when its side resumes.
 
 use kafka_protocol::ResponseError;
-use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::Side;
+use towpath_plans::alarms::Alarm;
+use towpath_plans::changes::{Change, Phase, alarm_kind};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_wire::client::ClientError;
@@ -28,9 +30,9 @@ impl IdExpiry {
         let ids = &group.transactional_ids;
         // Kafka Streams replaces such a producer by itself.
         let applies = !ids.is_empty() && !group.is_streams() && record.share.is_none();
-        let held = match record.state {
-            GroupState::OnSource if applies => &link.target,
-            GroupState::OnTarget if applies => &link.source,
+        let (side, held) = match record.state {
+            GroupState::OnSource if applies => (Side::Target, &link.target),
+            GroupState::OnTarget if applies => (Side::Source, &link.source),
             _ => return Some(IdExpiry::default()),
         };
         let settings = held.group_settings().await;
@@ -64,7 +66,8 @@ impl IdExpiry {
                 held.name
             );
             let fix = "restart the held instances, or raise transactional.id.expiration.ms on that cluster";
-            Alarm::new(AlarmKind::TransactionalIdExpiry, cause, fix).of_cluster(&held.name)
+            let kind = alarm_kind(Change::TransactionalIdExpired, side, Phase::of_group_on(side.other()));
+            Alarm::new(kind, cause, fix).of_cluster(&held.name)
         });
         (alarm.is_some() || !has_failed).then_some(IdExpiry { at_ms: Some(at_ms), alarm })
     }

@@ -28,7 +28,7 @@ impl LinkedGroup {
                 format_count(redelivered_max, "record")
             );
             tracing::warn!(family = self.link.family(), "{cause}");
-            self.findings.raise_expiry(target, cause, redelivered_max, Vec::new());
+            self.findings.raise_expiry(Side::Target, target, cause, redelivered_max, Vec::new());
             let expired = Body::FenceLapsed {
                 group: group.to_owned(),
                 from_ms: expiry.confirmed_ms.unwrap_or_else(|| self.record().since_ms).min(to_ms),

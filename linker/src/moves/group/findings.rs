@@ -9,6 +9,7 @@ use towpath_linker_base::error::Side;
 use towpath_linker_base::state::ReportedGap;
 use towpath_linker_mirror::translate::Untranslatable;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending};
+use towpath_plans::changes::{Change, Phase, alarm_kind};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
@@ -107,8 +108,16 @@ impl Findings {
 
     /// Raises the alarm about an expired hold on `cluster`. Its bound includes the expiries there that have not
     /// been acknowledged, so that a harmless expiry does not hide an earlier one.
-    pub fn raise_expiry(&self, cluster: &str, cause: String, redelivered_max: u64, hosts: Vec<String>) {
-        let alarm = Alarm::new(AlarmKind::HoldExpired, cause, EXPIRY_FIX);
+    pub fn raise_expiry(
+        &self,
+        side: Side,
+        cluster: &str,
+        cause: String,
+        redelivered_max: u64,
+        hosts: Vec<String>,
+    ) {
+        let kind = alarm_kind(Change::HolderRemoved, side, Phase::of_group_on(side.other()));
+        let alarm = Alarm::new(kind, cause, EXPIRY_FIX);
         let mut alarm = alarm.of_group(&self.group).of_cluster(cluster).with_hosts(hosts);
         let earlier = self.found.lock().raised.get(&alarm.key()).and_then(|earlier| earlier.redelivered_max);
         let earlier = earlier.unwrap_or(0);
@@ -227,7 +236,7 @@ mod tests {
     fn only_incidents_are_acknowledged() {
         let findings = Findings::new("ranker");
         findings.raise(Alarm::new(AlarmKind::OffsetSync, "denied", "grant it"));
-        findings.raise_expiry("legacy", "expired".into(), 0, Vec::new());
+        findings.raise_expiry(Side::Source, "legacy", "expired".into(), 0, Vec::new());
         assert_eq!(kinds(&findings.acknowledge()), [AlarmKind::HoldExpired]);
         assert_eq!(kinds(&findings.alarms()), [AlarmKind::OffsetSync]);
     }
@@ -236,11 +245,11 @@ mod tests {
     fn a_move_ends_only_the_incidents_before_it_and_only_when_it_has_succeeded() {
         let findings = Findings::new("ranker");
         findings.raise(Alarm::new(AlarmKind::ForeignFence, "another fence", "check it"));
-        findings.raise_expiry("legacy", "expired".into(), 1, Vec::new());
+        findings.raise_expiry(Side::Source, "legacy", "expired".into(), 1, Vec::new());
         findings.begin_move();
         findings.forget_conditions();
         assert_eq!(findings.alarms().len(), 2);
-        findings.raise_expiry("legacy", "expired during the move".into(), 1, Vec::new());
+        findings.raise_expiry(Side::Source, "legacy", "expired during the move".into(), 1, Vec::new());
         assert_eq!(kinds(&findings.finish_move()), [AlarmKind::ForeignFence]);
         assert_eq!(kinds(&findings.alarms()), [AlarmKind::HoldExpired]);
     }
@@ -265,7 +274,7 @@ mod tests {
     fn a_harmless_expiry_keeps_the_bound_of_an_earlier_one() {
         let findings = Findings::new("ranker");
         for (cluster, redelivered_max) in [("legacy", 40), ("legacy", 0), ("target", 7)] {
-            findings.raise_expiry(cluster, "expired".into(), redelivered_max, Vec::new());
+            findings.raise_expiry(Side::Source, cluster, "expired".into(), redelivered_max, Vec::new());
         }
         let bounds: Vec<_> = findings.alarms().iter().map(|alarm| alarm.redelivered_max).collect();
         assert_eq!(bounds, [Some(40), Some(7)]);

@@ -12,6 +12,7 @@ use towpath_linker_groups::members::names;
 use towpath_linker_groups::positions::{to_committed, to_positions};
 use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::changes::{Change, Phase, alarm_kind};
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_count;
 use towpath_plans::topics::identity::TopicChanges;
@@ -273,7 +274,8 @@ impl SourceSide {
             causes.push(format!("the evidence lists {}", format_count(commits.len() - 1, "other partition")));
         }
         if !causes.is_empty() {
-            let alarm = Alarm::new(AlarmKind::ConsumedWhileInactive, causes.join("; "), STRAGGLER_FIX);
+            let kind = alarm_kind(Change::OffsetsAltered, Side::Source, Phase::GroupsMoved);
+            let alarm = Alarm::new(kind, causes.join("; "), STRAGGLER_FIX);
             let hosts = seen.live.iter().map(|member| &member.client_host);
             self.findings.raise(alarm.of_cluster(&self.link.source.name).with_hosts(hosts));
         }

@@ -257,7 +257,7 @@ impl SourceSide {
         let cause =
             if evicted.is_empty() { text } else { format!("{text}; {}", consumed_during_expiry(&evicted)) };
         let hosts = evicted.into_iter().map(|member| member.client_host).collect();
-        self.findings.raise_expiry(&self.link.source.name, cause, expiry.repeated_max, hosts);
+        self.findings.raise_expiry(Side::Source, &self.link.source.name, cause, expiry.repeated_max, hosts);
         Body::FenceLapsed {
             group: self.group.name.clone(),
             from_ms: expiry.from_ms,

@@ -10,11 +10,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::removal::remove_topic;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::cache::Cache;
 use towpath_plans::Side;
-use towpath_wire::client::admin::delete_topics;
+use towpath_plans::removal::{Basis, Removal, authorize};
 
 use super::recovery::run;
 
@@ -56,8 +57,10 @@ impl Leftovers {
         env: &Env,
     ) -> Result<(), LinkerError> {
         let cluster = Cluster::connect(config, &topic.cluster, topic.side, env).await?;
-        let deleted = delete_topics(&cluster.client, &[&topic.name]).await;
-        match deleted.and_then(|each| each.into_values().collect::<Result<(), _>>()) {
+        let Some(permit) = authorize(&topic.name, Removal::Topic { ends: Vec::new() }, Basis::Scratch) else {
+            return self.forget(topic);
+        };
+        match remove_topic(&cluster.client, &permit).await {
             Err(error) if error.code() != Some(ResponseError::UnknownTopicOrPartition) => {
                 Err(LinkerError::cluster(topic.side, format!("delete topic {}", topic.name))(error))
             }

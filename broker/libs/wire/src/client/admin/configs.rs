@@ -79,6 +79,22 @@ pub async fn describe_topic_configs<T: AsRef<str>>(
     Ok(by_name.collect())
 }
 
+/// All configs of a topic, with the defaults of this broker.
+///
+/// # Errors
+/// The broker does not describe the topic.
+pub async fn describe_topic_configs_on(
+    client: &Client,
+    broker: i32,
+    topic: &str,
+) -> Result<Configs, ClientError> {
+    let resources = [ConfigResource::Topic(topic.to_owned())];
+    let mut described = describe(client, &resources, Some(broker)).await?;
+    described
+        .remove(&resources[0])
+        .unwrap_or_else(|| Err(ClientError::NoBroker { what: format!("topic {topic}") }))
+}
+
 /// All configs of each resource; one request, and one more per broker among them.
 ///
 /// # Errors
@@ -87,13 +103,21 @@ pub fn describe_configs<'a>(
     client: &'a Client,
     resources: &'a [ConfigResource],
 ) -> BoxFuture<'a, Result<Each<ConfigResource, Configs>, ClientError>> {
+    describe(client, resources, None)
+}
+
+fn describe<'a>(
+    client: &'a Client,
+    resources: &'a [ConfigResource],
+    broker: Option<i32>,
+) -> BoxFuture<'a, Result<Each<ConfigResource, Configs>, ClientError>> {
     Box::pin(async move {
         let items = resources.iter().map(|resource| (resource.clone(), ())).collect();
         each(
             client,
             DescribeConfigsRequest::KEY,
             items,
-            ConfigResource::route,
+            |resource: &ConfigResource| broker.map_or_else(|| resource.route(), To::Broker),
             |connection, items| async move {
                 let resources = items.iter().map(|(resource, ())| {
                     DescribeConfigsResource::default()

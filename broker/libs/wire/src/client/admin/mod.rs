@@ -26,8 +26,8 @@ pub use authorized::{
     may_write_transactional_ids, topic_operations,
 };
 pub use batches::{ReadBatches, committed, fetch_request, first_batch, read_batches};
-pub use configs::describe_topic_configs;
 pub use configs::{ConfigChange, ConfigResource, ConfigSource, ConfigValue, alter_configs, describe_configs};
+pub use configs::{describe_topic_configs, describe_topic_configs_on};
 pub use group_offsets::{
     CommitAs, CommittedOffset, offset_commit, offset_delete, offset_fetch, offset_fetch_all,
     offset_fetch_groups, prepare_stable_fetch, unstable_partitions,

@@ -1,0 +1,140 @@
+//! Observes what [`RetentionIntent`] needs at each comparison.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use towpath_linker_base::error::Side;
+use towpath_plans::changes::{RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod};
+use towpath_plans::removal::retention_configs;
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{ConfigSource, OffsetSpec, list_offsets};
+
+use super::adopt::partitions;
+use super::broker_defaults::{Inherited, Leaders, inherits_new_value};
+use super::follow::{Follow, Selected};
+use super::follow_configs::Described;
+use super::purges::deleted_on_source;
+use super::settings::{are_set_by_link, value};
+
+/// By topic.
+pub(super) type Intents = BTreeMap<String, RetentionIntent>;
+
+impl Follow {
+    /// Also corrects the source's inherited values in `described`.
+    pub(super) async fn update_intents(
+        &self,
+        selected: &Selected<'_>,
+        described: &mut BTreeMap<String, Described>,
+        intents: &mut Intents,
+    ) {
+        let mut leaders = Leaders::of(&self.mirror.source);
+        let mut incomplete = BTreeSet::new();
+        let mut unfollowed = Vec::new();
+        for (name, intent) in intents.iter() {
+            let (Some(topic), Some(Described { source, target })) =
+                (selected.get(name), described.get_mut(name))
+            else {
+                continue;
+            };
+            let target = &*target;
+            let known = |key: &str| intent.last_on_source(key).or(value(target, key));
+            let period = self.source_period(name);
+            let is_unfollowed = period.is_some() && !intent.follows_source(period);
+            if is_unfollowed {
+                unfollowed.extend(partitions(name, topic));
+            }
+            // One broker's retention may have been shortened while the source was inactive.
+            let is_rolled_back =
+                is_unfollowed && !intent.is_same_period(period) && self.last_move_of(name).is_some();
+            if is_rolled_back || inherits_new_value(source, known) {
+                let inherited = leaders.confirm(name, topic, source, known).await;
+                if is_rolled_back && inherited == Inherited::Uncertain {
+                    incomplete.insert(name.clone());
+                }
+            }
+        }
+        let mut only_on_target = self.only_on_target_before(unfollowed, &mut incomplete).await;
+        for (name, intent) in intents {
+            let Some(Described { source, target }) = described.get(name) else { continue };
+            let configs = retention_configs().filter_map(|key| {
+                Some(RetentionConfig {
+                    key,
+                    source: value(source, key)?,
+                    target: value(target, key)?,
+                    is_overridden_on_target: target.get(key)?.source == ConfigSource::Resource,
+                })
+            });
+            let is_empty = |topic| partitions(name, topic).iter().all(|id| self.is_empty_on_target(id));
+            let is_new_copy = intent.is_new()
+                && self.last_move_of(name).is_none()
+                && (!are_set_by_link(target) || selected.get(name).copied().is_some_and(is_empty));
+            intent.observe(RetentionObserved {
+                period: if incomplete.contains(name) { None } else { self.source_period(name) },
+                is_new_copy,
+                configs: configs.collect(),
+                only_on_target_before: only_on_target.remove(name).unwrap_or_default(),
+            });
+        }
+    }
+
+    fn is_empty_on_target(&self, id: &TopicPartition) -> bool {
+        let log = self.mirror.partition(id).map(|placed| placed.replicator.positions().of(Side::Target));
+        log.is_some_and(|log| log.start >= log.end)
+    }
+
+    /// The number of the last producer move, if the topic was part of it.
+    fn last_move_of(&self, topic: &str) -> Option<u64> {
+        let moved = self.moved.lock();
+        let moved = moved.as_ref()?;
+        moved.topics.iter().any(|name| name == topic).then_some(moved.attempt)
+    }
+
+    pub(super) fn source_period(&self, topic: &str) -> Option<SourcePeriod> {
+        match self.mirror.origin() {
+            Side::Source => {
+                Some(self.last_move_of(topic).map_or(SourcePeriod::BEFORE_ANY_MOVE, SourcePeriod))
+            }
+            Side::Target => None,
+        }
+    }
+
+    /// Lists the source's log start offsets, because those of the mirror can be older than a rollback. Adds the
+    /// topics with a partition that cannot be observed to `incomplete`.
+    async fn only_on_target_before(
+        &self,
+        partitions: Vec<TopicPartition>,
+        incomplete: &mut BTreeSet<String>,
+    ) -> BTreeMap<String, BTreeMap<i32, i64>> {
+        let mut replicators = Vec::new();
+        for id in partitions {
+            let Some(placed) = self.mirror.partition(&id) else {
+                incomplete.insert(id.topic);
+                continue;
+            };
+            let log = placed.replicator.positions().of(Side::Target);
+            if log.start < log.end {
+                replicators.push(placed.replicator);
+            }
+        }
+        let mut by_topic: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        if replicators.is_empty() {
+            return by_topic;
+        }
+        let ids = Vec::from_iter(replicators.iter().map(|replicator| replicator.id.clone()));
+        let starts = list_offsets(&self.mirror.source, &ids, OffsetSpec::Earliest).await.unwrap_or_default();
+        for replicator in replicators {
+            let id = &replicator.id;
+            let offsets = if let Some(Ok(start)) = starts.get(id) {
+                replicator.starts_at(Side::Source, start.offset);
+                deleted_on_source(&replicator, start.offset)
+            } else {
+                incomplete.insert(id.topic.clone());
+                let log = replicator.positions().of(Side::Target);
+                log.start..log.end
+            };
+            if !offsets.is_empty() {
+                by_topic.entry(id.topic.clone()).or_default().insert(id.partition, offsets.end);
+            }
+        }
+        by_topic
+    }
+}

@@ -1,0 +1,249 @@
+//! Which records the owner of a topic means to keep.
+//!
+//! A cluster reports its retention and its log start offsets, but not when they changed. After a rollback, a
+//! source that was emptied while it was inactive looks like one whose owner has just deleted its records. The
+//! link therefore attributes a change to the owner only if the source was active at both comparisons around the
+//! change, without a move in between. After a move, or without this state, the link keeps what the target has.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::Agreed;
+use crate::removal::{
+    Basis, CLEANUP_POLICY, EXPIRY_CONFIGS, Permit, Removal, authorize, is_retention_config, retains_less,
+};
+
+/// An uninterrupted time in which a topic's producers write to the source. It has the number of the producer
+/// move that began it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourcePeriod(pub u64);
+
+impl SourcePeriod {
+    pub const BEFORE_ANY_MOVE: SourcePeriod = SourcePeriod(0);
+}
+
+/// The stored state of one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetentionIntent {
+    /// See [`RetentionObserved::period`].
+    period: Option<SourcePeriod>,
+    configs: BTreeMap<String, IntendedConfig>,
+    /// By partition. The source has lost the records before this offset of the target, and the link must not
+    /// repeat that.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    only_copy_before: BTreeMap<i32, i64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct IntendedConfig {
+    intended: String,
+    /// The clusters' values at the last comparison.
+    source: String,
+    target: String,
+}
+
+/// One comparison of a topic.
+pub struct RetentionObserved<'a> {
+    /// `None` while the target is active, and if a part of the observation has failed.
+    pub period: Option<SourcePeriod>,
+    /// Whether the target's topic has no records from before this state. Compaction leaves the log start offset
+    /// unchanged, so the offsets alone do not show what the source has lost of such records.
+    pub is_new_copy: bool,
+    pub configs: Vec<RetentionConfig<'a>>,
+    /// By partition, the target's offset before which only the target has records. The offsets must be listed
+    /// after the configs were described. They are ignored while [`RetentionIntent::follows_source`].
+    pub only_on_target_before: BTreeMap<i32, i64>,
+}
+
+/// The effective values of one retention config.
+pub struct RetentionConfig<'a> {
+    pub key: &'a str,
+    pub source: &'a str,
+    pub target: &'a str,
+    /// An inherited value is nobody's choice for this topic.
+    pub is_overridden_on_target: bool,
+}
+
+impl RetentionIntent {
+    /// The state of a topic for which an earlier version has stored only the agreed configs.
+    pub fn from_agreed(agreed: &BTreeMap<String, Agreed>) -> RetentionIntent {
+        let mut configs = BTreeMap::new();
+        for (key, state) in agreed {
+            if is_retention_config(key)
+                && let Some(source) = &state.values().source
+            {
+                configs.insert(
+                    key.clone(),
+                    IntendedConfig {
+                        intended: source.clone(),
+                        source: source.clone(),
+                        target: source.clone(),
+                    },
+                );
+            }
+        }
+        RetentionIntent { period: Some(SourcePeriod::BEFORE_ANY_MOVE), configs, ..RetentionIntent::default() }
+    }
+
+    /// Whether the records that the source has deleted since the last comparison were given up by their owner.
+    pub fn follows_source(&self, period: Option<SourcePeriod>) -> bool {
+        self.is_same_period(period) && !self.source_expires_early()
+    }
+
+    /// Whether the source has a shorter retention that the link has declined.
+    fn source_expires_early(&self) -> bool {
+        EXPIRY_CONFIGS.iter().any(|key| {
+            self.configs.get(*key).is_some_and(|config| retains_less(key, &config.source, &config.intended))
+        })
+    }
+
+    /// Whether a topic with these configs keeps its records for as long as intended.
+    pub fn is_met_by<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
+        EXPIRY_CONFIGS.iter().all(|key| {
+            value_of(key)
+                .zip(self.intended(key))
+                .is_some_and(|(value, intended)| !retains_less(key, value, intended))
+        })
+    }
+
+    /// Accounts for a move since the last comparison.
+    pub fn continue_in(&mut self, period: Option<SourcePeriod>) {
+        if !self.is_same_period(period) {
+            self.period = None;
+        }
+    }
+
+    pub fn is_same_period(&self, period: Option<SourcePeriod>) -> bool {
+        period.is_some() && period == self.period
+    }
+
+    /// Whether the topic has not been compared yet.
+    pub fn is_new(&self) -> bool {
+        self.configs.is_empty()
+    }
+
+    pub fn observe(&mut self, observed: RetentionObserved<'_>) {
+        let is_same_period = self.is_same_period(observed.period);
+        if !self.follows_source(observed.period) {
+            self.only_copy_before = observed.only_on_target_before;
+        }
+        let is_plain_copy = observed.is_new_copy && self.only_copy_before.is_empty();
+        for RetentionConfig { key, source, target, is_overridden_on_target } in observed.configs {
+            let intended = match self.configs.get(key) {
+                None if is_plain_copy => source,
+                None => target,
+                Some(_) if is_overridden_on_target && source == target => target,
+                Some(known) if is_same_period => {
+                    // An owner who only partly undoes a declined change does not ask for a deletion.
+                    let stays_declined = retains_less(key, &known.source, &known.intended)
+                        && retains_less(key, source, &known.intended);
+                    if stays_declined { &known.intended } else { source }
+                }
+                Some(known) if is_overridden_on_target && !retains_less(key, target, &known.intended) => {
+                    target
+                }
+                Some(known) => &known.intended,
+            };
+            let config = IntendedConfig {
+                intended: intended.to_owned(),
+                source: source.to_owned(),
+                target: target.to_owned(),
+            };
+            self.configs.insert(key.to_owned(), config);
+        }
+        self.period = observed.period;
+    }
+
+    pub fn intended(&self, key: &str) -> Option<&str> {
+        Some(&self.configs.get(key)?.intended)
+    }
+
+    /// The value by which the link decides that records on the target have expired. An operator may have extended
+    /// the target's retention to protect the only copy, and a shorter value there may be about to be undone.
+    pub fn for_expiry(&self, key: &str) -> Option<&str> {
+        let IntendedConfig { intended, target, .. } = self.configs.get(key)?;
+        let may_have_only_copy = !self.follows_source(self.period) || !self.only_copy_before.is_empty();
+        let target_keeps_more = if key == CLEANUP_POLICY {
+            !target.contains("delete")
+        } else {
+            retains_less(key, intended, target)
+        };
+        Some(if may_have_only_copy && target_keeps_more { target } else { intended })
+    }
+
+    pub fn last_on_source(&self, key: &str) -> Option<&str> {
+        Some(&self.configs.get(key)?.source)
+    }
+
+    /// The offsets that the link must keep, of those that the source has deleted and the target retains.
+    pub fn only_copy(&self, partition: i32, retained: Range<i64>) -> Range<i64> {
+        if !self.follows_source(self.period) {
+            return retained;
+        }
+        retained.start..self.only_copy_before(partition)
+    }
+
+    /// As of the last comparison at which the source was active.
+    pub fn only_copy_before(&self, partition: i32) -> i64 {
+        self.only_copy_before.get(&partition).copied().unwrap_or(0)
+    }
+
+    /// How far the target may follow the source, which has deleted the records before the target's offset
+    /// `before`. The target's own retention keeps the records from `retained_from` on.
+    pub fn follow_deletion(
+        &self,
+        topic: &str,
+        partition: i32,
+        before: i64,
+        retained_from: i64,
+    ) -> Option<Permit> {
+        let only_copy = self.only_copy(partition, retained_from..before);
+        let whole = Removal::Records { partition, before };
+        authorize(topic, whole, Basis::DeletedOnActiveSide { before, only_copy }).or_else(|| {
+            let expired = Removal::Records { partition, before: before.min(retained_from) };
+            authorize(topic, expired, Basis::NothingRetained { before: retained_from })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each comparison has its period, and the values of the source and the target.
+    fn after(key: &str, comparisons: &[(Option<u64>, &str, &str)]) -> RetentionIntent {
+        let mut intent = RetentionIntent::default();
+        for &(period, source, target) in comparisons {
+            intent.observe(RetentionObserved {
+                period: period.map(SourcePeriod),
+                is_new_copy: false,
+                configs: vec![RetentionConfig { key, source, target, is_overridden_on_target: true }],
+                only_on_target_before: if period == Some(2) { [(0, 5)].into() } else { BTreeMap::new() },
+            });
+        }
+        serde_json::from_str(&serde_json::to_string(&intent).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_only_copy_expires_by_the_longer_of_the_intended_and_the_targets_retention() {
+        for (on_target, expected) in [("-1", "-1"), ("7", "30")] {
+            let intent = after("retention.ms", &[(Some(2), "30", "30"), (Some(2), "30", on_target)]);
+            assert_eq!(intent.for_expiry("retention.ms"), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_new_link_does_not_compact_the_records_of_an_earlier_one() {
+        let intent = after(CLEANUP_POLICY, &[(Some(0), "compact", "delete"); 2]);
+        assert_eq!(intent.intended(CLEANUP_POLICY), Some("delete"));
+    }
+
+    #[test]
+    fn another_policy_on_the_target_alone_is_not_intended() {
+        let intent = after(CLEANUP_POLICY, &[(None, "compact", "compact"), (None, "compact", "delete")]);
+        assert_eq!(intent.intended(CLEANUP_POLICY), Some("compact"));
+    }
+}

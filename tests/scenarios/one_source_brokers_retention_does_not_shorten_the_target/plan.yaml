@@ -1,0 +1,5 @@
+family: views
+source: legacy
+target: target
+topics: [views]
+groups: [ranker]

@@ -1,0 +1,5 @@
+family: views
+source: legacy
+target: TARGET
+topics: [views, carts]
+groups: [ranker]
