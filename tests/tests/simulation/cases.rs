@@ -47,6 +47,8 @@ pub enum Case {
     /// A group moves from an offset among records whose order differs between the clusters, and the service crashes
     /// after the switch.
     CrashAmongDirectWrites,
+    /// The holder's LeaveGroup request arrives after the members have resumed.
+    DelayedEviction,
 }
 
 impl Case {
@@ -65,6 +67,7 @@ impl Case {
             SteadyTraffic,
             HoldsExpire,
             CrashAmongDirectWrites,
+            DelayedEviction,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -109,7 +112,14 @@ impl Case {
             Case::RestartWithoutTarget => restart_without_target(operator).await,
             Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
             Case::SteadyTraffic => growth::run().await,
-            Case::CrashAmongDirectWrites => crash_among_direct_writes().await,
+            Case::CrashAmongDirectWrites => crash_among_direct_writes(operator).await,
+            Case::DelayedEviction => {
+                faults::plant("holder:before:evict", |service| {
+                    network::disturb(service, Host::Source, Disturbance::Blocked, 15_000);
+                    faults::mark_lasting(15_000);
+                });
+                group_cutover().repeat_until_done().await;
+            }
             Case::HoldsExpire => expired_holds::run(operator).await,
         }
     }
@@ -159,26 +169,21 @@ async fn fence_expires_before_switch() {
 }
 
 /// The group consumes the source's direct writes, but not the record that precedes their copies on the target.
-async fn crash_among_direct_writes() {
+async fn crash_among_direct_writes(operator: &mut Operator) {
     PRODUCER_CUTOVER.repeat_until_done().await;
     produce_for(3).await;
-    faults::plant("cutover:before:journal:fencing", |service| {
-        world::pause(service, 2_000);
-        network::disturb(Host::Target, service, Disturbance::LateFetches, 5_000);
-    });
-    let write_on_target = async {
-        while faults::is_planted() {
-            sleep(10).await;
-        }
-        faults::plant("cutover:after:switch", |service| world::restart(service, 1_000));
-        let mut producer = Producer::new(Side::Target, "redeployed", false);
-        for partition in 0..ESTATE.partitions {
-            let record = LEDGER.lock().add(INPUT, partition, usize::MAX);
-            producer.write(INPUT, partition, &[record]).await.unwrap();
-            LEDGER.lock().settle(record, Fate::Acknowledged);
-        }
-    };
-    futures::join!(group_cutover().repeat_until_done(), write_on_target);
+    world::pause(active_host(), 8_000);
+    let mut producer = Producer::new(Side::Target, "redeployed", false);
+    for partition in 0..ESTATE.partitions {
+        let record = LEDGER.lock().add(INPUT, partition, usize::MAX);
+        producer.write(INPUT, partition, &[record]).await.unwrap();
+        LEDGER.lock().settle(record, Fate::Acknowledged);
+    }
+    produce_for(3).await;
+    operator.deployments.stop_group(&ESTATE.groups[0], Side::Source).await;
+    produce_for(6).await;
+    faults::plant("cutover:after:switch", |service| world::restart(service, 1_000));
+    group_cutover().repeat_until_done().await;
     assert!(!faults::is_planted(), "the service has not crashed");
 }
 

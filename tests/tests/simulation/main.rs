@@ -84,6 +84,26 @@ fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
     Runner::new(&Case::OutageBeforeEvidence.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
 }
 
+/// A run fails if the evidence does not report a redelivery. Whether one occurs depends on the times of the commits.
+fn assert_redelivery_is_reported(case: Case) {
+    let runner = Runner::new(&case.choices("Kafka,Single,Idempotent"), "");
+    let runs = Vec::from_iter((0..4).map(|seed| runner.run(seed)));
+    for run in &runs {
+        assert_eq!(run.violation, None, "{}", run.history);
+    }
+    assert!(runs.iter().any(|run| run.history.contains("covered: redelivery")), "{}", runs[0].history);
+}
+
+#[test]
+fn repeats_among_direct_writes_are_reported_after_a_crash() {
+    assert_redelivery_is_reported(Case::CrashAmongDirectWrites);
+}
+
+#[test]
+fn an_eviction_that_the_network_delays_is_reported() {
+    assert_redelivery_is_reported(Case::DelayedEviction);
+}
+
 #[test]
 fn steady_traffic_adds_little_to_the_evidence() {
     Runner::new(&Case::SteadyTraffic.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);

@@ -18,7 +18,6 @@ use towpath_wire::batch::{Codec, decompress};
 use towpath_wire::client::ClientConfig;
 use towpath_wire::private::{MIRROR_APPEND, MirrorAppendRequest, MirrorAppendResponse};
 
-use crate::cases::Case;
 use crate::estate::{INPUT, cluster_name};
 use crate::history::note;
 use crate::network::{self, Hop};
@@ -198,14 +197,6 @@ fn redelivers(seed: u64) -> bool {
 }
 
 #[test]
-fn repeats_among_direct_writes_are_reported_after_a_crash() {
-    let choices = Case::CrashAmongDirectWrites.choices("Workers,Kafka,Single,Idempotent");
-    let outcome = Runner::new(&choices, "").run(0);
-    assert_eq!(outcome.violation, None, "{}", outcome.history);
-    assert!(outcome.history.contains("covered: redelivery"), "{}", outcome.history);
-}
-
-#[test]
 fn a_group_that_moves_just_after_direct_writes_repeats_nothing() {
     assert!(!redelivers(977));
 }
@@ -213,11 +204,6 @@ fn a_group_that_moves_just_after_direct_writes_repeats_nothing() {
 #[test]
 fn a_stalled_rollback_spares_the_members_that_have_resumed() {
     assert!(!redelivers(1263));
-}
-
-#[test]
-fn an_eviction_that_the_network_delays_is_reported() {
-    assert!(redelivers(1801));
 }
 
 #[test]
