@@ -65,6 +65,24 @@ run_doc() {
     count_results "doc tests" $? "$start"
 }
 
+# fast_tests_of NAME EXECUTABLE: prints the binary's tests of the fast tier. Fails if a rule matches no test.
+fast_tests_of() {
+    "$2" --list | sed -n 's/: test$//p' | awk -v binary="$1" '
+        NR == FNR { if ($2 == binary) { tier[++rules] = $1; prefix[rules] = $3 }; next }
+        {
+            is_fast = binary != "links" && binary != "simulation" && $0 !~ /(^|::)(simulation|seeds)::/
+            for (rule = 1; rule <= rules; rule++) {
+                if (index($0, prefix[rule]) == 1) { is_fast = tier[rule] == "fast"; has_matched[rule] = 1 }
+            }
+            if (is_fast) print
+        }
+        END {
+            for (rule = 1; rule <= rules; rule++) {
+                if (!has_matched[rule]) { print "no test begins with " prefix[rule] >"/dev/stderr"; exit 1 }
+            }
+        }' tests/check/fast_tier.txt -
+}
+
 # run_test_binary NAME FOLDER EXECUTABLE [FILTER]...
 run_test_binary() {
     local options=("${@:4}") reason='' test limit=40m watch=cat start=$SECONDS
@@ -72,8 +90,13 @@ run_test_binary() {
     includes_full || limit=20m watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
-    # This test simulates every directed case twice, so it belongs to the seeds that the fast tier leaves to CI.
-    [[ $tier != fast || $1 != simulation ]] || options+=(--skip each_case_passes_only_with_its_safeguard)
+    # Every tier checks the list, so that CI notices a renamed test.
+    fast_tests_of "$1" "$3" >"$scratch/sample" || fail "tests/check/fast_tier.txt names a test that $1 lacks"
+    if [[ $tier = fast && -z $source_file && ${#filters[@]} -eq 0 ]]; then
+        [ -s "$scratch/sample" ] || return 0
+        mapfile -t options <"$scratch/sample"
+        options+=(--exact)
+    fi
     [[ $tier != full || $1 != kafka ]] || options+=("${second_version_tests[@]/#/--skip=}")
     case $1 in
     kafka) reason=$(skip_reason "${jvm_tools[@]}" python3-venv) ;;
