@@ -69,7 +69,7 @@ pub(super) async fn history(link: &Link, ends: &Ends, last_ms: i64) -> Result<Wr
         return Ok(history);
     }
 
-    let since_ms = last_ms - ATTRIBUTED_MS;
+    let since_ms = (last_ms - ATTRIBUTED_MS).max(0);
     let starts = listed_offsets(source, &ids, OffsetSpec::At(since_ms)).await?;
     let log_ends = listed_offsets(source, &ids, OffsetSpec::Latest).await?;
     for chunk in ids.chunks(PARTITIONS_AT_ONCE) {
@@ -175,7 +175,8 @@ async fn sample_times(source: &Client, ends: &Ends, last_ms: i64) -> Result<Writ
     let (mut age_ms, mut before_first_ms) = (FIRST_SAMPLE_AGE_MS, 0);
     loop {
         // The last sample finds the oldest record, however long ago a rare producer has written it.
-        let at_ms = if age_ms > 2 * DIRECT_WRITES_MS { 0 } else { last_ms - age_ms };
+        // `last_ms` is 0 for the records that an earlier link wrote back, and Kafka rejects a negative time.
+        let at_ms = if age_ms > 2 * DIRECT_WRITES_MS { 0 } else { (last_ms - age_ms).max(0) };
         let mut next_ms = i64::MAX;
         for (id, listed) in list_offsets(source, &ids, OffsetSpec::At(at_ms)).await? {
             match listed {
