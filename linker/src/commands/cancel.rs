@@ -64,7 +64,7 @@ impl Cancel<'_> {
             return Ok(blocked);
         }
         for note in link.follow.known_only_copies() {
-            operation.step(None, format!("warning: {note}"));
+            operation.step(None, format!("warning: do not delete this topic on the target, because {note}"));
         }
         if request.dry_run {
             return Ok(dry(

@@ -188,6 +188,9 @@ impl Sides {
         }
         let by_scram = |user: &String| source_users.as_ref().is_some_and(|users| users.contains_key(user));
         let bootstrap = self.target.config.bootstrap.join(",");
+        // An operator must remove an allow ACL before the deny ACLs that limit it.
+        let mut extra = Vec::from_iter(extra.iter());
+        extra.sort_by_key(|acl| !acl.allows);
         let extra =
             extra.iter().map(|acl| ExtraAcl { what: acl.to_string(), remove: acl.remove(&bootstrap) });
         let seen = AccessSeen {

@@ -67,6 +67,8 @@ impl Follow {
             let is_new_copy = intent.is_new()
                 && self.last_move_of(name).is_none()
                 && (!are_set_by_link(target) || selected.get(name).copied().is_some_and(is_empty));
+            intent
+                .forget_gone(|partition| self.retained_from(&TopicPartition::new(name.as_str(), partition)));
             intent.observe(RetentionObserved {
                 period: if incomplete.contains(name) { None } else { self.source_period(name) },
                 is_new_copy,
@@ -74,6 +76,12 @@ impl Follow {
                 only_on_target_before: only_on_target.remove(name).unwrap_or_default(),
             });
         }
+    }
+
+    fn retained_from(&self, id: &TopicPartition) -> i64 {
+        let log_start =
+            self.mirror.partition(id).map_or(0, |placed| placed.replicator.positions().target_log_start);
+        self.purges.of(id).map_or(log_start, |examined| examined.retained.start.max(log_start))
     }
 
     fn is_empty_on_target(&self, id: &TopicPartition) -> bool {

@@ -125,6 +125,12 @@ impl RetentionIntent {
         self.configs.is_empty()
     }
 
+    /// Forgets the only copies that have expired or were deleted. `retained_from` returns the target's first
+    /// unexpired offset in a partition.
+    pub fn forget_gone(&mut self, retained_from: impl Fn(i32) -> i64) {
+        self.only_copy_before.retain(|partition, before| retained_from(*partition) < *before);
+    }
+
     pub fn observe(&mut self, observed: RetentionObserved<'_>) {
         let is_same_period = self.is_same_period(observed.period);
         if !self.follows_source(observed.period) {
@@ -138,9 +144,14 @@ impl RetentionIntent {
                 Some(_) if is_overridden_on_target && source == target => target,
                 Some(known) if is_same_period => {
                     // An owner who only partly undoes a declined change does not ask for a deletion.
-                    let stays_declined = retains_less(key, &known.source, &known.intended)
-                        && retains_less(key, source, &known.intended);
-                    if stays_declined { &known.intended } else { source }
+                    let was_declined = retains_less(key, &known.source, &known.intended);
+                    // The source does not show its owner the records that only the target has.
+                    let must_not_shorten = was_declined || !self.only_copy_before.is_empty();
+                    if must_not_shorten && retains_less(key, source, &known.intended) {
+                        &known.intended
+                    } else {
+                        source
+                    }
                 }
                 Some(known) if is_overridden_on_target && !retains_less(key, target, &known.intended) => {
                     target
@@ -233,6 +244,12 @@ mod tests {
             let intent = after("retention.ms", &[(Some(2), "30", "30"), (Some(2), "30", on_target)]);
             assert_eq!(intent.for_expiry("retention.ms"), Some(expected));
         }
+    }
+
+    #[test]
+    fn the_active_source_does_not_shorten_the_retention_of_an_only_copy() {
+        let intent = after("retention.ms", &[(Some(2), "30", "30"), (Some(2), "5", "30")]);
+        assert_eq!(intent.intended("retention.ms"), Some("30"));
     }
 
     #[test]

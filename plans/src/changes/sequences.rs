@@ -149,6 +149,7 @@ impl World {
         if target.log_start < source.log_start {
             only_on_target_before.insert(0, source.log_start);
         }
+        self.intent.forget_gone(|_| target.log_start);
         self.intent.observe(RetentionObserved {
             period: (self.active() == Source).then_some(SourcePeriod(self.moves)),
             is_new_copy: false,

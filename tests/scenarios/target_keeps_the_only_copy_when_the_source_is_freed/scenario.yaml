@@ -33,7 +33,7 @@ steps:
   - towpath: { run: "status views", within_s: 30, says: *kept }
   - towpath: { run: "diff views" }
   - towpath: { run: "cutover views --producers --accept direct-writers" }
-  - towpath: { run: "complete views --accept no-stop --accept direct-writers --when-ready=3m", says: *kept }
+  - towpath: { run: "complete views --accept no-stop --when-ready=3m", says: *kept }
 
   - tool: { on: "${target}", tool: configs, arguments: "--describe --topic views", says: ["retention.ms=2592000000"] }
   - expect_topic: { on: "${target}", topic: views, holds: [views] }

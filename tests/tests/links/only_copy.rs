@@ -147,6 +147,9 @@ async fn a_rollback_does_not_repeat_a_purge_of_the_inactive_source() {
         ended(&estate.service, is_only_copy).await;
         purge(&estate.source, 9).await;
         await_offset(&estate.target, OffsetSpec::Earliest, 9).await;
+        set_retention(&estate.source, Some(HOUR)).await;
+        compare(&estate).await;
+        assert_eq!(retention(&estate.target).await, HOUR);
         estate.stop().await;
     }
 }

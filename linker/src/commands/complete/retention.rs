@@ -85,7 +85,8 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
             named(&Vec::from_iter(lost.iter().map(String::as_str)))
         ),
         "if the deletion was intended, repeat it on the source with kafka-delete-records.sh; otherwise roll back, cancel the \
-         link, delete the target's topics and link again; or pass --accept diff to leave these records on the source",
+         link, delete only these topics on the target, unless `cancel` warns that it has the only copy of their records, \
+         and link again; or pass --accept diff to leave these records on the source",
     ))
 }
 
