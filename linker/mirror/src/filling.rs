@@ -75,6 +75,24 @@ pub struct Filled {
     pub throttle: Duration,
 }
 
+/// An observation: before this offset, the log has only markers and batches that were read or acknowledged as fillers.
+#[derive(Clone, Copy)]
+struct OnlyFillers {
+    before: i64,
+}
+
+impl OnlyFillers {
+    fn permit(self, id: &TopicPartition, before: i64) -> Option<Permit> {
+        let removal = Removal::Records { partition: id.partition, before };
+        authorize(&id.topic, removal, Basis::NothingRetained { before: self.before })
+    }
+}
+
+struct Written {
+    fillers: OnlyFillers,
+    throttle: Duration,
+}
+
 impl Fillers {
     pub fn new(mirror: &Arc<Mirror>) -> Fillers {
         Fillers(std::array::from_fn(|slot| {
@@ -117,10 +135,12 @@ impl Filler {
     pub async fn delete_fillers(&mut self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
         self.producer.initialize().await.map_err(failed(id))?;
         let log = self.offset(id, OffsetSpec::Earliest).await?..self.offset(id, OffsetSpec::LogEnd).await?;
-        let direct = self.first_direct_write(id, log.clone()).await.map_err(failed(id))?;
+        let fillers = self.read_fillers(id, OnlyFillers { before: log.start }, log.end).await?;
+        let start = fillers.before.min(log.end);
         // Also sent for an empty log, so that no filler is written which the link may not delete.
-        self.delete(id, direct.unwrap_or(log.end)).await?;
-        Ok(direct.unwrap_or(log.end)..log.end)
+        self.delete(id, fillers.permit(id, start).ok_or_else(|| failed(id)(not_permitted(&id.topic)))?)
+            .await?;
+        Ok(start..log.end)
     }
 
     /// As [`Filler::delete_fillers`], and returns the end offset of the empty log.
@@ -171,22 +191,29 @@ impl Filler {
         let written = if records > 0 {
             self.produce(id, identity, offsets.start, records).await
         } else {
-            Ok(Duration::ZERO)
+            Ok(Written { fillers: OnlyFillers { before: offsets.start }, throttle: Duration::ZERO })
         };
         if written.is_ok() {
             towpath_linker_base::failpoint::reach(|| "filling:written".into());
         }
         self.producer.abort(identity).await.map_err(failed(id))?;
         let mut end = self.offset(id, OffsetSpec::Latest).await?;
-        if written.is_err() || end != offsets.start + records + 1 {
-            end = self.clean(id).await?;
-        } else if end < offsets.end {
-            self.delete_on_leader(id, end).await?;
-        } else {
-            self.delete(id, end).await?;
+        // The number of new offsets proves nothing: a high watermark that lags can omit the marker, and include
+        // another producer's record instead.
+        let permit = match &written {
+            Ok(written) => self.read_fillers(id, written.fillers, end).await?.permit(id, end),
+            Err(_) => None,
+        };
+        let is_complete = end == offsets.start + records + 1;
+        match permit {
+            Some(permit) if is_complete && end < offsets.end => {
+                self.delete_on_leader(id, permit, end).await?
+            }
+            Some(permit) if is_complete => self.delete(id, permit).await?,
+            Some(_) | None => end = self.clean(id).await?,
         }
         let error = match written {
-            Ok(throttle) => return Ok(Filled { end, throttle }),
+            Ok(Written { throttle, .. }) => return Ok(Filled { end, throttle }),
             Err(error) => error,
         };
         match error.code() {
@@ -240,14 +267,13 @@ impl Filler {
         Ok(connection)
     }
 
-    /// Returns the throttle time.
     async fn produce(
         &mut self,
         id: &TopicPartition,
         identity: ProducerIdentity,
         log_start: i64,
         records: i64,
-    ) -> Result<Duration, LinkerError> {
+    ) -> Result<Written, LinkerError> {
         let (env, target) = (&self.mirror.env, &self.mirror.target);
         let timestamp_ms = if self.needs_current_time { env.now_ms() } else { TIMESTAMP_MS };
         let mut batch = BatchBuilder::new(0)
@@ -267,7 +293,7 @@ impl Filler {
             .await
             .map_err(|error| bug(&error))?
             .map_err(|error| bug(&error))?;
-        let records = [Records { topic: id.topic.clone(), partition: id.partition, batches: batch.freeze() }];
+        let request = [Records { topic: id.topic.clone(), partition: id.partition, batches: batch.freeze() }];
         let connection = match self.connection.take().filter(|open| open.is_usable()) {
             Some(open) => open,
             None => {
@@ -276,12 +302,13 @@ impl Filler {
         };
         // Fillers behind another producer's record cannot be deleted. Kafka has no conditional append, so
         // this check comes as late as possible.
-        let log = log_start..self.offset(id, OffsetSpec::LogEnd).await?;
-        if let Some(offset) = self.first_direct_write(id, log).await.map_err(failed(id))? {
-            return Err(written_by_another_producer(id, offset));
+        let end = self.offset(id, OffsetSpec::LogEnd).await?;
+        let mut fillers = self.read_fillers(id, OnlyFillers { before: log_start }, end).await?;
+        if fillers.before < end {
+            return Err(written_by_another_producer(id, fillers.before));
         }
         let transactional_id = Some(self.producer.transactional_id.as_str());
-        let pending = connection.begin_produce_as(transactional_id, ACKS, RESPONSE_TIMEOUT, &records).await;
+        let pending = connection.begin_produce_as(transactional_id, ACKS, RESPONSE_TIMEOUT, &request).await;
         let response =
             pending.map_err(failed(id))?.wait_within(RESPONSE_TIMEOUT).await.map_err(failed(id))?;
         let result = response.responses.first().and_then(|topic| topic.partition_responses.first());
@@ -290,16 +317,21 @@ impl Filler {
         self.connection = Some(connection);
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
         self.mirror.metrics.target_throttled_seconds.inc_by(throttle.as_secs_f64());
-        Ok(throttle)
+        if result.is_some_and(|result| result.base_offset == fillers.before) {
+            fillers.before += records;
+        }
+        Ok(Written { fillers, throttle })
     }
 
-    async fn first_direct_write(
+    /// Extends `known` by reading the log, up to `end` or the first record of another producer.
+    async fn read_fillers(
         &self,
         id: &TopicPartition,
-        log: Range<i64>,
-    ) -> Result<Option<i64>, ClientError> {
-        let found = self.first_batch(id, log, |batch| !has_fillers(batch)).await?;
-        Ok(found.map(|offsets| offsets.start))
+        known: OnlyFillers,
+        end: i64,
+    ) -> Result<OnlyFillers, LinkerError> {
+        let other = self.first_batch(id, known.before..end, |batch| !has_fillers(batch)).await;
+        Ok(OnlyFillers { before: other.map_err(failed(id))?.map_or(end, |offsets| offsets.start) })
     }
 
     /// The offsets of the first matching batch that is not a marker.
@@ -328,29 +360,25 @@ impl Filler {
     /// An idle follower would respond only after `replica.fetch.wait.max.ms`.
     ///
     /// A new leader may still have these fillers. The partition's last deletion includes them, and waits.
-    async fn delete_on_leader(&mut self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
-        let permit = fillers_before(id, before)?;
+    async fn delete_on_leader(
+        &mut self,
+        id: &TopicPartition,
+        permit: Permit,
+        before: i64,
+    ) -> Result<(), LinkerError> {
         let connection = self.control_connection(id).await?;
         let response = remove_records_on_leader(&connection, &permit).await;
         if response.is_ok() && self.offset(id, OffsetSpec::Earliest).await? >= before {
             return Ok(());
         }
         self.control_connection = None;
-        self.delete(id, before).await
+        self.delete(id, permit).await
     }
 
-    async fn delete(&self, id: &TopicPartition, before: i64) -> Result<(), LinkerError> {
-        let mut outcomes =
-            remove_records(&self.mirror.target, &[fillers_before(id, before)?]).await.map_err(failed(id))?;
+    async fn delete(&self, id: &TopicPartition, permit: Permit) -> Result<(), LinkerError> {
+        let mut outcomes = remove_records(&self.mirror.target, &[permit]).await.map_err(failed(id))?;
         outcomes.remove(id).transpose().map(drop).map_err(failed(id))
     }
-}
-
-/// The caller has read or counted the offsets before `before`, and has found only fillers and their markers.
-fn fillers_before(id: &TopicPartition, before: i64) -> Result<Permit, LinkerError> {
-    let removal = Removal::Records { partition: id.partition, before };
-    authorize(&id.topic, removal, Basis::NothingRetained { before })
-        .ok_or_else(|| failed(id)(not_permitted(&id.topic)))
 }
 
 fn written_by_another_producer(id: &TopicPartition, offset: i64) -> LinkerError {

@@ -102,6 +102,8 @@ pub(super) struct Notes {
     alignment: Option<Alignment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     parted: Option<Both<Range<i64>>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    remaining_fillers: Option<Range<i64>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -719,6 +721,7 @@ impl OffsetMapping {
         self.notes
             .parted
             .take_if(|parted| parted.source.end <= log_start.source && parted.target.end <= log_start.target);
+        self.notes.remaining_fillers.take_if(|fillers| fillers.end <= log_start.target);
         self.notes.crossings.retain(|Crossing { offsets, .. }| {
             offsets.source.end > log_start.source || offsets.target.end > log_start.target
         });

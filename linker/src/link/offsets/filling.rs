@@ -204,9 +204,11 @@ impl Filling<'_> {
                 // After the producer cutover, applications may write here. Their records must be written back,
                 // although the offsets then differ, which raises an alarm.
                 if !remaining.is_empty() && mirror.origin() == Side::Target {
-                    if let Some(offsets) = Box::pin(filler.remaining_fillers(id, remaining)).await? {
+                    if let Some(offsets) = Box::pin(filler.remaining_fillers(id, remaining)).await?
+                        && let Some(mapping) = mirror.maps.get(id)
+                    {
                         tracing::warn!(partition = %id, ?offsets, "filler records remain on the target");
-                        self.link.filling.0.lock().remaining_fillers.insert(id.clone(), offsets);
+                        mapping.lock().set_remaining_fillers(offsets);
                     }
                     in_use.insert(id.clone(), start);
                     continue;

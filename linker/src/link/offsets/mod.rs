@@ -7,7 +7,6 @@ mod searches;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -46,8 +45,6 @@ struct Reported {
     written: u64,
     /// The end of the wait for consumers that subscribe by pattern.
     waits_until_ms: i64,
-    /// The offsets of fillers that follow an application's record, so that the link cannot delete them.
-    remaining_fillers: BTreeMap<TopicPartition, Range<i64>>,
     /// By topic.
     alarms: BTreeMap<String, Alarm>,
 }
@@ -181,7 +178,7 @@ impl Link {
     /// Each lasts until both clusters have deleted the ranges of its topic.
     pub(super) fn parted_alarms(&self) -> Vec<Alarm> {
         if !self.mirror.identical_offsets {
-            return Vec::new();
+            return self.remaining_filler_alarms();
         }
         let mut of_partitions = Vec::new();
         for MirroredPartition { replicator, .. } in self.mirror.partitions() {
@@ -210,11 +207,11 @@ impl Link {
     }
 
     fn remaining_filler_alarms(&self) -> Vec<Alarm> {
-        let remaining = self.filling.0.lock().remaining_fillers.clone();
         let mut alarms = Vec::new();
         for MirroredPartition { replicator, .. } in self.mirror.partitions() {
             let id = &replicator.id;
-            let Some(offsets) = remaining.get(id) else { continue };
+            let remaining = replicator.mapping().and_then(|mapping| mapping.lock().remaining_fillers());
+            let Some(offsets) = remaining else { continue };
             if replicator.positions().of(Side::Target).start >= offsets.end {
                 continue;
             }

@@ -17,7 +17,7 @@ use towpath_plans::diff::OffsetClasses;
 use towpath_plans::evidence::{OffsetSums, verify};
 use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::transition::MoveKind;
-use towpath_tests::estate::cluster::Cluster;
+use towpath_tests::estate::cluster::{Cluster, PausedRequests};
 use towpath_tests::mirroring::produce;
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
@@ -101,7 +101,7 @@ pub(super) async fn link(estate: &Estate, keys: &str) -> String {
     link_as(estate, keys, &request()).await
 }
 
-async fn delete_before(cluster: &Cluster, offset: i64) {
+pub(super) async fn delete_before(cluster: &Cluster, offset: i64) {
     delete_records(&cluster.client, &[(partition(), offset)])
         .await
         .unwrap()
@@ -147,7 +147,7 @@ async fn status_when(estate: &Estate, is_reached: impl Fn(&FamilyStatus) -> bool
     reached.unwrap_or_else(|_| panic!("{:#?}", status()))
 }
 
-async fn alarm(estate: &Estate, part: &str) -> FamilyStatus {
+pub(super) async fn alarm(estate: &Estate, part: &str) -> FamilyStatus {
     status_when(estate, |status| status.alarms.iter().any(|alarm| alarm.contains(part))).await
 }
 
@@ -391,8 +391,8 @@ async fn no_filler_follows_a_record_that_was_written_between_two_steps() {
     estate.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_alarm_names_the_fillers_that_a_record_has_overtaken() {
+/// Returns the paused request with one filler, and the offset of the record that has overtaken that request.
+async fn overtaken_filler() -> (Estate, PausedRequests, i64) {
     let estate = joined_after_the_producer_cutover().await;
     let step = estate.target.pause_requests(ApiKey::AddPartitionsToTxn);
     let estate = estate.restarted().await;
@@ -403,9 +403,37 @@ async fn an_alarm_names_the_fillers_that_a_record_has_overtaken() {
     step.release();
     fillers.await_first().await;
     estate.target.rules.lock().paused = None;
-    let next = produce(&estate.target.client, &partition(), 1).await.unwrap() + 1;
+    let offset = produce(&estate.target.client, &partition(), 1).await.unwrap();
+    (estate, fillers, offset)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_names_the_fillers_that_a_record_has_overtaken_until_they_are_deleted() {
+    let (estate, fillers, offset) = overtaken_filler().await;
     fillers.release();
-    alarm(&estate, &format!("views-0 has filler records from {next} to {next}")).await;
+    let cause = format!("views-0 has filler records from {0} to {0}", offset + 1);
+    alarm(&estate, &cause).await;
+    estate.mirrored(Side::Target, offset + 1).await;
+    let estate = estate.restarted().await;
+    alarm(&estate, &cause).await;
+    delete_before(&estate.target, offset + 2).await;
+    status_when(&estate, |status| !status.alarms.iter().any(|alarm| alarm.contains(&cause))).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_is_not_deleted_as_a_filler_while_the_end_offset_omits_the_marker() {
+    let (estate, fillers, offset) = overtaken_filler().await;
+    estate.target.rules.lock().end_max = Some(offset + 2);
+    fillers.release();
+    let replicator = estate.replicator();
+    wait::until("the end of the filling", LIMIT, async || {
+        let is_filling = replicator.mapping().unwrap().lock().is_filling();
+        assert_eq!(log(&estate.target).await.start, offset);
+        Ok((!is_filling).then_some(()))
+    })
+    .await
+    .unwrap();
     estate.stop().await;
 }
 

@@ -59,6 +59,16 @@ impl OffsetMapping {
         self.was_filled = true;
     }
 
+    /// The target's offsets of fillers that follow an application's record, so that the link cannot delete them.
+    pub fn remaining_fillers(&self) -> Option<Range<i64>> {
+        self.notes.remaining_fillers.clone()
+    }
+
+    pub fn set_remaining_fillers(&mut self, offsets: Range<i64>) {
+        self.notes.remaining_fillers = Some(offsets);
+        self.revision += 1;
+    }
+
     /// Whether this process has ended the filling.
     pub fn was_filled(&self) -> bool {
         self.was_filled
