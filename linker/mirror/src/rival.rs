@@ -33,8 +33,9 @@ impl Mirror {
         *self.opposite_write.lock() = Some(OppositeWrite { id: id.clone(), side, offset, seen_at });
     }
 
+    /// The alarms about batches with the link's producer IDs that this service cannot account for.
     pub fn rival_alarms(&self) -> Vec<Alarm> {
-        let mut alarms = Vec::new();
+        let mut alarms = self.abandoned_copy_alarms();
         if self.maps.has_seen_rival() {
             alarms.push(Alarm::new(
                 AlarmKind::RivalService,

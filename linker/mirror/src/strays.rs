@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use towpath_api::Strays;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_wire::batch::BatchError;
 use towpath_wire::client::admin::{OffsetSpec, list_offset, new_producer};
 use towpath_wire::client::{Capability, ClientError, TopicPartition};
@@ -157,6 +158,30 @@ impl Mirror {
             .into_iter()
             .filter_map(|one| one.uncopied().map(|offsets| (one.id, one.side, offsets)))
             .collect()
+    }
+
+    /// An alarm for each [`OffsetMapping::abandoned_copy`]. The mirror skips the copier's batches, so
+    /// nothing would report that copy when it arrives.
+    pub(crate) fn abandoned_copy_alarms(&self) -> Vec<Alarm> {
+        let mut logs = self.logs_with(|mapping, side| mapping.abandoned_copy(side).is_some());
+        logs.retain(|log| !self.is_repartition_topic(&log.id.topic));
+        let mut alarms = Vec::new();
+        for DirectWriteLog { id, side, mapping, .. } in logs {
+            let Some(from) = mapping.lock().abandoned_copy(side) else { continue };
+            let to = side.other();
+            let cause = format!(
+                "{id}: the {side} removed records while their copy had an unknown outcome, so a delayed copy may \
+                 reach the {to} at offset {from} or later"
+            );
+            let fix = format!(
+                "check the {to} from that offset for records that the {side} has removed; in a compacted topic, \
+                 produce the current values of their keys again"
+            );
+            let alarm = Alarm::new(AlarmKind::DirectWritesLost, cause, fix);
+            alarms
+                .push(alarm.of_partition(&id.topic, id.partition).named(format!("delayed copy to the {to}")));
+        }
+        alarms
     }
 
     /// Lists all direct writes up to the current end offsets.
@@ -306,6 +331,7 @@ impl<'a> DirectWriteLog<'a> {
         let Some(mut records) = self.resolve_unknown_copies().await? else { return Ok(0) };
         let mut has_retried = false;
         let mut has_worker_failed = false;
+        let mut deleted_to = 0;
         let (mut remaining, mut limit) = (self.stable_uncopied().await?, SizeLimit::default());
         'reading: while !remaining.is_empty() {
             // A batch with an unknown outcome may still be appended, so its repetition has the same records,
@@ -317,7 +343,13 @@ impl<'a> DirectWriteLog<'a> {
             has_worker_failed = false;
             let read = self.read(&mut next, ReadPurpose::Copy(limit), worker).await?;
             remaining.start = next.start;
+            if !read.deleted.is_empty() {
+                deleted_to = read.deleted.end;
+            }
             for (index, batch) in read.batches.iter().enumerate() {
+                if self.counts_deleted_writes(deleted_to) {
+                    Box::pin(self.assume_unsaved_attempt(batch.records())).await?;
+                }
                 self.pad_before(batch.offsets().start).await;
                 match self.write(&read, index, limit).await {
                     Ok(Some(CopyOutcome::At(_))) => {
@@ -344,24 +376,30 @@ impl<'a> DirectWriteLog<'a> {
                 continue 'reading;
             }
             if self.uncopied().is_some_and(|uncopied| uncopied.start < remaining.start) {
-                self.skip_to(&remaining);
+                self.skip_to(&remaining, deleted_to);
             }
         }
         Ok(records)
     }
 
+    /// Whether the copier's next sequence number may stand for a direct write before the log start offset `deleted_to`.
+    fn counts_deleted_writes(&self, deleted_to: i64) -> bool {
+        let mapping = self.mapping.lock();
+        mapping.are_copies_counted(self.side)
+            && mapping.strays(self.side).is_some_and(|uncopied| uncopied.start < deleted_to)
+    }
+
     /// Records that no direct write is left before `remaining`.
-    fn skip_to(&self, remaining: &Range<i64>) {
+    fn skip_to(&self, remaining: &Range<i64>, deleted_to: i64) {
+        let may_have_unsaved_attempt = self.counts_deleted_writes(deleted_to);
         let mut mapping = self.mapping.lock();
-        if !mapping.copy_attempts(self.side).is_empty()
-            && let Some(copier) = mapping.copier(self.side.other())
-        {
+        if may_have_unsaved_attempt || !mapping.copy_attempts(self.side).is_empty() {
             // The records of a batch with an unknown outcome were removed. The next batch competes for its
             // sequence number. Without such a batch, a new epoch keeps it from being taken for a later one.
             if !remaining.is_empty() {
                 return;
             }
-            mapping.set_copier_of(self.side, copier.renewed());
+            mapping.abandon_copy(self.side);
         }
         mapping.end_copy(self.side, remaining.start, 0..0);
     }
@@ -395,9 +433,12 @@ impl<'a> DirectWriteLog<'a> {
             let appended = tail.into_iter().find(|batch| batch.sequence == Some(copier.sequence));
             if let Some((appended, uncopied)) = appended.zip(self.uncopied()) {
                 let attempt = Box::pin(self.identify(attempts, &appended.offsets)).await?;
-                records = appended.offsets.end - appended.offsets.start;
-                let to = attempt.map_or(copying.to, |attempt| attempt.to);
-                self.record_copies(&[(uncopied.start, records)], to, appended.offsets);
+                // A batch that matches no attempt was sent without a save, and is counted below.
+                if attempt.is_some() || !are_counted {
+                    records = appended.offsets.end - appended.offsets.start;
+                    let to = attempt.map_or(copying.to, |attempt| attempt.to);
+                    self.record_copies(&[(uncopied.start, records)], to, appended.offsets);
+                }
             }
         }
         let counted = if are_counted { Box::pin(self.count_copies()).await? } else { Some(0) };
@@ -499,6 +540,7 @@ impl<'a> DirectWriteLog<'a> {
         let produced = written.map_err(self.failed(to))?;
         if let Some(CopyOutcome::At(at)) = produced {
             towpath_linker_base::failpoint::reach(|| "strays:written".into());
+            self.mapping.lock().note_copy_acknowledged(self.side);
             // The broker also acknowledges a batch that it takes for a duplicate of another attempt.
             let attempts = self.mapping.lock().copy_attempts(self.side).to_vec();
             let copies = at..at + batch.records();

@@ -8,6 +8,7 @@ use towpath_linker_base::error::LinkerError;
 
 use super::DirectWriteLog;
 use super::selection::ReadPurpose;
+use crate::maps::CopyAttempt;
 
 /// The offsets of the uncopied direct writes, which are read as they are needed.
 struct UncopiedOffsets<'a> {
@@ -44,6 +45,18 @@ impl UncopiedOffsets<'_> {
 }
 
 impl DirectWriteLog<'_> {
+    /// Precedes a batch of `records` records that omits deleted direct writes. An earlier service may have sent
+    /// those without a save, under the same sequence number. If its batch has as many records, the broker
+    /// acknowledges the new one as a duplicate, so the link must assume that attempt and check which one has won.
+    pub(super) async fn assume_unsaved_attempt(&self, records: i64) -> Result<(), LinkerError> {
+        let mut uncopied =
+            UncopiedOffsets { log: self, read: VecDeque::new(), unread: self.stable_uncopied().await? };
+        if let Some(last) = uncopied.take(records).await?.and_then(|mut originals| originals.pop()) {
+            self.mapping.lock().note_copy_attempt(self.side, CopyAttempt { to: last.end, records });
+        }
+        Ok(())
+    }
+
     /// Adds the copies to the map, and returns their number. `None` if the map does not reach all of their
     /// direct writes yet.
     pub(super) async fn count_copies(&self) -> Result<Option<u64>, LinkerError> {

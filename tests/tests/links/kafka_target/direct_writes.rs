@@ -230,7 +230,7 @@ async fn a_direct_write_is_copied_without_waiting_for_a_periodic_check() {
     estate.stop().await;
 }
 
-fn files(folder: &Path) -> BTreeSet<PathBuf> {
+pub(super) fn files(folder: &Path) -> BTreeSet<PathBuf> {
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }

@@ -1,15 +1,17 @@
-//! A Produce request arrives late, and the log cleaner removes some of its records before the link repeats it.
+//! A Produce request arrives late, and some of its records are removed before the link repeats it.
 
 use kafka_protocol::messages::ApiKey;
 use towpath_env::Env;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::{Cluster, LateProduce};
+use towpath_tests::estate::serve;
 use towpath_tests::wait;
 use towpath_tests::workers::scale_to;
 use towpath_wire::batch::BatchBuilder;
 
-use super::identical::{IDENTICAL, link, values};
+use super::direct_writes::files;
+use super::identical::{IDENTICAL, alarm, delete_before, link, values};
 use super::{Estate, FAMILY, LIMIT, assert_done, request};
 
 /// Each letter is the key of a record. The log cleaner removes the `late` records whose keys are in `newer`.
@@ -170,4 +172,97 @@ async fn offsets_stay_identical_unless_the_late_request_follows_the_padding() {
         assert_eq!(estate.replicator().mapping().unwrap().lock().parted().is_some(), overtaken_by == 0);
         estate.stop().await;
     }
+}
+
+/// The service crashes while its copy of the `late` direct writes is delayed, and the source deletes the first
+/// `deleted` of them. The store has no trace of that copy.
+async fn crash_during_copy(case: Case, deleted: i64, are_writes_saved: bool) -> Estate {
+    let estate = Estate::start(&[]).await;
+    write(&estate.source, "x", "first").await;
+    link(&estate, "").await;
+    estate.mirrored(Side::Source, 1).await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    let Estate { source, target, service, folder } = estate;
+    let mirror = service.family(FAMILY).unwrap().link.mirror.clone();
+    assert_done(&service.pause(FAMILY, &request()).await.unwrap().ended().await);
+    mirror.prepare_copies().await;
+    mirror.maps.save().await.unwrap();
+    let maps = folder.path().join("journal/linker/maps");
+    let mut saved = files(&maps);
+    write(&source, case.late, "old").await;
+    mirror.check_tails().await.unwrap();
+    if are_writes_saved {
+        mirror.maps.save().await.unwrap();
+        saved = files(&maps);
+    }
+    let paused = target.pause_requests(ApiKey::Produce);
+    target.rules.lock().late_produce = Some(LateProduce { overtaken_by: case.overtaken_by, request: None });
+    assert_done(&service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+    paused.await_first().await;
+    source.rules.lock().denies_fetches = true;
+    paused.release();
+    let withheld = async || Ok(target.rules.lock().late_produce.as_ref().unwrap().request.clone());
+    wait::until("the delayed request", LIMIT, withheld).await.unwrap();
+    service.close().await;
+    drop((service, mirror));
+    files(&maps).difference(&saved).for_each(|file| std::fs::remove_file(file).unwrap());
+    source.rules.lock().denies_fetches = false;
+    delete_before(&source, 1 + deleted).await;
+    write(&source, case.newer, "new").await;
+    let service = serve(&folder, &source, &target).await;
+    wait::until("the family to run", LIMIT, async || Ok(service.family(FAMILY).ok())).await.unwrap();
+    Estate { source, target, service, folder }
+}
+
+async fn assert_direct_writes_copied_once(estate: &Estate) {
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    mirror.check_tails().await.unwrap();
+    let are_copied = async || Ok(mirror.strays_waiting().is_empty().then_some(()));
+    wait::until("the copies", LIMIT, are_copied).await.unwrap();
+    write(&estate.source, "z", "last").await;
+    await_last_record(estate, Side::Source).await;
+    assert!(estate.target.rules.lock().late_produce.is_none());
+    let copies = values(&estate.target, true).await;
+    for value in values(&estate.source, true).await.values() {
+        assert_eq!(copies.values().filter(|copy| *copy == value).count(), 1, "{value:?} in {copies:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unsaved_copy_of_deleted_direct_writes_displaces_and_repeats_no_record() {
+    for (deleted, newer) in [(2, "cd"), (1, "c"), (1, "cd"), (1, "")] {
+        for overtaken_by in [0, 1] {
+            let estate = crash_during_copy(Case { late: "ab", newer, overtaken_by }, deleted, false).await;
+            assert_direct_writes_copied_once(&estate).await;
+            estate.stop().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unsaved_copy_that_no_batch_competes_with_raises_an_alarm() {
+    for are_writes_saved in [true, false] {
+        let case = Case { late: "a", newer: "", overtaken_by: 0 };
+        let estate = crash_during_copy(case, 1, are_writes_saved).await;
+        alarm(&estate, "a delayed copy may reach the target at offset 1 or later").await;
+        assert_direct_writes_copied_once(&estate).await;
+        estate.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_copy_of_compacted_direct_writes_raises_an_alarm() {
+    let estate = linked("").await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    let paused = estate.target.pause_requests(ApiKey::Produce);
+    write(&estate.source, "a", "old").await;
+    paused.await_first().await;
+    estate.target.rules.lock().paused = None;
+    write(&estate.target, "a", "new").await;
+    estate.mirrored(Side::Target, 2).await;
+    estate.source.rules.lock().compacted = vec![1];
+    estate.target.rules.lock().late_produce = Some(LateProduce { overtaken_by: 0, request: None });
+    paused.release();
+    alarm(&estate, "a delayed copy may reach the target at offset 1 or later").await;
+    estate.stop().await;
 }

@@ -51,6 +51,10 @@ pub(super) struct CopyState {
     /// The copier's producer ID and epoch, and the revision from which on a restart counts their batches.
     counted_copier: Option<(i64, i16)>,
     counted_since: u64,
+    /// Whether no earlier service can have sent a batch with the copier's next sequence number.
+    owns_sequence: bool,
+    /// See [`OffsetMapping::abandoned_copy`].
+    abandoned_from: Option<i64>,
 }
 
 /// The keys whose records have different orders on the two sides. A key counts once in each check that finds
@@ -139,7 +143,11 @@ impl OffsetMapping {
         let is_settled = self.copying(side).is_none() && (!was_counted || self.copy_state[side].has_counted);
         if is_settled && was_counted != are_counted {
             self.notes.sides[side].copies.are_counted = are_counted;
-            self.copy_state[side] = CopyState { has_counted: true, ..CopyState::default() };
+            let state = &mut self.copy_state[side];
+            state.has_counted = true;
+            state.owns_sequence |= !was_counted;
+            state.counted_copier = None;
+            state.counted_since = 0;
             self.revision += 1;
         }
         self.track_copier(side);
@@ -184,12 +192,35 @@ impl OffsetMapping {
     /// Retention has deleted the whole tail of `side`. Copies of its direct writes must not be counted for
     /// later ones.
     pub(super) fn abandon_count(&mut self, side: Side) {
-        if self.are_copies_counted(side)
-            && let Some(copier) = self.copier(side.other())
-            && !self.copy_state[side].has_counted
-        {
-            self.set_copier_of(side, copier.renewed());
+        let state = &self.copy_state[side];
+        // While direct writes wait, their next read finds the deletion.
+        let may_have_copies = !state.has_counted || (!state.owns_sequence && self.strays(side).is_none());
+        if self.are_copies_counted(side) && may_have_copies {
+            self.abandon_copy(side);
         }
+    }
+
+    /// The broker has acknowledged a batch of this service, which has thereby passed any batch of an earlier one.
+    pub fn note_copy_acknowledged(&mut self, side: Side) {
+        self.copy_state[side].owns_sequence = true;
+    }
+
+    /// Begins a new epoch, so that a late copy of removed direct writes is not taken for a copy of later ones.
+    pub fn abandon_copy(&mut self, side: Side) {
+        let Some(copier) = self.copier(side.other()) else { return };
+        if !self.copy_attempts(side).is_empty() || !self.copy_state[side].owns_sequence {
+            let first = self.strays(side).map_or(self.end()[side], |waiting| waiting.start);
+            let lands_from = self.earliest_copy(side, first);
+            self.copy_state[side].abandoned_from.get_or_insert(lands_from);
+        }
+        self.copy_state[side].owns_sequence = true;
+        self.set_copier_of(side, copier.renewed());
+    }
+
+    /// The lowest offset at which the other side may get a copy that the map will never have. A broker accepts the
+    /// old epoch until it has appended a batch of the new one.
+    pub fn abandoned_copy(&self, side: Side) -> Option<i64> {
+        self.copy_state[side].abandoned_from
     }
 
     /// A lower bound for the offset of a waiting direct write's copy, whichever service has sent the copy.
