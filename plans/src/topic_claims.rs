@@ -16,7 +16,12 @@
 //! because a service that is down cannot be distinguished from one that is lost.
 //!
 //! A link in the opposite direction has its claim on this link's source. Each link reads its source's claims
-//! after it has committed its own, so at least one of the two finds the other before it writes.
+//! after it has committed its own, so at least one of the two finds the other before it writes. A claim
+//! also passes on the clusters upstream of its source, so the same read finds a longer ring of links.
+//!
+//! Services on copies of one store have the same tenure. Each therefore commits its [`Process`] when it starts,
+//! and again whenever it finds an earlier one. The service that then finds a later process halts. A successor is
+//! always later than its predecessor, so a predecessor's delayed commit cannot halt it.
 
 use serde::{Deserialize, Serialize};
 use towpath_acl::Operation;
@@ -32,15 +37,18 @@ const REFRESH_AFTER_MS: i64 = 3_600_000;
 
 /// What a link needs to claim its topics. A link works without it, so no gate checks it.
 pub fn claim_rights(is_kafka: bool) -> Vec<Right> {
+    let purpose = "find other links with which records would circulate";
+    let on_source =
+        Right::new(Stage::Optional, Resource::Group(CLAIMS_GROUP.into()), &[Operation::Describe], purpose);
     if !is_kafka {
-        return Vec::new();
+        return vec![on_source];
     }
     let purpose = "claim the topics, so that the link of another service cannot use them";
     let right = |group: &str| Right {
         side: Side::Target,
         ..Right::new(Stage::Optional, Resource::Group(group.into()), &[Operation::Read], purpose)
     };
-    vec![right(CLAIMS_GROUP), right(APPLICANTS_GROUP)]
+    vec![on_source, right(CLAIMS_GROUP), right(APPLICANTS_GROUP)]
 }
 
 /// A link, as its claims name it.
@@ -78,6 +86,13 @@ pub enum ClaimState {
     Released,
 }
 
+/// One run of a service. The runs on one store are ordered as they have opened its journal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Process {
+    pub journal_index: u64,
+    pub instance: String,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The topic's ID on the target.
@@ -88,6 +103,12 @@ pub struct Claim {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rival: Option<Owner>,
     pub committed_ms: i64,
+    /// The clusters whose records other links mirror to the owner's source, the nearest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstream: Vec<String>,
+    /// `None` from an earlier version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<Process>,
 }
 
 impl Claim {
@@ -100,9 +121,23 @@ impl Claim {
         }
     }
 
-    /// Whether the owner mirrors the topic from this cluster, or is about to.
+    /// The clusters from which the topic gets records, or is about to, the nearest first.
+    fn origins(&self) -> Vec<String> {
+        if self.state == ClaimState::Released {
+            return Vec::new();
+        }
+        std::iter::once(&self.owner.source_cluster_id).chain(&self.upstream).cloned().collect()
+    }
+
+    /// Whether the owner mirrors this cluster's records, directly or through other links.
     pub fn mirrors_from(&self, cluster_id: &str) -> bool {
-        self.state != ClaimState::Released && self.owner.source_cluster_id == cluster_id
+        self.origins().iter().any(|origin| origin == cluster_id)
+    }
+
+    /// [`Claim::upstream`] for a link that mirrors this topic on to `target_id`. The list ends before that
+    /// cluster, because it would grow without end in a ring.
+    pub fn upstream_for(&self, target_id: &str) -> Vec<String> {
+        self.origins().into_iter().take_while(|origin| origin != target_id).collect()
     }
 }
 
@@ -201,7 +236,15 @@ mod tests {
     }
 
     fn claim(source: &str, state: ClaimState) -> Claim {
-        Claim { topic_id: "id".into(), owner: owner(source), state, rival: None, committed_ms: 0 }
+        Claim {
+            topic_id: "id".into(),
+            owner: owner(source),
+            state,
+            rival: None,
+            committed_ms: 0,
+            upstream: Vec::new(),
+            process: None,
+        }
     }
 
     #[derive(Default)]
@@ -266,6 +309,13 @@ mod tests {
             }
             assert_ne!(matches!(east, Request::Done), matches!(west, Request::Done), "{order:b}");
         }
+    }
+
+    #[test]
+    fn a_claim_of_an_earlier_version_is_understood() {
+        let stored = r#"{"topic_id":"id","state":"confirmed","committed_ms":0,
+            "owner":{"source_cluster_id":"east","family":"pay","service":"s","tenure":"1"}}"#;
+        assert_eq!(serde_json::from_str::<Claim>(stored).unwrap(), claim("east", ClaimState::Confirmed));
     }
 
     #[test]

@@ -186,8 +186,11 @@ impl Claims {
         let now_ms = self.env.now_ms();
         let mut commits = ClaimsByTopic::new();
         for (topic, claim) in &found {
-            let next = maintained(claim, |owner| self.use_of(topic, owner), now_ms);
-            commits.extend(next.map(|claim| (topic.clone(), claim)));
+            if let Some(mut next) = maintained(claim, |owner| self.use_of(topic, owner), now_ms) {
+                // The link may have replaced another process since the read, and would take it for a live one.
+                next.process.take_if(|process| *process != self.journal.process());
+                commits.insert(topic.clone(), next);
+            }
         }
         commit_claims(&target.client, CLAIMS_GROUP, &commits).await
     }

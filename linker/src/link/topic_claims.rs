@@ -3,13 +3,14 @@
 
 mod opposing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, TopicName};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::replicator::Replicator;
@@ -32,6 +33,7 @@ const CLAIMS_PER_COMMIT: usize = 500;
 const ROUNDS_MAX: usize = 4;
 /// How long the coordinator may take to learn of a new topic.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
 const COMMIT_AGAIN: Duration = Duration::from_millis(100);
 /// A cluster logs each denial, so a rejected request is repeated only after this time.
 pub(crate) const REJECTION_LASTS: Duration = Duration::from_secs(600);
@@ -161,6 +163,8 @@ enum Outcome {
     Owned,
     /// This other link mirrors to the topic too.
     Shared(Owner),
+    /// This service runs the same link on another copy of the store.
+    Duplicated(Owner),
     /// The target has rejected the claim. The time of the next attempt is on the monotonic clock.
     Unclaimed {
         retry_at: Duration,
@@ -180,11 +184,23 @@ pub struct TopicClaims {
     /// The topics whose claims on the source were read after their last attempt, each with the link that
     /// mirrors it in the opposite direction.
     opponents: Mutex<BTreeMap<String, Option<Owner>>>,
+    /// [`Claim::upstream`] of the topics that another link mirrors to the source.
+    upstreams: Mutex<BTreeMap<String, Vec<String>>>,
+    /// The topics whose claims have named this process. Until then, a later process in a claim may be the
+    /// predecessor of a store that was restored from a backup.
+    once_owned: Mutex<BTreeSet<String>>,
 }
 
 impl TopicClaims {
     pub(crate) fn new(own: Owner, journal: Journal) -> TopicClaims {
-        TopicClaims { own, journal, attempts: Mutex::default(), opponents: Mutex::default() }
+        TopicClaims {
+            own,
+            journal,
+            attempts: Mutex::default(),
+            opponents: Mutex::default(),
+            upstreams: Mutex::default(),
+            once_owned: Mutex::default(),
+        }
     }
 
     fn owned_error(&self, topic: &str, owner: &Owner) -> LinkerError {
@@ -203,12 +219,45 @@ impl TopicClaims {
         next_step(&self.own, &wanted.id, wanted.is_mirrored, claim)
     }
 
-    fn claim(&self, wanted: &Wanted, state: ClaimState, target: &Client) -> Claim {
-        let committed_ms = target.env().now_ms();
-        Claim { topic_id: wanted.id.clone(), owner: self.own.clone(), state, rival: None, committed_ms }
+    fn claim(&self, topic: &str, wanted: &Wanted, state: ClaimState, target: &Client) -> Claim {
+        Claim {
+            topic_id: wanted.id.clone(),
+            owner: self.own.clone(),
+            state,
+            rival: None,
+            committed_ms: target.env().now_ms(),
+            upstream: self.upstream_of(topic),
+            process: Some(self.journal.process()),
+        }
+    }
+
+    fn upstream_of(&self, topic: &str) -> Vec<String> {
+        self.upstreams.lock().get(topic).cloned().unwrap_or_default()
+    }
+
+    /// Whether the link's own claim needs no new commit.
+    fn is_current(&self, topic: &str, claim: &Claim) -> bool {
+        claim.process == Some(self.journal.process()) && claim.upstream == self.upstream_of(topic)
+    }
+
+    /// Whether a later process of this link has replaced this one in the claim.
+    fn is_overtaken(&self, topic: &str, claim: &Claim) -> bool {
+        claim.owner.is_same_link(&self.own)
+            && claim.process > Some(self.journal.process())
+            && self.once_owned.lock().contains(topic)
+    }
+
+    /// Only the store distinguishes a successor from a service on a copy. Without a response, the next read of
+    /// the claims repeats this check.
+    async fn still_owns_journal(&self) -> bool {
+        !self.journal.is_unconfirmed()
+            && matches!(timeout(RESPONSE_MAX, self.journal.check_superseded()).await, Ok(Ok(())))
     }
 
     fn record(&self, topic: &str, wanted: &Wanted, outcome: Outcome) {
+        if matches!(outcome, Outcome::Owned) {
+            self.once_owned.lock().insert(topic.to_owned());
+        }
         self.opponents.lock().remove(topic);
         self.attempts.lock().insert(topic.to_owned(), Attempt { topic_id: wanted.id.clone(), outcome });
     }
@@ -225,9 +274,17 @@ impl TopicClaims {
         let mut applications = ClaimsByTopic::new();
         let mut pending = ClaimsByTopic::new();
         let mut commits = ClaimsByTopic::new();
+        let has_later_process = found.iter().any(|(topic, claim)| self.is_overtaken(topic, claim));
+        let is_duplicated = has_later_process && Box::pin(self.still_owns_journal()).await;
         for (topic, wanted) in std::mem::take(open) {
             match self.step(&topic, &wanted, &found) {
-                Step::Keep => {
+                Step::Keep if self.is_overtaken(&topic, &found[&topic]) => {
+                    let other = found[&topic].owner.clone();
+                    let outcome = if is_duplicated { Outcome::Duplicated(other) } else { Outcome::Owned };
+                    self.record(&topic, &wanted, outcome);
+                    continue;
+                }
+                Step::Keep if self.is_current(&topic, &found[&topic]) => {
                     self.record(&topic, &wanted, Outcome::Owned);
                     continue;
                 }
@@ -240,14 +297,13 @@ impl TopicClaims {
                     commits.extend(marked.map(|claim| (topic, *claim)));
                     continue;
                 }
-                Step::Apply => {
-                    applications.insert(topic.clone(), self.claim(&wanted, ClaimState::Pending, target))
-                }
+                Step::Apply => applications
+                    .insert(topic.clone(), self.claim(&topic, &wanted, ClaimState::Pending, target)),
                 Step::Confirm => {
-                    pending.insert(topic.clone(), self.claim(&wanted, ClaimState::Pending, target))
+                    pending.insert(topic.clone(), self.claim(&topic, &wanted, ClaimState::Pending, target))
                 }
-                Step::Overwrite => {
-                    commits.insert(topic.clone(), self.claim(&wanted, ClaimState::Confirmed, target))
+                Step::Keep | Step::Overwrite => {
+                    commits.insert(topic.clone(), self.claim(&topic, &wanted, ClaimState::Confirmed, target))
                 }
             };
             open.insert(topic, wanted);
@@ -296,7 +352,7 @@ impl Follow {
             }
             let id = topic.topic_id.to_string();
             let is_settled = claims.attempts.lock().get(name).is_some_and(|attempt| match attempt.outcome {
-                Outcome::Owned | Outcome::Shared(_) => attempt.topic_id == id,
+                Outcome::Owned | Outcome::Shared(_) | Outcome::Duplicated(_) => attempt.topic_id == id,
                 Outcome::Unclaimed { retry_at } => attempt.topic_id == id && now < retry_at,
             });
             if !is_settled {
@@ -342,6 +398,20 @@ impl Follow {
         target: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
         let Some(claims) = &self.claims else { return Ok(()) };
+        self.claim_once(claims, selected, target).await?;
+        // The read of the source's claims has reopened the topics whose claims lack their upstream clusters.
+        if claims.upstreams.lock().is_empty() {
+            return Ok(());
+        }
+        self.claim_once(claims, selected, target).await
+    }
+
+    async fn claim_once(
+        &self,
+        claims: &TopicClaims,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Result<(), LinkerError> {
         let link = &self.mirror.link;
         let mut open = self.unclaimed(claims, selected, target);
         let mut lost = BTreeMap::new();
@@ -386,6 +456,18 @@ impl Follow {
         let outcome = claims.attempts.lock().get(topic).map(|attempt| attempt.outcome.clone());
         let opponent = claims.opponents.lock().get(topic).cloned().flatten();
         let (other, side) = match (outcome, opponent) {
+            (Some(Outcome::Duplicated(other)), _) => {
+                let reason = format!(
+                    "this service and {} run on copies of one store, and both mirror topic {topic}",
+                    other.service
+                );
+                let fix = format!(
+                    "stop the service that runs on the copy, without cancelling its families; restart the other \
+                     service; then check {topic} on each cluster for duplicates"
+                );
+                self.mirror.halt_until_restart(replicator, reason, fix);
+                return;
+            }
             (Some(Outcome::Shared(other)), _) => (other, Side::Target),
             (_, Some(other)) => (other, Side::Source),
             (_, None) => return,
@@ -413,9 +495,12 @@ impl Follow {
                 .get(topic)
                 .filter(|claim| claim.topic_id == attempt.topic_id && claim.state == ClaimState::Confirmed);
             match attempt.outcome {
-                Outcome::Owned => {
-                    claim.is_some_and(|claim| claim.owner.is_same_link(&claims.own) && claim.rival.is_none())
-                }
+                Outcome::Owned => claim.is_some_and(|claim| {
+                    claim.owner.is_same_link(&claims.own)
+                        && claim.rival.is_none()
+                        && claims.is_current(topic, claim)
+                }),
+                Outcome::Duplicated(_) => true,
                 Outcome::Shared(_) => claim.is_some_and(|claim| claim.rival.is_some()),
                 Outcome::Unclaimed { .. } => claim.is_none(),
             }

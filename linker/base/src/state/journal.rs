@@ -15,6 +15,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::{Mutex, watch};
 use towpath_env::Env;
 use towpath_plans::alarms::Alarm;
+use towpath_plans::topic_claims::Process;
 use towpath_plans::transition::GroupMove;
 use towpath_shared_log::{Appended, LogError, Queue, SharedLog};
 
@@ -44,6 +45,8 @@ struct Inner {
     log: SharedLog,
     /// Nonce of this service process; every entry carries its writer's.
     instance: String,
+    /// The value of `next` when this process opened the journal.
+    opened_index: u64,
     /// The journal's state, including the decisions that are not yet written to the store.
     recorded: RwLock<Recorded>,
     /// Locked before `recorded`, and never across an await.
@@ -88,6 +91,7 @@ impl Journal {
         let inner = Inner {
             log,
             instance,
+            opened_index: next,
             recorded: RwLock::new(recorded),
             undelivered: Default::default(),
             next: Mutex::new(next),
@@ -217,6 +221,11 @@ impl Journal {
     /// Nonce of this service process, by which the journal and the lease name their writer.
     pub fn instance(&self) -> &str {
         &self.inner.instance
+    }
+
+    /// This process, as the claims on topics name it.
+    pub fn process(&self) -> Process {
+        Process { journal_index: self.inner.opened_index, instance: self.inner.instance.clone() }
     }
 
     /// A copy of the state that the journal records.

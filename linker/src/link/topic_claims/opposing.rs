@@ -1,8 +1,7 @@
-//! Finds a link that mirrors the same topic in the opposite direction. Each of the two links would have the
-//! only claim on its own target, and records would circulate.
+//! Finds a link, or a chain of links, that mirrors the same topic in the opposite direction. Each link would have
+//! the only claim on its own target, and records would circulate.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
@@ -11,41 +10,57 @@ use towpath_plans::topic_claims::{CLAIMS_GROUP, Owner, TopicUse};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata};
 use towpath_wire::private::MIRROR_APPEND;
 
-use super::{ClaimsByTopic, TopicClaims, read_claims, release_command};
+use super::{ClaimsByTopic, Outcome, RESPONSE_MAX, TopicClaims, read_claims, release_command};
 use crate::link::follow::{Follow, Selected, TopicProblem};
 
-const RESPONSE_MAX: Duration = Duration::from_secs(5);
+/// The claims on these topics of the source. Mirroring needs no group coordinator on the source, so a failure is
+/// `None`, and is left to the service's periodic read of the claims.
+async fn claims_on_source(
+    journal: &Journal,
+    source: &Client,
+    topics: &BTreeMap<&String, &TopicMetadata>,
+) -> Option<ClaimsByTopic> {
+    if topics.is_empty() || source.supports(MIRROR_APPEND, 0) {
+        return Some(ClaimsByTopic::new());
+    }
+    let names = Vec::from_iter(topics.keys().copied().cloned());
+    let Ok(Ok(mut found)) = timeout(RESPONSE_MAX, read_claims(source, CLAIMS_GROUP, Some(names))).await
+    else {
+        tracing::debug!("cannot read the claims on the source");
+        return None;
+    };
+    found.retain(|name, claim| {
+        topics.get(name).is_some_and(|topic| topic.topic_id.to_string() == claim.topic_id)
+            && journal.with(|recorded| recorded.use_of(name, &claim.owner)) != TopicUse::Ended
+    });
+    Some(found)
+}
 
-/// The links that have claimed these topics of the source, to mirror them from the target. Mirroring needs no
-/// group coordinator on the source, so a failure is left to the service's periodic read of the claims.
+fn opponents_in(on_source: ClaimsByTopic, target_id: &str) -> BTreeMap<String, Owner> {
+    let opposing = on_source.into_iter().filter(|(_, claim)| claim.mirrors_from(target_id));
+    opposing.map(|(name, claim)| (name, claim.owner)).collect()
+}
+
+fn upstream_in(on_source: &ClaimsByTopic, topic: &str, target_id: &str) -> Vec<String> {
+    on_source.get(topic).map(|claim| claim.upstream_for(target_id)).unwrap_or_default()
+}
+
+/// The links that have claimed these topics of the source, to mirror the target's records to them.
 pub(crate) async fn opposing_links(
     journal: &Journal,
     source: &Client,
     target_id: &str,
     topics: &BTreeMap<&String, &TopicMetadata>,
 ) -> BTreeMap<String, Owner> {
-    if topics.is_empty() || source.supports(MIRROR_APPEND, 0) {
-        return BTreeMap::new();
-    }
-    let names = Vec::from_iter(topics.keys().copied().cloned());
-    let Ok(Ok(mut found)) = timeout(RESPONSE_MAX, read_claims(source, CLAIMS_GROUP, Some(names))).await
-    else {
-        tracing::debug!("cannot read the claims on the source");
-        return BTreeMap::new();
-    };
-    found.retain(|name, claim| {
-        claim.mirrors_from(target_id)
-            && topics.get(name).is_some_and(|topic| topic.topic_id.to_string() == claim.topic_id)
-            && journal.with(|recorded| recorded.use_of(name, &claim.owner)) != TopicUse::Ended
-    });
-    found.into_iter().map(|(name, claim)| (name, claim.owner)).collect()
+    opponents_in(claims_on_source(journal, source, topics).await.unwrap_or_default(), target_id)
 }
 
 /// The message and the fix for a topic that `owner` mirrors in the opposite direction.
 pub(crate) fn opposed_by(topic: &str, owner: &Owner) -> (String, String) {
     (
         format!(
-            "topic {topic} is mirrored in the opposite direction by {owner}; its records would circulate"
+            "topic {topic} is mirrored in the opposite direction by {owner}, directly or through other \
+             links; its records would circulate"
         ),
         format!(
             "use `towpath rollback` on that service, or complete or cancel that link first; only if the store of \
@@ -68,6 +83,18 @@ impl TopicClaims {
         unchecked.retain(|name, _| target.topics.contains_key(*name) && !checked.contains_key(*name));
         unchecked
     }
+
+    /// Makes the link commit its claim again if the upstream clusters have changed.
+    fn set_upstream(&self, topic: &str, upstream: Vec<String>) {
+        if upstream == self.upstream_of(topic) {
+            return;
+        }
+        self.upstreams.lock().insert(topic.to_owned(), upstream);
+        let mut attempts = self.attempts.lock();
+        if attempts.get(topic).is_some_and(|attempt| matches!(attempt.outcome, Outcome::Owned)) {
+            attempts.remove(topic);
+        }
+    }
 }
 
 impl Follow {
@@ -76,7 +103,14 @@ impl Follow {
     }
 
     async fn opponents_of(&self, claims: &TopicClaims, topics: &Selected<'_>) -> BTreeMap<String, Owner> {
-        opposing_links(&claims.journal, &self.mirror.source, &self.mirror.target.cluster_id(), topics).await
+        let Some(found) = claims_on_source(&claims.journal, &self.mirror.source, topics).await else {
+            return BTreeMap::new();
+        };
+        let target_id = self.mirror.target.cluster_id();
+        for topic in topics.keys() {
+            claims.set_upstream(topic, upstream_in(&found, topic, &target_id));
+        }
+        opponents_in(found, &target_id)
     }
 
     /// Runs before the link claims new topics, because its claim would halt the other link.
@@ -116,14 +150,17 @@ impl Follow {
         Ok(())
     }
 
-    /// Makes the next comparison check the topics again that `on_source` shows a new opponent for.
+    /// Makes the next comparison check the topics again for which `on_source` shows a new opponent, or
+    /// other upstream clusters.
     pub(crate) fn recheck_opposing_claims(&self, on_source: &ClaimsByTopic) {
         let Some(claims) = &self.claims else { return };
         let target_id = self.mirror.target.cluster_id();
         let mut opponents = claims.opponents.lock();
         let before = opponents.len();
         opponents.retain(|topic, known| {
-            known.is_some() || !on_source.get(topic).is_some_and(|claim| claim.mirrors_from(&target_id))
+            let is_opposed = on_source.get(topic).is_some_and(|claim| claim.mirrors_from(&target_id));
+            (known.is_some() || !is_opposed)
+                && upstream_in(on_source, topic, &target_id) == claims.upstream_of(topic)
         });
         if opponents.len() < before {
             self.mirror.request_metadata_refresh();

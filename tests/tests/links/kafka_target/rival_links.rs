@@ -208,3 +208,66 @@ async fn a_link_takes_over_the_claim_that_its_cancelled_predecessor_could_not_re
     assert_copied_once(&estate).await;
     estate.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_that_closes_a_ring_is_rejected() {
+    let estate = estate(true, true).await;
+    let third = Cluster::start(&estate.folder.path().join("third"), true).await;
+    let fourth = Cluster::start(&estate.folder.path().join("fourth"), true).await;
+    let (_folder, to_third) = rival(&estate.target, &third).await;
+    let (_folder, to_fourth) = rival(&third, &fourth).await;
+    let (_folder, closing) = rival(&fourth, &estate.source).await;
+    for service in [&estate.service, &to_third, &to_fourth] {
+        link(service).await;
+    }
+    let error = rejection(&closing).await;
+    assert!(error.contains("would circulate"), "{error}");
+    assert_copied_once(&estate).await;
+    for service in [to_third, to_fourth, closing] {
+        service.close().await;
+    }
+    third.stop().await;
+    fourth.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_link_halts_when_later_links_close_a_ring() {
+    let estate = estate(true, true).await;
+    link(&estate.service).await;
+    let third = Cluster::start(&estate.folder.path().join("third"), true).await;
+    create_topic(&third.client, topic(&[])).await.unwrap();
+    let (_folder, from_third) = rival(&third, &estate.source).await;
+    link(&from_third).await;
+    // A released version links the target to the third cluster, without regard for the ring.
+    let mut closing = claim(&estate.source).await;
+    closing.topic_id = third.client.metadata(&[TOPIC]).await.unwrap().topics[TOPIC].topic_id.to_string();
+    closing.owner.source_cluster_id = estate.target.client.cluster_id();
+    closing.owner.tenure = "1-other".into();
+    commit(&third, closing).await;
+    assert!(estate.halted().await.contains("also mirrors"));
+    from_third.close().await;
+    third.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
+    let estate = estate(true, true).await;
+    link(&estate.service).await;
+    estate.service.close().await;
+    let folder = tempfile::tempdir().unwrap();
+    let originals = ["journal", "linker"].map(|name| estate.folder.path().join(name));
+    let copied = std::process::Command::new("cp").arg("-R").args(originals).arg(folder.path()).status();
+    assert!(copied.unwrap().success());
+    let estate = estate.restarted().await.restarted().await;
+
+    let copy = serve(&folder, &estate.source, &estate.target).await;
+    assert!(mirrors(&copy).await);
+    let running = copy.family(FAMILY).unwrap();
+    let alarm = async || Ok(running.alarms().into_iter().find(|it| it.cause.contains("copies of one store")));
+    wait::until("the alarm", LIMIT, alarm).await.unwrap();
+    assert_copied_once(&estate).await;
+    copy.close().await;
+    estate.stop().await;
+}
