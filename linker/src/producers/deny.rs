@@ -4,10 +4,12 @@
 //! Each principal is denied by name. A deny ACL for `User:*` overrides every grant, so it would stop the link
 //! and forwarding too.
 
+use std::collections::BTreeSet;
+
 use towpath_linker_base::cluster::acls::{add_acls, list_acls, remove_acls};
 use towpath_linker_base::cluster::authorizer::{Authorizer, CONFLUENT_PRINCIPAL_FIX, UNIDENTIFIED};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, worker_principals, writers};
+use towpath_plans::acls::{Acl, EVERYBODY, Operation, ResourceType, has_acl, worker_principals, writers};
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{DeniedWriter, ProducersEvent};
 use towpath_wire::client::{ManagedService, Sasl};
@@ -109,11 +111,34 @@ impl Producers {
         add_acls(&self.link.source, Side::Source, &acls_of(denied)).await
     }
 
+    /// The owner may have removed a topic's other ACLs since the cutover. Without any ACL,
+    /// `allow.everyone.if.no.acl.found` would open the topic, so the service first grants itself Describe.
+    async fn keep_topics_closed(&self, denials: &[Acl]) -> Result<(), LinkerError> {
+        let source = &self.link.source;
+        let acls = list_acls(source, Side::Source).await?.unwrap_or_default();
+        let (removed, remaining): (Vec<Acl>, Vec<Acl>) =
+            acls.into_iter().partition(|acl| denials.contains(acl));
+        let mut topics = BTreeSet::from_iter(removed.iter().map(|acl| acl.name.as_str()));
+        topics.retain(|topic| !has_acl(&remaining, topic));
+        let Some(first) = topics.first() else { return Ok(()) };
+        let Some(own) = source.config.security.sasl.as_ref().and_then(Sasl::principal) else {
+            return Err(LinkerError::refused(
+                format!("topic {first} would lose its last ACL on {}", source.name),
+                "grant Write to each producer's principal",
+            ));
+        };
+        let grant = |topic| Acl::allowing(&own, Operation::Describe, (ResourceType::Topic, topic));
+        let grants = Vec::from_iter(topics.into_iter().map(grant));
+        add_acls(source, Side::Source, &grants).await
+    }
+
     /// Removes the deny ACLs after a producer rollback. [`Producers::watch`] retries after a failure.
     pub(super) async fn lift_denials(&self) {
         let record = self.record();
         let lifted = async {
-            remove_acls(&self.link.source, Side::Source, &acls_of(&record.denied)).await?;
+            let denials = acls_of(&record.denied);
+            Box::pin(self.keep_topics_closed(&denials)).await?;
+            remove_acls(&self.link.source, Side::Source, &denials).await?;
             self.decide(&record, &ProducersEvent::Allowed).await
         };
         if record.has_stale_denials()

@@ -5,6 +5,7 @@ mod applications;
 mod changes;
 pub mod estate;
 pub mod migration;
+mod own_acls;
 mod passwords;
 
 use serde_json::{Value, json};

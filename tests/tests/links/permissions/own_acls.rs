@@ -1,0 +1,69 @@
+//! The ACLs that `--deny-direct` and `plan permissions --apply` write do not widen access to the source.
+
+use serde_json::json;
+use towpath_api::Request;
+use towpath_linker::producers::Direct;
+use towpath_plans::Side;
+use towpath_plans::transition::MoveKind;
+use towpath_tests::clients::built;
+use towpath_tests::estate::{assert_done, request};
+use towpath_tests::process::output_of;
+
+use super::Brokers;
+use super::estate::{Acl, FAMILY, LIMIT, RestrictedService, bundled, forwarding_to, producer_at_source};
+use super::migration::Command;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_keeps_the_owners_denial_and_does_not_open_the_topic() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = json!({
+        "producer_ids_from_zero": true, "allow_everyone_if_no_acl_found": true,
+        "super_users": ["User:ANONYMOUS", "User:towpath", "User:forwarder"],
+    });
+    let (at_source, source) = bundled(folder.path(), "source", settings).await;
+    let (at_target, target) = bundled(folder.path(), "target", forwarding_to(folder.path(), &source)).await;
+    let estate = RestrictedService::start(folder.path(), source, target, false, "").await;
+    let grant = Acl { principal: "User:worker".into(), ..producer_at_source() };
+    let denial = Acl { allows: false, ..grant.clone() };
+    estate.add([&grant, &denial]).await;
+    estate.succeeds(Command::Link).await;
+    estate.both_sides_end_at(10).await;
+    let cut_over = async || {
+        let direct = Direct { accept: true, deny: true, ..Direct::default() };
+        let request = Request { accept_outage: true, ..request() };
+        let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, direct, &request).await;
+        assert_done(&moved.unwrap().ended().await);
+    };
+    cut_over().await;
+    estate.move_producers_when_ready(MoveKind::Rollback).await;
+    estate.produce_as("worker", folder.path(), Side::Source).await.unwrap_err();
+
+    cut_over().await;
+    estate.remove([&grant, &denial, &producer_at_source()]).await;
+    estate.remove(estate.granted.iter().filter(|acl| acl.side == Side::Source)).await;
+    estate.move_producers_when_ready(MoveKind::Rollback).await;
+    let written = estate.produce_as("ranker", folder.path(), Side::Source).await;
+    assert!(written.is_err(), "the topic has lost its last ACL");
+    Brokers { brokers: [at_target, at_source], folder }.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_authorizes_a_named_consumer_only_on_the_target() {
+    let (brokers, estate) = Brokers::start(json!({})).await;
+    let mut command = std::process::Command::new(built("towpath").unwrap());
+    let arguments =
+        "plan permissions plan.yaml --config service.yaml --apply --dry-run --consumer User:worker";
+    command.current_dir(brokers.folder.path()).args(arguments.split(' '));
+    let output = output_of("plan permissions", command, LIMIT).await.unwrap();
+    let added = estate.changes_in(&output).added;
+    let is_granted = |side| added.iter().any(|acl| acl.side == side && acl.principal == "User:worker");
+    assert!(is_granted(Side::Target) && !is_granted(Side::Source), "{output}");
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_printed_permissions_let_the_link_read_the_claims_on_its_source() {
+    let (brokers, estate) = Brokers::start(json!({})).await;
+    assert!(estate.optional.iter().any(|acl| acl.side == Side::Source && acl.name == "__towpath-claims"));
+    brokers.stop(estate).await;
+}
