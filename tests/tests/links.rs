@@ -24,6 +24,8 @@ mod idle_families;
 mod invariants;
 #[path = "links/kafka_target/mod.rs"]
 mod kafka_target;
+#[path = "links/kafkajs.rs"]
+mod kafkajs;
 #[path = "links/large_estate.rs"]
 mod large_estate;
 #[path = "links/lost_store.rs"]

@@ -17,6 +17,7 @@ impl Producers {
         alarms.extend(one_for_each_topic(self.unchecked_order_alarms()));
         alarms.extend(self.transaction_alarms.lock().iter().cloned());
         alarms.extend(self.durability_alarms());
+        alarms.extend(self.kafkajs_alarm());
         alarms.extend(self.evidence_alarm());
         alarms
     }

@@ -19,9 +19,7 @@ pub(super) async fn observe(
     }
     let status = describe(target, Side::Target).await?;
     if status.brokers.len() > 1 {
-        let producers = topics.iter().flat_map(|topic| &topic.producers);
-        let names: BTreeSet<_> = producers.filter(|producer| producer.is_kafkajs).map(name).collect();
-        seen.kafkajs = names.into_iter().collect();
+        seen.kafkajs = kafkajs_producers(topics).into_iter().collect();
     }
     let wals = || status.serving().filter_map(|broker| broker.wal.as_ref());
     let Some(batching_delay_ms) = wals().map(|wal| wal.batching_delay_ms).max() else { return Ok(()) };
@@ -50,6 +48,11 @@ pub(super) async fn observe(
     }
     seen.capacity = Some(capacity);
     Ok(())
+}
+
+pub(super) fn kafkajs_producers(topics: &[LinkTopicState]) -> BTreeSet<String> {
+    let producers = topics.iter().flat_map(|topic| &topic.producers);
+    producers.filter(|producer| producer.is_kafkajs).map(name).collect()
 }
 
 fn name(producer: &TopicProducer) -> String {

@@ -19,6 +19,7 @@ mod evidence;
 mod forwarded;
 mod history;
 pub mod joint;
+mod kafkajs;
 mod observe;
 mod permissions;
 mod redeploy;
@@ -79,6 +80,7 @@ pub struct Producers {
     follows_name: bool,
     transaction_alarms: parking_lot::Mutex<Vec<Alarm>>,
     durability_alarms: parking_lot::Mutex<Vec<Alarm>>,
+    kafkajs: parking_lot::Mutex<kafkajs::KnownProducers>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
     unwritten: evidence::Unwritten,
@@ -144,6 +146,7 @@ impl Producers {
             throttled: Default::default(),
             transaction_alarms: Default::default(),
             durability_alarms: Default::default(),
+            kafkajs: Default::default(),
         }
     }
 

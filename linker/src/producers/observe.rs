@@ -67,6 +67,7 @@ impl Producers {
             seen.log_append_time = by_broker.map(|(topic, _)| topic).collect();
             if !is_kafka && seen.not_forwarded.is_empty() {
                 Box::pin(super::capacity::observe(&link.target.client, &states, &mut seen)).await?;
+                self.note_gated_kafkajs(&seen.kafkajs);
                 if let Some(writers) = self.transactional(&ids, &direct.declared, &states).await? {
                     (seen.stopped_tasks, seen.transactional) =
                         writers.into_iter().partition(|id| direct.is_stopped_task(id));

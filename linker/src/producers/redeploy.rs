@@ -65,10 +65,35 @@ impl Producers {
     }
 }
 
+/// Describes the link's topics on the connection `kept`. During a takeover, a description waits for seconds. On
+/// the family's connection, it would delay the requests of a move.
+pub(super) async fn poll_topics(
+    link: &Link,
+    kept: &mut Option<Arc<Connection>>,
+) -> Option<Vec<LinkTopicState>> {
+    let client = &link.target.client;
+    let topics = Vec::from_iter(link.mirror.topics());
+    if topics.is_empty() || !client.supports(LINK_TOPICS, 0) {
+        return None;
+    }
+    let connection = match kept.take() {
+        Some(connection) => connection,
+        None => client.slow_poll_connection().await.ok()?,
+    };
+    let request = LinkTopicsRequest {
+        link: link.family().into(),
+        topics,
+        op: TopicsOp::Describe,
+        check_forwarding: None,
+    };
+    let sent = connection.begin_raw("LinkTopics", LINK_TOPICS, 0, vec![request.encode()]).await.ok()?;
+    let response = LinkTopicsResponse::decode(&sent.wait().await.ok()?).ok()?;
+    *kept = Some(connection);
+    response.error.is_none().then_some(response.topics)
+}
+
 #[derive(Default)]
 struct Watch {
-    /// During a takeover, a description waits for seconds. On the family's connection, it would delay the
-    /// requests of a move.
     connection: Option<Arc<Connection>>,
     partitions: BTreeMap<TopicPartition, Writes>,
     polls: u64,
@@ -77,25 +102,10 @@ struct Watch {
 impl Watch {
     /// `None` if the target does not respond, or if the mirror does not follow the source's end offsets.
     async fn describe(&mut self, link: &Link) -> Option<Vec<LinkTopicState>> {
-        let (client, topics) = (&link.target.client, Vec::from_iter(link.mirror.topics()));
-        let follows_source = link.mirror.origin() == Side::Source && !link.is_paused();
-        if !follows_source || topics.is_empty() || !client.supports(LINK_TOPICS, 0) {
+        if link.mirror.origin() != Side::Source || link.is_paused() {
             return None;
         }
-        let connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => client.slow_poll_connection().await.ok()?,
-        };
-        let request = LinkTopicsRequest {
-            link: link.family().into(),
-            topics,
-            op: TopicsOp::Describe,
-            check_forwarding: None,
-        };
-        let sent = connection.begin_raw("LinkTopics", LINK_TOPICS, 0, vec![request.encode()]).await.ok()?;
-        let response = LinkTopicsResponse::decode(&sent.wait().await.ok()?).ok()?;
-        self.connection = Some(connection);
-        response.error.is_none().then_some(response.topics)
+        poll_topics(link, &mut self.connection).await
     }
 
     async fn observe(

@@ -95,6 +95,7 @@ impl Producers {
             self.keep_reporting(),
             self.keep_recording_moves().boxed(),
             self.watch_redeploy(),
+            self.watch_kafkajs().boxed(),
             Urgency::Periodic.scope(self.watch_transactions()),
             Urgency::Periodic.scope(self.watch_durability()),
             Box::pin(self.forwarded.keep_saved())

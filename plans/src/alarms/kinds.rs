@@ -226,6 +226,8 @@ alarm_kinds! {
     "A topic, config, ACL, quota or user was changed on one cluster, and the link does not change the other."
     DurabilityReduced "durability_reduced" Warning, Nothing, Resolved;
     "After the producer cutover, a topic has become less durable on the target than on the source."
+    KafkajsProducer "kafkajs_producer" Warning, Nothing, After(15 * MINUTE_MS);
+    "A KafkaJS producer that the producer cutover did not accept has begun to write to a cluster of bundled brokers."
     ShortDeleteRetention "short_delete_retention" Warning, Migration, Resolved;
     "A compacted topic can delete its padding too early."
     UnmirroredTopic "unmirrored_topic" Warning, Migration, Resolved;

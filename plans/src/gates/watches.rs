@@ -69,7 +69,7 @@ impl Watch {
             ),
             G::Readiness => Watched(&[A::ReadinessFailed]),
             G::Capacity => Unwatched("the producers' rates"),
-            G::Kafkajs => Unwatched("a KafkaJS producer that starts after the cutover"),
+            G::Kafkajs => Watched(&[A::KafkajsProducer]),
         }
     }
 }

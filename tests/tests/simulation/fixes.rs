@@ -119,7 +119,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
         ChangeNotFollowed => None,
         // Each cluster has one broker.
-        DurabilityReduced => None,
+        DurabilityReduced | KafkajsProducer => None,
         // The plan has no budgets, and requires no domain.
         FreshnessExceeded | ReadinessFailed => None,
         // The plan has no connectors, schemas or tables.
