@@ -1,4 +1,4 @@
-claim: For a source with client certificates, the setup that discover writes runs and links from a folder with spaces, and its target applies the granted ACLs to the applications' own certificates.
+claim: For a source with client certificates, the setup that discover writes runs and links from a folder with spaces, and its target applies the copied ACLs to the applications' own certificates.
 tier: all
 needs: [openssl, kcat, unshare, ip]
 timeout_s: 180

@@ -1,16 +1,14 @@
-//! The ACLs that `--deny-direct` and `plan permissions --apply` write do not widen access to the source.
+//! The ACLs that Towpath writes or needs on the source, apart from copies.
 
 use serde_json::json;
 use towpath_api::Request;
 use towpath_linker::producers::Direct;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;
-use towpath_tests::clients::built;
 use towpath_tests::estate::{assert_done, request};
-use towpath_tests::process::output_of;
 
 use super::Brokers;
-use super::estate::{Acl, FAMILY, LIMIT, RestrictedService, bundled, forwarding_to, producer_at_source};
+use super::estate::{Acl, FAMILY, RestrictedService, bundled, forwarding_to, producer_at_source};
 use super::migration::Command;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,20 +43,6 @@ async fn a_rollback_keeps_the_owners_denial_and_does_not_open_the_topic() {
     let written = estate.produce_as("ranker", folder.path(), Side::Source).await;
     assert!(written.is_err(), "the topic has lost its last ACL");
     Brokers { brokers: [at_target, at_source], folder }.stop(estate).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn apply_authorizes_a_named_consumer_only_on_the_target() {
-    let (brokers, estate) = Brokers::start(json!({})).await;
-    let mut command = std::process::Command::new(built("towpath").unwrap());
-    let arguments =
-        "plan permissions plan.yaml --config service.yaml --apply --dry-run --consumer User:worker";
-    command.current_dir(brokers.folder.path()).args(arguments.split(' '));
-    let output = output_of("plan permissions", command, LIMIT).await.unwrap();
-    let added = estate.changes_in(&output).added;
-    let is_granted = |side| added.iter().any(|acl| acl.side == side && acl.principal == "User:worker");
-    assert!(is_granted(Side::Target) && !is_granted(Side::Source), "{output}");
-    brokers.stop(estate).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

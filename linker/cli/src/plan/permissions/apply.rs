@@ -154,9 +154,7 @@ async fn allowances(plans: &[Plan], config: &ServiceConfig, arguments: &Argument
         };
         let own = own_principals(&service, arguments)?;
         let mut wanted = Vec::new();
-        // The applications already run on the source, so a grant there could only widen their access.
-        let is_towpath = |principal: &String| own.contains(principal) || *principal == cluster.service;
-        for grant in grants.iter().filter(|grant| side == Side::Target || is_towpath(&grant.principal)) {
+        for grant in &grants {
             let rights = grant.rights.iter().filter(|right| right.side == side);
             wanted.extend(rights.flat_map(|right| administrator.acls_for(right, &grant.principal)));
         }
