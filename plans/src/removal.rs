@@ -10,6 +10,8 @@ use std::ops::Range;
 use crate::gates::SCRATCH_PREFIX;
 
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
+/// Config of a mirror topic: set while the bundled broker applies the retention, and accepts DeleteRecords.
+pub const MIRROR_RETENTION: &str = "towpath.mirror.retention";
 /// The topic configs that advance the log start offset.
 pub const EXPIRY_CONFIGS: [&str; 3] = [CLEANUP_POLICY, "retention.bytes", "retention.ms"];
 const COMPACTION_CONFIGS: [&str; 3] =
@@ -32,7 +34,8 @@ pub enum Basis<'a> {
     /// The active cluster no longer has the records before `before`. It lost those in `only_copy` while it was
     /// inactive, or through a config from that time.
     DeletedOnActiveSide { before: i64, only_copy: Range<i64> },
-    /// Before this offset, the log has only expired records, markers, aborted records and the link's fillers.
+    /// Before this offset, the log has only expired records, markers, aborted records, the link's fillers, and
+    /// repartitioned records that Kafka Streams has processed.
     NothingRetained { before: i64 },
     /// An operator has accepted the topic's deletion. Its losses were counted up to these end offsets.
     AcceptedReplacement { counted_ends: &'a [i64] },
@@ -42,6 +45,8 @@ pub enum Basis<'a> {
     Scratch,
     /// The value that the owner last chose for the config on the then active cluster, if that is known.
     Intended(Option<&'a str>),
+    /// The values of [`EXPIRY_CONFIGS`] that the topic has, and those that its owner intends.
+    IntendedExpiry { current: [Option<&'a str>; 3], intended: [Option<&'a str>; 3] },
 }
 
 /// The proof that [`authorize`] has allowed a removal.
@@ -94,6 +99,13 @@ pub fn authorize(topic: &str, removal: Removal, basis: Basis<'_>) -> Option<Perm
         }
         (Removal::Topic { ends }, Basis::Unused) => ends.iter().all(|end| *end == 0),
         (Removal::Topic { .. }, Basis::Scratch) => topic.starts_with(SCRATCH_PREFIX),
+        (Removal::Config { key, value: Some(_), .. }, basis) if key == MIRROR_RETENTION => {
+            let Basis::IntendedExpiry { current, intended } = basis else { return None };
+            EXPIRY_CONFIGS.iter().enumerate().all(|(index, key)| {
+                let values = current[index].zip(intended[index]);
+                values.is_some_and(|(current, intended)| !retains_less(key, current, intended))
+            })
+        }
         (Removal::Config { key, .. }, _) if !is_retention_config(key) => true,
         (Removal::Config { key, value: Some(value), current }, Basis::Intended(intended)) => {
             [current.as_deref(), intended].into_iter().flatten().any(|other| !retains_less(key, value, other))
@@ -159,6 +171,19 @@ mod tests {
         assert!(deletes("towpath-drill-1", &[], Basis::Scratch));
         assert!(!deletes("views", &[], Basis::Scratch));
         assert!(!deletes("views", &[0], Basis::NothingRetained { before: 9 }));
+    }
+
+    #[test]
+    fn a_mirror_topic_applies_only_the_intended_retention() {
+        let configs = |retention_ms| [Some("delete"), Some("-1"), retention_ms];
+        let expiry =
+            |current| Basis::IntendedExpiry { current: configs(current), intended: configs(Some("9")) };
+        let removal =
+            Removal::Config { key: MIRROR_RETENTION.into(), value: Some("own".into()), current: None };
+        assert!(authorize("views", removal.clone(), expiry(Some("9"))).is_some());
+        for basis in [expiry(Some("5")), expiry(None), Basis::Intended(Some("own"))] {
+            assert_eq!(authorize("views", removal.clone(), basis), None);
+        }
     }
 
     #[test]

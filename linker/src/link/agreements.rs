@@ -124,6 +124,10 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Stored<T> {
         self.value.lock().clone()
     }
 
+    pub(super) fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        read(&self.value.lock())
+    }
+
     pub(super) fn set(&self, value: &T) {
         let mut current = self.value.lock();
         if *current != *value {

@@ -59,8 +59,6 @@ pub const MIRROR_SOURCE_CLUSTER: &str = "towpath.mirror.source.cluster.id";
 pub const MIRROR_SOURCE_TOPIC: &str = "towpath.mirror.source.topic.id";
 /// Config of a mirror topic: `mirroring`, or a later state.
 pub const MIRROR_STATE: &str = "towpath.mirror.state";
-/// Config of a mirror topic: set while the broker applies the retention, and accepts DeleteRecords.
-pub const MIRROR_RETENTION: &str = "towpath.mirror.retention";
 /// Value of [`MIRROR_STATE`] while the link writes the topic.
 pub const MIRRORING: &str = "mirroring";
 /// Value of [`MIRROR_STATE`] after a producer cutover.

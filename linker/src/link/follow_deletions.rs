@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_api::Difference;
-use towpath_linker_base::cluster::removal::{permitted_records, remove_records};
+use towpath_linker_base::cluster::removal::{permitted_change, permitted_records, remove_records};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::committed;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::changes::{Change, Response, RetentionIntent, respond};
-use towpath_plans::removal::{Basis, Permit, Removal, authorize};
+use towpath_plans::removal::{Basis, EXPIRY_CONFIGS, MIRROR_RETENTION, Permit, Removal, authorize};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::ConfigChange;
 
-use super::follow::{Follow, MIRROR_RETENTION};
+use super::follow::Follow;
 use super::follow_configs::ComparedTopics;
 use super::purges::deleted_on_source;
 use super::settings::value;
@@ -53,6 +52,7 @@ impl Follow {
             let Some(permit) = self.permit_on_target(&placed.replicator, intent) else { continue };
             if let (Some(examined), Some((_, before))) = (examined, permit.records())
                 && !examined.is_full
+                && !self.mirror.is_repartition_topic(&id.topic)
                 && examined.retained.start < before
             {
                 purges.push((id.clone(), examined.retained.start..before.min(examined.retained.end)));
@@ -84,6 +84,7 @@ impl Follow {
         // The source's log start offset keeps advancing, and only the examined part may be deleted.
         let deleted = deleted_on_source(replicator, positions.source_log_start);
         let (source_start, retained) = match self.purges.of(&replicator.id) {
+            Some(examined) if examined.is_stale => return None,
             Some(examined) if examined.retained.end == deleted.end => {
                 (positions.source_log_start, examined.retained)
             }
@@ -100,9 +101,6 @@ impl Follow {
             return None;
         }
         let removal = Removal::Records { partition: *partition, before };
-        if is_repartition_topic {
-            return authorize(topic, removal, Basis::DeletedOnActiveSide { before, only_copy: 0..0 });
-        }
         // The bundled broker continues after a gap only with an empty log. A halted log cannot grow meanwhile.
         if replicator.halted().is_some() && retained.start >= positions.target_log_end {
             return authorize(topic, removal, Basis::NothingRetained { before });
@@ -124,17 +122,19 @@ impl Follow {
             if is_handed_over == is_needed {
                 continue;
             }
-            let change = if is_needed {
-                ConfigChange::Set(MIRROR_RETENTION.to_owned(), "own".to_owned())
-            } else {
-                ConfigChange::Unset(MIRROR_RETENTION.to_owned())
+            let Some(intent) = compared.intents.get(topic) else { continue };
+            let removal = Removal::Config {
+                key: MIRROR_RETENTION.to_owned(),
+                value: is_needed.then(|| "own".to_owned()),
+                current: value(&configs.target, MIRROR_RETENTION).map(str::to_owned),
             };
-            let is_as_intended =
-                |intent: &RetentionIntent| intent.is_met_by(|key| value(&configs.target, key));
-            if is_needed && !compared.intents.get(topic).is_some_and(is_as_intended) {
-                continue;
-            }
-            if let Err(error) = self.change_config(Side::Target, topic, &change, &[]).await {
+            let basis = Basis::IntendedExpiry {
+                current: EXPIRY_CONFIGS.map(|key| value(&configs.target, key)),
+                intended: EXPIRY_CONFIGS.map(|key| intent.intended(key)),
+            };
+            let Some(permit) = authorize(topic, removal, basis) else { continue };
+            let Some(change) = permitted_change(&permit) else { continue };
+            if let Err(error) = self.change_config(Side::Target, topic, &change, &[permit]).await {
                 self.differ(
                     found,
                     topic,
@@ -163,6 +163,8 @@ impl Follow {
             if before <= log_start || on_target <= replicator.start {
                 continue;
             }
+            // The owner's request covers every earlier record that the target has had, even if it has expired
+            // there. The target has never had the omitted records, or the direct writes that `before` spares.
             let only_copy = replicator.omitted_from(0).unwrap_or_default();
             let removal = Removal::Records { partition: id.partition, before };
             let Some(permit) =
@@ -191,18 +193,33 @@ impl Follow {
     async fn record_purges(
         &self,
         side: Side,
-        purges: Vec<(TopicPartition, Range<i64>)>,
+        mut purges: Vec<(TopicPartition, Range<i64>)>,
         permits: &mut BTreeMap<TopicPartition, Permit>,
         found: &mut BTreeSet<Difference>,
     ) {
+        for (id, offsets) in &mut purges {
+            let recorded = self.with_intent(&id.topic, |intent| intent.recorded_before(side, id.partition));
+            offsets.start = offsets.start.max(recorded.unwrap_or(0));
+        }
+        purges.retain(|(_, offsets)| !offsets.is_empty());
         let outcome = self.purge_evidence.record(side, &purges, self.mirror.env.elapsed()).await;
-        for (id, offsets) in purges {
-            let unrecorded = self.purge_evidence.unrecorded(side, &id, offsets);
-            if unrecorded.is_empty() {
-                continue;
+        if let Ok(recorded) = &outcome
+            && !recorded.is_empty()
+        {
+            let mut agreed = self.agreed.get();
+            for (id, offsets) in recorded {
+                if let Some(intent) = agreed.get_mut(&id.topic).and_then(|known| known.retention.as_mut()) {
+                    intent.note_recorded(side, id.partition, offsets.end);
+                }
             }
+            self.agreed.set(&agreed);
+            // The next comparison repeats a save that has failed.
+            let _ = self.agreed.save().await;
+        }
+        for (id, unrecorded) in purges {
             let reason = match &outcome {
-                Ok(()) => "frequent purges are recorded together".to_owned(),
+                Ok(recorded) if recorded.contains_key(&id) => continue,
+                Ok(_) => "frequent purges are recorded together".to_owned(),
                 Err(error) => error.one_line(),
             };
             let what = format!("the {side} has records that the {} has deleted", side.other());
@@ -261,10 +278,19 @@ impl Follow {
     }
 }
 
-/// Translates the other side's log start offset to `side`. The deletion must spare direct writes, and the tail
-/// that a restart reads.
+/// Translates the other side's log start offset to `side`. The deletion must spare the direct writes whose copies
+/// the other side has not deleted, and the tail that a restart reads.
 fn deletable_before(replicator: &Replicator, side: Side, other_start: i64) -> Option<i64> {
     let mapping = replicator.mapping()?.lock();
     let kept = mapping.position(side.other(), other_start).min(mapping.saved_end()[side]);
-    Some(mapping.last_counterpart(side.other(), other_start).min(kept))
+    let mut deleted_to = mapping.last_counterpart(side.other(), other_start);
+    if side == Side::Source {
+        // Direct writes have no counterpart in the map, and are deleted with their copies.
+        for crossing in mapping.crossings() {
+            if crossing.records > 0 && crossing.offsets.target.start < other_start {
+                deleted_to = deleted_to.max(crossing.offsets.source.end);
+            }
+        }
+    }
+    Some(deleted_to.min(kept))
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::error::Side;
+use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::changes::{RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod};
 use towpath_plans::removal::retention_configs;
 use towpath_wire::client::TopicPartition;
@@ -13,7 +14,8 @@ use super::broker_defaults::{Inherited, Leaders, inherits_new_value};
 use super::follow::{Follow, Selected};
 use super::follow_configs::Described;
 use super::purges::deleted_on_source;
-use super::settings::{are_set_by_link, value};
+use super::retained::limit;
+use super::settings::{Configs, are_set_by_link, value};
 
 /// By topic.
 pub(super) type Intents = BTreeMap<String, RetentionIntent>;
@@ -54,7 +56,7 @@ impl Follow {
         }
         let mut only_on_target = self.only_on_target_before(unfollowed, &mut incomplete).await;
         for (name, intent) in intents {
-            let Some(Described { source, target }) = described.get(name) else { continue };
+            let Some(both @ Described { source, target }) = described.get(name) else { continue };
             let configs = retention_configs().filter_map(|key| {
                 Some(RetentionConfig {
                     key,
@@ -67,8 +69,9 @@ impl Follow {
             let is_new_copy = intent.is_new()
                 && self.last_move_of(name).is_none()
                 && (!are_set_by_link(target) || selected.get(name).copied().is_some_and(is_empty));
-            intent
-                .forget_gone(|partition| self.retained_from(&TopicPartition::new(name.as_str(), partition)));
+            intent.forget_gone(|partition| {
+                self.retained_from(&TopicPartition::new(name.as_str(), partition), both)
+            });
             intent.observe(RetentionObserved {
                 period: if incomplete.contains(name) { None } else { self.source_period(name) },
                 is_new_copy,
@@ -78,14 +81,29 @@ impl Follow {
         }
     }
 
-    fn retained_from(&self, id: &TopicPartition) -> i64 {
+    /// Reads the topic's intent as of the last comparison.
+    pub(super) fn with_intent<T>(&self, topic: &str, read: impl FnOnce(&RetentionIntent) -> T) -> Option<T> {
+        self.agreed.with(|agreed| agreed.get(topic)?.retention.as_ref().map(read))
+    }
+
+    fn retained_from(&self, id: &TopicPartition, described: &Described) -> i64 {
         let log_start =
             self.mirror.partition(id).map_or(0, |placed| placed.replicator.positions().target_log_start);
-        self.purges.of(id).map_or(log_start, |examined| examined.retained.start.max(log_start))
+        let Some(examined) = self.purges.of(id) else { return log_start };
+        // The examination is that of the previous comparison, and the retention may have been extended since.
+        let retains_longer = |configs: &Configs| {
+            let retention_ms = limit("retention.ms", |key| value(configs, key));
+            retention_ms.unwrap_or(i64::MAX) > examined.retention_ms.unwrap_or(i64::MAX)
+        };
+        if examined.is_stale || retains_longer(&described.source) || retains_longer(&described.target) {
+            return log_start;
+        }
+        examined.retained.start.max(log_start)
     }
 
     fn is_empty_on_target(&self, id: &TopicPartition) -> bool {
-        let log = self.mirror.partition(id).map(|placed| placed.replicator.positions().of(Side::Target));
+        let placed = self.mirror.partition(id).filter(|placed| !has_unread_tail(&placed.replicator));
+        let log = placed.map(|placed| placed.replicator.positions().of(Side::Target));
         log.is_some_and(|log| log.start >= log.end)
     }
 
@@ -118,6 +136,9 @@ impl Follow {
                 incomplete.insert(id.topic);
                 continue;
             };
+            if has_unread_tail(&placed.replicator) {
+                incomplete.insert(id.topic);
+            }
             let log = placed.replicator.positions().of(Side::Target);
             if log.start < log.end {
                 replicators.push(placed.replicator);
@@ -145,4 +166,13 @@ impl Follow {
         }
         by_topic
     }
+}
+
+/// Whether the target may have records after its known log end offset. A link starts at the end of the saved offset
+/// map, which lacks the last seconds.
+fn has_unread_tail(replicator: &Replicator) -> bool {
+    replicator.mapping().is_some_and(|mapping| {
+        let mapping = mapping.lock();
+        mapping.flight().is_unknown && mapping.author(Side::Target).is_some()
+    })
 }

@@ -11,6 +11,7 @@ use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::create_partitions;
 
 use super::follow::{Follow, Selected, TopicProblem};
+use super::purges::relink_steps;
 
 impl Follow {
     /// Returns the topics whose partitions the source still lacks.
@@ -30,7 +31,8 @@ impl Follow {
                 continue;
             }
             if !follows {
-                problems.push(TopicProblem::new(name, keys_would_move(name, on_source, on_target)));
+                let relink = relink_steps(self.has_only_copy(name));
+                problems.push(TopicProblem::new(name, keys_would_move(name, on_source, on_target, relink)));
             } else if let Err(error) = self.extend_source(name, on_target as i32).await {
                 problems.push(TopicProblem::new(name, error));
             } else {
@@ -70,11 +72,13 @@ impl Follow {
 
 /// A producer on the target would map its keys to other partitions, and the producer cutover would extend the
 /// source for good.
-fn keys_would_move(name: &str, on_source: usize, on_target: usize) -> LinkerError {
+fn keys_would_move(name: &str, on_source: usize, on_target: usize, relink: &str) -> LinkerError {
     LinkerError::refused(
         format!(
             "topic {name} has {on_target} partitions on the target, but {on_source} on the source, so keys would change their partitions"
         ),
-        "if that is intended, add the partitions on the source too; otherwise cancel the link, delete the topic on the target, and link again",
+        format!(
+            "if that is intended, add the partitions on the source too; otherwise cancel the link, {relink}"
+        ),
     )
 }

@@ -19,6 +19,7 @@ use towpath_plans::transition::Route;
 
 use super::Link;
 use super::alarms::with_other_partitions;
+use super::purges::relink_steps;
 
 /// Which clients of the family's topics have moved.
 enum Phase {
@@ -54,7 +55,9 @@ impl Link {
                 TopicChange { source: TopicState::Recreated { partitions: 0 }, target: TopicState::Same };
         }
         if change.is_unchanged() {
-            fix_that_ends_link(self.family(), topic, kind, &self.phase())
+            // A source that has truncated its log lacks records too.
+            let has_only_copy = kind != HaltKind::CopyDamaged || self.follow.has_only_copy(topic);
+            fix_that_ends_link(self.family(), topic, kind, &self.phase(), relink_steps(has_only_copy))
         } else {
             self.follow.fix_of_change(topic, change)
         }
@@ -154,12 +157,12 @@ fn name_of(kind: HaltKind) -> &'static str {
     }
 }
 
-fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) -> Fix {
-    const THEN_CANCEL: &str = "then cancel the link, delete the target topic, and link again";
+fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase, relink: &str) -> Fix {
+    let then_cancel = format!("then cancel the link, {relink}");
     match phase {
         Phase::AllOnSource => Fix::with(FixAction::Cancel.of(family), |command| {
             let steps = format!(
-                "stop the consumers that are held on the target, run {command}, delete the target topic, and link again"
+                "stop the consumers that are held on the target, run {command}, {relink}"
             );
             if kind == HaltKind::CopyDamaged {
                 steps
@@ -173,11 +176,11 @@ fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) 
         }),
         Phase::ClientsMoved { has_own_group: true, .. } if kind == HaltKind::CopyDamaged => {
             Fix::with(FixAction::Rollback.of(family), |command| {
-                format!("roll back the family's groups with {command}; {THEN_CANCEL}")
+                format!("roll back the family's groups with {command}; {then_cancel}")
             })
         }
         Phase::ClientsMoved { clients, .. } if kind == HaltKind::CopyDamaged => {
-            format!("roll back {}; {THEN_CANCEL}", listed(clients)).into()
+            format!("roll back {}; {then_cancel}", listed(clients)).into()
         }
         // The source assigns the committed offsets to other records now. A running consumer that returned with
         // those offsets would skip these records, so the fix offers no command.
@@ -185,7 +188,7 @@ fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase) 
             format!(
                 "stop the consumers of {topic} on both clusters, because their committed offsets would skip records on the \
                  source; only then roll back {}, reset those offsets on the source with kafka-consumer-groups.sh, and \
-                 start the consumers there; {THEN_CANCEL}",
+                 start the consumers there; {then_cancel}",
                 listed(clients)
             )
             .into()
@@ -216,14 +219,14 @@ mod tests {
     #[test]
     fn a_rollback_is_offered_only_while_the_source_has_the_records_of_the_committed_offsets() {
         let moved = Phase::ClientsMoved { clients: vec!["ranker".into()], has_own_group: true };
-        let command = |kind| fix_that_ends_link("views", "views", kind, &moved).command;
+        let command = |kind| fix_that_ends_link("views", "views", kind, &moved, "").command;
         assert_eq!(command(HaltKind::CopyDamaged), Some(FixAction::Rollback.of("views")));
         assert_eq!(command(HaltKind::Truncated), None);
     }
 
     #[test]
     fn the_fix_still_resets_the_offsets_after_the_groups_have_returned() {
-        let fix = fix_that_ends_link("views", "views", HaltKind::Truncated, &Phase::AllOnSource);
+        let fix = fix_that_ends_link("views", "views", HaltKind::Truncated, &Phase::AllOnSource, "");
         assert!(fix.text.contains("kafka-consumer-groups.sh, and reset"), "{fix}");
     }
 
@@ -231,7 +234,7 @@ mod tests {
     fn the_completion_is_offered_only_when_every_group_has_moved() {
         let command = |groups_on_source| {
             let phase = Phase::ProducersMoved { groups_on_source };
-            fix_that_ends_link("views", "views", HaltKind::CopyDamaged, &phase).command
+            fix_that_ends_link("views", "views", HaltKind::CopyDamaged, &phase, "").command
         };
         assert_eq!(command(Vec::new()).unwrap().to_string(), "towpath complete views --accept diff");
         assert_eq!(command(vec!["ranker".into()]), None);

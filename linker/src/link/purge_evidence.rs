@@ -21,31 +21,23 @@ const BURST_ENTRIES: u32 = 30;
 pub(super) struct PurgeEvidence {
     /// `None` for a mirror without a plan.
     pub ledger: Option<Ledger>,
-    /// A deletion can wait for many comparisons, and is recorded once.
-    recorded_before: Mutex<BTreeMap<(Side, TopicPartition), i64>>,
     /// By topic, when a whole burst is allowed again, on the monotonic clock.
     rested_at: Mutex<BTreeMap<String, Duration>>,
 }
 
 impl PurgeEvidence {
-    pub fn unrecorded(&self, side: Side, id: &TopicPartition, offsets: Range<i64>) -> Range<i64> {
-        let recorded = self.recorded_before.lock().get(&(side, id.clone())).copied();
-        offsets.start.max(recorded.unwrap_or(0))..offsets.end
-    }
-
-    /// `purges` has offsets of `side`, and lists the partitions of a topic together.
+    /// `purges` has offsets of `side`, and lists the partitions of a topic together. Returns the recorded purges.
     pub async fn record(
         &self,
         side: Side,
         purges: &[(TopicPartition, Range<i64>)],
         now: Duration,
-    ) -> Result<(), LinkerError> {
+    ) -> Result<BTreeMap<TopicPartition, Range<i64>>, LinkerError> {
         let mut due = Vec::new();
         for (id, offsets) in purges {
-            let offsets = self.unrecorded(side, id, offsets.clone());
             let rested_at = self.rested_at.lock().get(&id.topic).copied().unwrap_or(now);
-            if !offsets.is_empty() && rested_at < now + ENTRY_INTERVAL * BURST_ENTRIES {
-                due.push((id.clone(), offsets));
+            if rested_at < now + ENTRY_INTERVAL * BURST_ENTRIES {
+                due.push((id.clone(), offsets.clone()));
             }
         }
         let by_topic = Vec::from_iter(due.chunk_by(|(one, _), (other, _)| one.topic == other.topic));
@@ -60,8 +52,7 @@ impl PurgeEvidence {
             let at = rested_at.entry(of_topic[0].0.topic.clone()).or_default();
             *at = now.max(*at) + ENTRY_INTERVAL;
         }
-        self.recorded_before.lock().extend(due.into_iter().map(|(id, offsets)| ((side, id), offsets.end)));
-        Ok(())
+        Ok(due.into_iter().collect())
     }
 }
 
@@ -88,8 +79,8 @@ mod tests {
         let mut entries = 0;
         for minute in 1..=1_000 {
             let now = Duration::from_secs(60 * minute as u64);
-            evidence.record(Side::Target, &[(id.clone(), 0..minute)], now).await.unwrap();
-            entries += u32::from(evidence.unrecorded(Side::Target, &id, 0..minute).is_empty());
+            let recorded = evidence.record(Side::Target, &[(id.clone(), 0..minute)], now).await.unwrap();
+            entries += u32::from(recorded.contains_key(&id));
         }
         assert_eq!(entries, BURST_ENTRIES + 100);
     }

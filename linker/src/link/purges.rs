@@ -15,6 +15,7 @@ use serde_json::json;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::cluster::sizes::partition_bytes;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_groups::positions::committed;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::RetentionIntent;
@@ -53,6 +54,8 @@ pub(super) struct Examined {
     pub retention_ms: Option<i64>,
     /// When more of the records may have expired, on the monotonic clock.
     outdated_at: Duration,
+    /// Whether a new examination is due, and has not succeeded. The result then keeps its alarm, but permits nothing.
+    pub is_stale: bool,
 }
 
 impl Purges {
@@ -73,7 +76,7 @@ impl Follow {
     /// Examines the partitions of these topics in which something has changed.
     ///
     /// # Errors
-    /// The first failure. Such a partition keeps its last result, and the other partitions are still examined.
+    /// The first failure. Such a partition keeps a stale result, and the other partitions are still examined.
     pub(super) async fn examine_purges(&self, intents: &Intents) -> Result<(), LinkerError> {
         let now = self.mirror.env.elapsed();
         let mut due: Vec<(Arc<Replicator>, &RetentionIntent)> = Vec::new();
@@ -82,21 +85,24 @@ impl Follow {
             let id = &replicator.id;
             let Some(intent) = intents.get(&id.topic) else { continue };
             let deleted = deleted_on_source(&replicator, replicator.positions().source_log_start);
+            // Kafka Streams purges all the time, so its topics are examined only if an only copy blocks a deletion.
+            let is_blocked = self.mirror.origin() == Side::Source && is_only_copy(intent, id, &deleted);
             let mut purges = self.purges.0.lock();
-            // Kafka Streams deletes the records that it has processed, and never needs them again.
-            if deleted.is_empty() || self.mirror.is_repartition_topic(&id.topic) {
+            if deleted.is_empty() || (self.mirror.is_repartition_topic(&id.topic) && !is_blocked) {
                 purges.remove(id);
                 continue;
             }
             if let Some(known) = purges.get_mut(id) {
                 known.retained.start = known.retained.start.max(deleted.start);
                 known.is_only_copy = is_only_copy(intent, id, &known.retained);
-                let is_current = known.retained.end == deleted.end
+                let is_current = !known.is_stale
+                    && known.retained.end == deleted.end
                     && known.retention_ms == limit("retention.ms", |key| intent.for_expiry(key))
                     && (known.retained.is_empty() || now < known.outdated_at);
                 if is_current {
                     continue;
                 }
+                known.is_stale = true;
             }
             due.push((replicator, intent));
         }
@@ -132,8 +138,9 @@ impl Follow {
         let retention_ms = limit("retention.ms", |key| intent.for_expiry(key));
         let expired_before_ms =
             retention_ms.map(|ms| self.mirror.env.now_ms() - ms + CLOCK_SKEW_MS.min(ms / 100));
+        let unprocessed = deleted.start.max(self.processed_before(id).await)..deleted.end;
         let retained =
-            first_retained(&self.mirror.target, id, deleted.clone(), expired_before_ms).await?..deleted.end;
+            first_retained(&self.mirror.target, id, unprocessed, expired_before_ms).await?..deleted.end;
 
         // Retention by size never leaves less than its limit. The size of the remaining records is only estimated
         // from their offsets, so half of the limit suffices.
@@ -153,9 +160,32 @@ impl Follow {
                 .is_none_or(|policy| policy.contains("delete")),
             retention_ms,
             outdated_at: self.next_examination(),
+            is_stale: false,
         };
         self.purges.0.lock().insert(id.clone(), examined);
         Ok(())
+    }
+
+    /// The target's offset before which Kafka Streams never needs the records of a repartition topic again. It is
+    /// 0 for other topics, and if the committed offsets are unknown.
+    async fn processed_before(&self, id: &TopicPartition) -> i64 {
+        let applications = Vec::from_iter(self.mirror.repartitioned_by(&id.topic));
+        let mut processed = Vec::new();
+        for application in applications {
+            let Ok(offsets) = Box::pin(committed(&self.mirror.target, application)).await else { return 0 };
+            processed.extend(offsets.get(id).map(|at| at.offset));
+        }
+        processed.into_iter().min().unwrap_or(0)
+    }
+
+    /// Whether the target has records of this topic that the source has deleted, or has not received yet.
+    pub(super) fn has_only_copy(&self, topic: &str) -> bool {
+        let mut partitions = self.mirror.partitions();
+        partitions.retain(|placed| placed.replicator.id.topic == topic);
+        partitions.iter().map(|placed| &placed.replicator).any(|replicator| {
+            !deleted_on_source(replicator, replicator.positions().source_log_start).is_empty()
+                || replicator.mapping().is_some_and(|mapping| mapping.lock().strays(Side::Target).is_some())
+        })
     }
 
     pub(super) fn purge_alarms(&self) -> Vec<Alarm> {
@@ -226,7 +256,7 @@ impl Follow {
 
     /// The target's offset before which the source has lost records that their owner has not given up.
     pub(crate) fn only_copy_before(&self, id: &TopicPartition) -> i64 {
-        self.agreed.get().get(&id.topic).map_or(0, |known| known.intent().only_copy_before(id.partition))
+        self.with_intent(&id.topic, |intent| intent.only_copy_before(id.partition)).unwrap_or(0)
     }
 
     /// One alarm for each topic.
@@ -267,6 +297,16 @@ impl Follow {
             );
         }
         alarms
+    }
+}
+
+/// The end of a fix that needs a new copy of a topic. It follows the link's cancellation.
+pub(super) fn relink_steps(has_only_copy: bool) -> &'static str {
+    if has_only_copy {
+        "and keep the target topic, which has records that the source lacks; see \
+         docs/guides/linking.md#copying-a-topic-again"
+    } else {
+        "delete the target topic, and link again"
     }
 }
 

@@ -136,7 +136,8 @@ pub(crate) fn check_same_start(linked: &Plan, plan: &Plan) -> Result<(), LinkerE
     Err(LinkerError::refused(
         format!("the topics of family {family} were linked with `start: {start}`, which cannot change"),
         format!(
-            "set `start: {start}`; or run `towpath cancel {family}`, delete the target's topics, and link again"
+            "set `start: {start}`; the target's topics may have records that the source lacks, so change it only as in \
+             docs/guides/linking.md#copying-a-topic-again"
         ),
     ))
 }

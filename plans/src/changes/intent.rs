@@ -11,6 +11,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::Agreed;
+use crate::Side;
 use crate::removal::{
     Basis, CLEANUP_POLICY, EXPIRY_CONFIGS, Permit, Removal, authorize, is_retention_config, retains_less,
 };
@@ -35,6 +36,10 @@ pub struct RetentionIntent {
     /// repeat that.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     only_copy_before: BTreeMap<i32, i64>,
+    /// By the side that loses the records, and by partition. The evidence has the purges before this offset. A
+    /// purge can wait for a group across restarts, and is recorded once.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    recorded_before: BTreeMap<Side, BTreeMap<i32, i64>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,15 +102,6 @@ impl RetentionIntent {
     fn source_expires_early(&self) -> bool {
         EXPIRY_CONFIGS.iter().any(|key| {
             self.configs.get(*key).is_some_and(|config| retains_less(key, &config.source, &config.intended))
-        })
-    }
-
-    /// Whether a topic with these configs keeps its records for as long as intended.
-    pub fn is_met_by<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
-        EXPIRY_CONFIGS.iter().all(|key| {
-            value_of(key)
-                .zip(self.intended(key))
-                .is_some_and(|(value, intended)| !retains_less(key, value, intended))
         })
     }
 
@@ -200,6 +196,15 @@ impl RetentionIntent {
     /// As of the last comparison at which the source was active.
     pub fn only_copy_before(&self, partition: i32) -> i64 {
         self.only_copy_before.get(&partition).copied().unwrap_or(0)
+    }
+
+    /// The offset of `side` before which the evidence has the purges.
+    pub fn recorded_before(&self, side: Side, partition: i32) -> i64 {
+        self.recorded_before.get(&side).and_then(|offsets| offsets.get(&partition)).copied().unwrap_or(0)
+    }
+
+    pub fn note_recorded(&mut self, side: Side, partition: i32, before: i64) {
+        self.recorded_before.entry(side).or_default().insert(partition, before);
     }
 
     /// How far the target may follow the source, which has deleted the records before the target's offset

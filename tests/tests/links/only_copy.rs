@@ -6,6 +6,7 @@ use towpath_api::{OperationView, Request, exit};
 use towpath_env::Env;
 use towpath_linker::producers::Direct;
 use towpath_linker::status;
+use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
@@ -14,11 +15,11 @@ use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs, create_topic, delete_records,
-    describe_topic_configs, list_offset,
+    CommitAs, CommittedOffset, ConfigChange, ConfigResource, NewTopic, OffsetSpec, alter_configs,
+    create_topic, delete_records, describe_topic_configs, list_offset, offset_commit, offset_fetch_all,
 };
 
-use crate::starvation::{Target, done, ended, partition, raised};
+use crate::starvation::{Target, done, ended, partition, raised, with_moved_group};
 use crate::{FAMILY, LIMIT, request};
 
 const TOPIC: &str = "views";
@@ -56,12 +57,15 @@ async fn linked(kind: Target) -> Estate {
     estate
 }
 
-async fn link(estate: &Estate) {
-    let plan = format!(
+fn plan() -> String {
+    format!(
         "family: {FAMILY}\nsource: legacy\ntarget: modern\ntopics: [{TOPIC}]\ngroups: []\n\
          gates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
-    );
-    done(estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    )
+}
+
+async fn link(estate: &Estate) {
+    done(estate.service.link("plan.yaml", &plan(), &request()).await.unwrap().ended().await);
     done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
 
@@ -93,7 +97,26 @@ async fn settled_log_start(estate: &Estate) -> i64 {
     append(estate, 1).await;
     compare(estate).await;
     append(estate, 1).await;
-    list_offset(&estate.target.client, &partition(TOPIC), OffsetSpec::Earliest).await.unwrap().offset
+    log_start(&estate.target, TOPIC).await
+}
+
+async fn log_start(cluster: &Cluster, topic: &str) -> i64 {
+    list_offset(&cluster.client, &partition(topic), OffsetSpec::Earliest).await.unwrap().offset
+}
+
+async fn commit(cluster: &Cluster, topic: &str, offset: i64) {
+    let offsets = [(partition(topic), CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
+    let results = offset_commit(&cluster.client, "ranker", &CommitAs::NonMember, &offsets).await.unwrap();
+    assert!(results.values().all(Result::is_ok), "{results:?}");
+}
+
+/// The source has purged up to offset 8, and a group on the target delays that at offset 3.
+async fn with_delayed_purge() -> Estate {
+    let estate = with_moved_group(Target::Kafka).await;
+    commit(&estate.target, TOPIC, 3).await;
+    purge(&estate.source, 8).await;
+    await_offset(&estate.target, OffsetSpec::Earliest, 3).await;
+    estate
 }
 
 async fn await_offset(cluster: &Cluster, spec: OffsetSpec, offset: i64) {
@@ -251,5 +274,116 @@ async fn an_accepted_loss_does_not_empty_a_partition_with_the_only_copy() {
     purge(&estate.target, 10).await;
     done(resume(vec![partition(TOPIC)]).await);
     await_offset(&estate.target, OffsetSpec::Latest, 15).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_examination_with_an_earlier_retention_permits_no_deletion() {
+    let estate = with_delayed_purge().await;
+    estate.target.rules.lock().denies_fetches = true;
+    set_retention(&estate.source, Some(MONTH)).await;
+    compare(&estate).await;
+    commit(&estate.target, TOPIC, 8).await;
+    compare(&estate).await;
+    assert_eq!(log_start(&estate.target, TOPIC).await, 3);
+    estate.target.rules.lock().denies_fetches = false;
+    await_offset(&estate.target, OffsetSpec::Earliest, 8).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_record_a_delayed_purge_again() {
+    let estate = with_delayed_purge().await.restarted().await;
+    commit(&estate.target, TOPIC, 8).await;
+    await_offset(&estate.target, OffsetSpec::Earliest, 8).await;
+    let evidence = estate.service.family(FAMILY).unwrap().link.ledger.bundle().await.unwrap();
+    assert_eq!(evidence.matches("not known to have expired").count(), 1);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repartition_topic_keeps_the_only_copy_of_unprocessed_records() {
+    const REPARTITION: &str = "ranker-by-key-repartition";
+    let estate = start(Target::Kafka).await;
+    let id = partition(REPARTITION);
+    create_topic(&estate.source.client, NewTopic::new(REPARTITION, 1)).await.unwrap();
+    produce(&estate.source.client, &id, 10).await.unwrap();
+    commit(&estate.source, REPARTITION, 3).await;
+    let plan = plan()
+        .replace(&format!("[{TOPIC}]"), &format!("[{REPARTITION}]"))
+        .replace("groups: []", "groups: [{ streams: ranker }]");
+    done(estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+    let synced = wait::until("the synced offset", LIMIT, async || {
+        let offsets = offset_fetch_all(&estate.target.client, "ranker", false).await?;
+        Ok(offsets.get(&id).is_some_and(|at| at.offset == 3).then_some(()))
+    });
+    synced.await.unwrap();
+    done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
+
+    // A new link does not know which cluster was active at this deletion.
+    delete_records(&estate.source.client, &[(id, 6)]).await.unwrap();
+    done(estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    let deleted = wait::until("the deletion of the processed records", LIMIT, async || {
+        let start = log_start(&estate.target, REPARTITION).await;
+        Ok((start > 0).then_some(start))
+    });
+    assert_eq!(deleted.await.unwrap(), 3);
+    raised(&estate.service, is_only_copy).await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_purge_takes_the_sources_direct_writes_only_with_their_copies() {
+    let estate = cut_over(Target::Bundled).await;
+    let id = partition(TOPIC);
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    // The source has direct writes at 10 to 12 and at 15. Their copies follow the target's records 10 and 11.
+    produce(&estate.source.client, &id, 3).await.unwrap();
+    produce(&estate.target.client, &id, 2).await.unwrap();
+    await_offset(&estate.source, OffsetSpec::Latest, 15).await;
+    produce(&estate.source.client, &id, 1).await.unwrap();
+    let detected = wait::until("the direct writes", LIMIT, async || {
+        let waiting =
+            mirror.partition(&id).unwrap().replicator.mapping().unwrap().lock().strays(Side::Source);
+        Ok(waiting.filter(|offsets| offsets.end == 16))
+    });
+    detected.await.unwrap();
+    done(estate.service.copy_strays(FAMILY, &request()).await.unwrap().ended().await);
+
+    purge(&estate.target, 12).await;
+    await_offset(&estate.source, OffsetSpec::Earliest, 10).await;
+    let dry_run = Request { dry_run: true, ..request() };
+    let completion = estate.service.complete_family(FAMILY, &dry_run).await.unwrap().ended().await;
+    purge(&estate.target, 16).await;
+    await_offset(&estate.source, OffsetSpec::Earliest, 16).await;
+    assert!(format!("{completion:?}").contains("(source offsets 13 to 14)"), "{completion:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_link_after_a_purge_does_not_warn_of_different_offsets() {
+    let estate = linked(Target::Kafka).await;
+    purge(&estate.source, 6).await;
+    await_offset(&estate.target, OffsetSpec::Earliest, 6).await;
+    done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
+    let linked = estate.service.link("plan.yaml", &plan(), &request()).await.unwrap().ended().await;
+    assert!(!format!("{linked:?}").contains("offsets will differ"), "{linked:#?}");
+    done(linked);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fix_of_a_halt_does_not_delete_a_topic_with_the_only_copy() {
+    let estate = cut_over(Target::Kafka).await;
+    purge(&estate.source, 6).await;
+    move_producers(&estate, MoveKind::Rollback).await;
+    raised(&estate.service, is_only_copy).await;
+    estate.target.rules.lock().end_max = Some(8);
+    let alarm = raised(&estate.service, |alarm| alarm.kind == AlarmKind::MirrorHalted).await;
+    assert!(
+        alarm.fix.text.contains("keep the target topic") && !alarm.fix.text.contains("delete"),
+        "{alarm}"
+    );
     estate.stop().await;
 }

@@ -4,7 +4,7 @@
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use towpath_plans::removal::{Permit, Removal, is_retention_config};
+use towpath_plans::removal::{MIRROR_RETENTION, Permit, Removal, is_retention_config};
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, Each, alter_configs, delete_records, delete_topics,
 };
@@ -51,7 +51,8 @@ pub async fn remove_topic(client: &Client, permit: &Permit) -> Result<(), Client
     delete_topics(client, &[permit.topic()]).await?.into_values().collect()
 }
 
-/// Changes all of these topic configs, or none. Only retention configs need one of the `permits`.
+/// Changes all of these topic configs, or none. Only retention configs and [`MIRROR_RETENTION`] need one of
+/// the `permits`.
 ///
 /// # Errors
 /// The cluster does not respond, or rejects a change.
@@ -65,7 +66,7 @@ pub async fn alter_topic(
         let (ConfigChange::Set(key, _) | ConfigChange::Unset(key)) = change;
         let covers =
             |permit: &Permit| permit.topic() == topic && permitted_change(permit).as_ref() == Some(change);
-        if is_retention_config(key) && !permits.iter().any(covers) {
+        if (is_retention_config(key) || key == MIRROR_RETENTION) && !permits.iter().any(covers) {
             return Err(not_permitted(topic));
         }
     }

@@ -59,6 +59,7 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
         ));
     }
     let mut lost = Vec::new();
+    let mut partitions: usize = 0;
     for (retention_ms, ids) in by_retention {
         let unexpired_ms = retention_ms.map(|ms| (link.env.now_ms() + CLOCK_SKEW_MS - ms).max(0));
         let spec = unexpired_ms.map_or(OffsetSpec::Earliest, OffsetSpec::At);
@@ -68,7 +69,10 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
             };
             let first = first.max(link_start(link, &id));
             if has_record(link, &id, first..start, unexpired_ms).await.map_err(failed)? {
-                lost.push(format!("{id} (source offsets {first} to {})", start - 1));
+                for offsets in without_direct_writes(link, &id, first..start) {
+                    lost.push(format!("{id} (source offsets {} to {})", offsets.start, offsets.end - 1));
+                }
+                partitions += 1;
             }
         }
     }
@@ -80,14 +84,38 @@ pub(super) async fn check_target_retains(link: &Link, notes: &mut Vec<String>) -
         format!(
             "{} has deleted records of {} that {} still retains: {}",
             link.target.name,
-            format_count(lost.len(), "partition"),
+            format_count(partitions, "partition"),
             link.source.name,
             named(&Vec::from_iter(lost.iter().map(String::as_str)))
         ),
-        "if the deletion was intended, repeat it on the source with kafka-delete-records.sh; otherwise roll back, cancel the \
+        "if the deletion was intended, copy any direct writes with `towpath strays copy`, and repeat the deletion \
+         on the source with kafka-delete-records.sh; otherwise roll back, cancel the \
          link, delete only these topics on the target, unless `cancel` warns that it has the only copy of their records, \
          and link again; or pass --accept diff to leave these records on the source",
     ))
+}
+
+/// Splits these source offsets at the direct writes whose copies the target still has, or has yet to receive.
+fn without_direct_writes(link: &Link, id: &TopicPartition, offsets: Range<i64>) -> Vec<Range<i64>> {
+    let mut ranges = Vec::new();
+    let mut next = offsets.start;
+    if let Some(placed) = link.mirror.partition(id)
+        && let Some(mapping) = placed.replicator.mapping()
+    {
+        let target_start = placed.replicator.positions().target_log_start;
+        let mapping = mapping.lock();
+        let first_kept = mapping.position(Side::Target, target_start).max(next);
+        for gap in mapping.unmapped(Side::Source, first_kept..offsets.end) {
+            if mapping.is_direct_write_or_copy(Side::Source, gap.start) {
+                if next < gap.start {
+                    ranges.push(next..gap.start);
+                }
+                next = gap.end;
+            }
+        }
+    }
+    ranges.push(next..offsets.end);
+    ranges
 }
 
 /// Whether the first or the last of these source offsets has a record of `unexpired_ms` or later. A search by

@@ -162,7 +162,13 @@ impl Forecast<'_> {
         writers.retain(|_, producers| producers.iter().flatten().any(|producer| producer.is_transactional));
         let transactional: BTreeSet<String> = writers.into_keys().map(|id| id.topic).collect();
         let is_identical = self.plan.offsets == Offsets::Identical;
-        let existing = if is_identical { self.existing(&topics).await? } else { BTreeMap::new() };
+        let is_continued = ids.iter().any(|id| self.maps.get(id).is_some());
+        let has_deletions = by_topic.values().flatten().any(|(_, log)| log.start > 0);
+        let existing = if is_identical || (is_continued && has_deletions) {
+            self.existing(&topics).await?
+        } else {
+            BTreeMap::new()
+        };
 
         let (mut warnings, mut different, mut unfilled) = (Vec::new(), Vec::new(), 0);
         let mut unfilled_partitions = 0;
@@ -172,7 +178,12 @@ impl Forecast<'_> {
                 Cleanup::of(&configs.remove(topic).transpose().map_err(failed())?.unwrap_or_default());
             let has_gaps = cleanup.compacts || transactional.contains(topic);
             if !is_identical {
-                if has_gaps || logs.values().any(|log| log.start > 0) {
+                // A deletion does not shift the offsets of records that were mirrored before it.
+                let is_mirrored_to = |id: &TopicPartition, offset: i64| {
+                    matches!(existing.get(id), Some(Existing::Mirrored))
+                        && self.maps.get(id).is_some_and(|mapping| mapping.lock().end().source >= offset)
+                };
+                if has_gaps || logs.iter().any(|(id, log)| log.start > 0 && !is_mirrored_to(id, log.start)) {
                     different.push(topic.as_str());
                 }
                 continue;
@@ -206,8 +217,8 @@ impl Forecast<'_> {
                     "{cannot}: the target needs two offsets to pad one; fix: translate their offsets with `towpath offsets translate`"
                 )),
                 _ if is_occupied => warnings.push(format!(
-                    "{cannot}: the target has already used them; fix: cancel the family if it is linked, delete the topic on the \
-                     target, and link again"
+                    "{cannot}: the target has already used them; fix: copy the topic again, as in \
+                     docs/guides/linking.md#copying-a-topic-again"
                 )),
                 Some(gaps) => warnings.push(format!(
                     "padding the transactions of topic {topic} takes an estimated {}; fix: remove `offsets: identical` if no application \
