@@ -4,22 +4,28 @@
 //! boundary: entries below N may be deleted. Boundaries are only added and the highest counts, so a lagging
 //! writer cannot move it back.
 
-use bytes::Bytes;
-use futures::StreamExt;
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{Error as ObjectError, ObjectStoreExt, PutPayload};
+use object_store::{Error as ObjectError, GetOptions, ObjectMeta, ObjectStoreExt, PutPayload};
 
 use crate::{LogError, SharedLog, entry};
 
 /// Checkpoints kept: the newest, and one more in case it is damaged.
 const CHECKPOINTS_KEPT: usize = 2;
+/// A larger checkpoint is read in parts of this size, because a store limits the speed of each connection.
+const PART_BYTES: u64 = 2 << 20;
+const PARTS_IN_FLIGHT: usize = 16;
 
 impl SharedLog {
     /// Writes a checkpoint: the state after replaying all entries below `upto`. Two writers with the same
     /// `upto` must write the same state; the later put wins.
     pub async fn checkpoint(&self, upto: u64, body: Bytes) -> Result<(), LogError> {
-        self.check_size(body.len())?;
+        if body.len() > entry::PAYLOAD_BYTES_MAX {
+            return Err(LogError::TooLarge { size_bytes: body.len(), max_bytes: entry::PAYLOAD_BYTES_MAX });
+        }
         let bytes = entry::encode(upto, self.inner.env.uuid(), &body);
+        drop(body);
         self.put_with_retries(self.numbered("checkpoint", upto), bytes).await
     }
 
@@ -37,7 +43,7 @@ impl SharedLog {
                         self.learn_end(upto);
                         return Ok(Some((upto, body)));
                     }
-                    // Deleted between listing and reading: there is a newer one.
+                    // Deleted or replaced since the listing: there is a newer one.
                     Ok(_) if upto == newest => break,
                     Ok(_) => {}
                     Err(error @ LogError::Corrupt { .. }) => {
@@ -88,7 +94,8 @@ impl SharedLog {
         let mut paths = Vec::new();
         // Listed, to include entries that a writer put below the boundary after a pause longer than the grace
         // period.
-        paths.extend(self.entries(|index| index < deletable).await?.into_iter().map(|(_, path)| path));
+        let trimmed = self.entries(None).await?.into_iter().filter(|index| *index < deletable);
+        paths.extend(trimmed.map(|index| self.entry_path(index)));
         let older = checkpoints.len().saturating_sub(CHECKPOINTS_KEPT);
         let obsolete = checkpoints[..older].iter().filter(|upto| **upto < deletable);
         paths.extend(obsolete.map(|upto| self.numbered("checkpoint", *upto)));
@@ -98,29 +105,35 @@ impl SharedLog {
         let paths = futures::stream::iter(paths.into_iter().map(Ok)).boxed();
         let deleted = self.inner.store.delete_stream(paths);
         let mut deleted = std::pin::pin!(deleted);
+        let mut outcome = Ok(());
         while let Some(result) = deleted.next().await {
             match result {
                 Ok(_) | Err(ObjectError::NotFound { .. }) => {}
                 // The next call lists it again.
-                Err(error) => {
-                    tracing::info!(
-                        log = self.inner.prefix, %error,
-                        "cannot delete a trimmed object; the next trim retries"
-                    )
+                Err(source) => {
+                    outcome =
+                        Err(LogError::Store { action: "trim", path: self.inner.prefix.clone(), source });
                 }
             }
         }
         self.inner.known.lock().boundaries_seen.retain(|boundary, _| *boundary >= deletable);
-        Ok(())
+        outcome
     }
 
     async fn read_checkpoint(&self, upto: u64) -> Result<Option<Bytes>, LogError> {
         let path = self.numbered("checkpoint", upto);
-        let read = self.with_retries(|| {
-            self.request("read", &path, async { self.inner.store.get(&path).await?.bytes().await })
+        let read = self.with_retries(|| async {
+            let found = self.request("read", &path, self.inner.store.get(&path)).await?;
+            let object = found.meta.clone();
+            if object.size <= PART_BYTES {
+                return self.transfer("read", &path, object.size, found.bytes()).await.map(Some);
+            }
+            drop(found);
+            self.read_in_parts(&path, &object).await
         });
         match read.await {
-            Ok(bytes) => {
+            Ok(None) => Ok(None),
+            Ok(Some(bytes)) => {
                 let stored = entry::decode(upto, bytes);
                 let damaged = |reason| LogError::Corrupt { index: upto, path: path.to_string(), reason };
                 stored.map(|stored| Some(stored.payload)).map_err(damaged)
@@ -130,9 +143,41 @@ impl SharedLog {
         }
     }
 
+    /// Returns `None` if another writer has replaced the object meanwhile: its parts would look corrupt.
+    async fn read_in_parts(&self, path: &Path, object: &ObjectMeta) -> Result<Option<Bytes>, LogError> {
+        let starts = futures::stream::iter((0..object.size).step_by(PART_BYTES as usize));
+        let mut parts = starts.map(|start| self.read_part(path, object, start)).buffered(PARTS_IN_FLIGHT);
+        let mut bytes = BytesMut::with_capacity(object.size as usize);
+        while let Some(part) = parts.try_next().await? {
+            let Some(part) = part else { return Ok(None) };
+            bytes.extend_from_slice(&part);
+        }
+        Ok(Some(bytes.freeze()))
+    }
+
+    async fn read_part(
+        &self,
+        path: &Path,
+        object: &ObjectMeta,
+        start: u64,
+    ) -> Result<Option<Bytes>, LogError> {
+        self.with_retries(|| async {
+            let range = start..object.size.min(start + PART_BYTES);
+            let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+            let found = self.request("read", path, self.inner.store.get_opts(path, options)).await?;
+            if found.meta.e_tag != object.e_tag {
+                return Ok(None);
+            }
+            // The parts in flight may share one slow link.
+            self.transfer("read", path, PART_BYTES * PARTS_IN_FLIGHT as u64, found.bytes()).await.map(Some)
+        })
+        .await
+    }
+
     async fn put_with_retries(&self, path: Path, bytes: Bytes) -> Result<(), LogError> {
         self.with_retries(|| {
-            self.request("write", &path, self.inner.store.put(&path, PutPayload::from_bytes(bytes.clone())))
+            let put = self.inner.store.put(&path, PutPayload::from_bytes(bytes.clone()));
+            self.transfer("write", &path, bytes.len() as u64, put)
         })
         .await
         .map(drop)
@@ -148,7 +193,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use futures::TryStreamExt;
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
     use towpath_env::Env;

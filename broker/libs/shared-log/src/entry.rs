@@ -12,6 +12,7 @@ const MAGIC: &[u8; 4] = b"TPLG";
 const FORMAT: u8 = 1;
 const CRC_AT: usize = 34;
 const HEADER_BYTES: usize = 38;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = u32::MAX as usize;
 
 /// An entry as read back.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub(crate) fn encode(index: u64, nonce: Uuid, payload: &[u8]) -> Bytes {
     bytes.put_u8(0);
     bytes.put_u64_le(index);
     bytes.put_slice(nonce.as_bytes());
-    bytes.put_u32_le(payload.len() as u32); // bounded by LogOptions::entry_bytes_max
+    bytes.put_u32_le(payload.len() as u32); // bounded by PAYLOAD_BYTES_MAX
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes), payload);
     bytes.put_u32_le(crc);
     bytes.put_slice(payload);

@@ -13,6 +13,8 @@ pub mod disk_pace;
 mod entry;
 mod error;
 pub mod fault;
+#[cfg(test)]
+mod growth;
 mod incomplete_uploads;
 mod lifecycle;
 mod log;

@@ -29,6 +29,12 @@ use crate::entry::{self, Stored};
 /// The time of a larger put depends on the bandwidth.
 const SMALL_PUT_BYTES: usize = 256 << 10;
 
+/// The time that a body of this size adds to a time limit. A connection that transfers less than 1 MB/s counts
+/// as broken.
+pub(crate) fn transfer_time(size_bytes: u64) -> Duration {
+    Duration::from_millis(size_bytes / 1_000)
+}
+
 /// A linearizable log under one prefix of a store. Cheap to clone; clones share what they know of the log.
 #[derive(Clone)]
 pub struct SharedLog {
@@ -78,9 +84,9 @@ enum Slot {
 /// Limits of one log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// Largest entry or checkpoint, bytes.
+    /// Largest entry, bytes.
     pub entry_bytes_max: usize,
-    /// Time limit of one request.
+    /// Time limit of one request or one page of a listing. Each megabyte of a body adds a second.
     pub request_timeout: Duration,
     /// A shorter limit for the first attempt to read an entry, or to put a small one. A store leaves single
     /// requests hanging, and a second attempt is then faster than waiting.
@@ -226,17 +232,28 @@ impl SharedLog {
     async fn create(&self, path: &Path, body: &Bytes) -> Result<(), LogError> {
         let payload = PutPayload::from_bytes(body.clone());
         let put = self.inner.store.put_opts(path, payload, PutMode::Create.into());
-        self.request("create", path, put).await.map(drop)
+        self.transfer("create", path, body.len() as u64, put).await.map(drop)
     }
 
-    /// Runs one request within its time limit.
+    /// Runs one request without a large body within its time limit.
     pub(crate) async fn request<T>(
         &self,
         action: &'static str,
         path: &Path,
         request: impl Future<Output = Result<T, ObjectError>>,
     ) -> Result<T, LogError> {
-        let timeout = self.inner.options.request_timeout;
+        self.transfer(action, path, 0, request).await
+    }
+
+    /// Sends or receives a body within the time limit for its size.
+    pub(crate) async fn transfer<T>(
+        &self,
+        action: &'static str,
+        path: &Path,
+        size_bytes: u64,
+        request: impl Future<Output = Result<T, ObjectError>>,
+    ) -> Result<T, LogError> {
+        let timeout = self.inner.options.request_timeout + transfer_time(size_bytes);
         match tokio::time::timeout(timeout, request).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(source)) => Err(LogError::Store { action, path: path.to_string(), source }),
@@ -252,18 +269,17 @@ impl SharedLog {
         let path = self.entry_path(index);
         let get = async {
             let first = self.inner.store.get(&path);
-            let found = match self.inner.options.first_attempt_timeout {
+            match self.inner.options.first_attempt_timeout {
                 None => first.await,
                 // The first attempt continues, because the store may only be slow.
                 Some(limit) => tokio::select! {
                     found = first => found,
                     found = async { self.inner.env.sleep(limit).await; self.inner.store.get(&path).await } => found,
                 },
-            };
-            found?.bytes().await
+            }
         };
         let bytes = match self.request("read", &path, get).await {
-            Ok(bytes) => bytes,
+            Ok(found) => self.transfer("read", &path, found.meta.size, found.bytes()).await?,
             Err(LogError::Store { source: ObjectError::NotFound { .. }, .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -271,8 +287,8 @@ impl SharedLog {
         stored.map(Some).map_err(|reason| LogError::Corrupt { index, path: path.to_string(), reason })
     }
 
-    pub(crate) fn check_size(&self, size_bytes: usize) -> Result<(), LogError> {
-        let max_bytes = self.inner.options.entry_bytes_max.min(u32::MAX as usize);
+    fn check_size(&self, size_bytes: usize) -> Result<(), LogError> {
+        let max_bytes = self.inner.options.entry_bytes_max.min(entry::PAYLOAD_BYTES_MAX);
         if size_bytes > max_bytes {
             return Err(LogError::TooLarge { size_bytes, max_bytes });
         }

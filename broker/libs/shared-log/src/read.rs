@@ -68,7 +68,7 @@ impl SharedLog {
     /// Fails with [`LogError::Hole`] if an entry exists after `end`, where reading stopped: then the entry at
     /// `end` was deleted, and an append there would fork the log's history. Costs a listing: for start-up.
     pub async fn check_no_hole(&self, end: u64) -> Result<(), LogError> {
-        let later = self.entries(|index| index > end).await?.into_iter().map(|(index, _)| index).min();
+        let later = self.entries(Some(end)).await?.into_iter().filter(|index| *index > end).min();
         match later {
             // Another writer may have appended since.
             Some(later) if self.get_entry(end).await?.is_none() => {
@@ -78,17 +78,26 @@ impl SharedLog {
         }
     }
 
-    /// The entries whose index `matches`, in no order. Costs a listing: never on a hot path.
-    pub(crate) async fn entries(&self, matches: impl Fn(u64) -> bool) -> Result<Vec<(u64, Path)>, LogError> {
-        let folder = Path::from(self.inner.prefix.clone());
+    /// The indexes of all entries, or of those after one, in no order. Costs a listing: never on a hot path.
+    pub(crate) async fn entries(&self, after: Option<u64>) -> Result<Vec<u64>, LogError> {
+        self.list(&Path::from(self.inner.prefix.clone()), after.map(|index| self.entry_path(index))).await
+    }
+
+    /// The numbers that name the objects directly in `folder`. The time limit applies to each page.
+    async fn list(&self, folder: &Path, after: Option<Path>) -> Result<Vec<u64>, LogError> {
+        let depth = folder.parts().count() + 1;
         self.with_retries(|| async {
-            let list = self.inner.store.list_with_delimiter(Some(&folder));
-            let listed = self.request("list", &folder, list).await?;
-            let named = listed.objects.into_iter().filter_map(|object| {
-                let index = object.location.filename()?.parse().ok()?;
-                Some((index, object.location))
-            });
-            Ok(named.filter(|(index, _)| matches(*index)).collect())
+            let mut objects = match &after {
+                Some(after) => self.inner.store.list_with_offset(Some(folder), after),
+                None => self.inner.store.list(Some(folder)),
+            };
+            let mut numbers = Vec::new();
+            while let Some(object) = self.request("list", folder, objects.try_next()).await? {
+                if object.location.parts().count() == depth {
+                    numbers.extend(object.location.filename().and_then(|name| name.parse::<u64>().ok()));
+                }
+            }
+            Ok(numbers)
         })
         .await
     }
@@ -159,13 +168,7 @@ impl SharedLog {
 
     /// The indexes of the objects in one folder of the log. Costs a listing: never on a hot path.
     pub(crate) async fn numbers_under(&self, folder: &str) -> Result<Vec<u64>, LogError> {
-        let folder = Path::from(format!("{}/{folder}", self.inner.prefix));
-        self.with_retries(|| async {
-            let list = self.inner.store.list(Some(&folder)).try_collect::<Vec<_>>();
-            let listed = self.request("list", &folder, list).await?;
-            Ok(listed.iter().filter_map(|object| object.location.filename()?.parse().ok()).collect())
-        })
-        .await
+        self.list(&Path::from(format!("{}/{folder}", self.inner.prefix)), None).await
     }
 
     pub(crate) async fn get_entry(&self, index: u64) -> Result<Option<Stored>, LogError> {

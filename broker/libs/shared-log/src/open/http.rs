@@ -4,15 +4,21 @@
 
 use std::time::Duration;
 
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
+};
 use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+use tokio::sync::OnceCell;
 use towpath_env::Problem;
 use url::Url;
 
+use crate::log::transfer_time;
+
 /// Time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for one request, body included: a 64 MiB segment at 2 MiB/s just fits. Callers with small
-/// requests, or on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the
-/// probe.
+/// Time limit for the head of a response, and then for each part of its body. Callers with small requests, or
+/// on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the probe.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(32);
 /// The client's own retries (503, 429). Few: callers retry within their own limits and resolve unknown
 /// outcomes, which the client cannot.
@@ -71,8 +77,47 @@ fn base_options(is_plain_http: bool) -> ClientOptions {
     let _ = rustls::crypto::ring::default_provider().install_default();
     ClientOptions::new()
         .with_connect_timeout(CONNECT_TIMEOUT)
-        .with_timeout(REQUEST_TIMEOUT)
+        .with_timeout_disabled()
+        .with_read_timeout(REQUEST_TIMEOUT)
         .with_allow_http(is_plain_http)
+}
+
+/// A client whose time limit grows with the body of a request.
+pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient> {
+    Ok(HttpClient::new(Clients {
+        usual: ReqwestConnector::default().connect(options)?,
+        untimed: OnceCell::new(),
+        untimed_options: options.clone().with_read_timeout_disabled(),
+    }))
+}
+
+/// A client's read timeout includes sending the request, and cannot be set for one request. Large uploads
+/// therefore use a second client without that timeout.
+#[derive(Debug)]
+struct Clients {
+    usual: HttpClient,
+    untimed: OnceCell<HttpClient>,
+    untimed_options: ClientOptions,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Clients {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let limit = transfer_time(request.body().content_length() as u64);
+        if limit <= REQUEST_TIMEOUT {
+            return self.usual.execute(request).await;
+        }
+        let connect = || async { ReqwestConnector::default().connect(&self.untimed_options) };
+        let client = self.untimed.get_or_try_init(connect).await;
+        let client = client.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        let upload = async {
+            let (head, body) = client.execute(request).await?.into_parts();
+            Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
+        };
+        tokio::time::timeout(limit, upload)
+            .await
+            .map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?
+    }
 }
 
 pub(super) fn retry() -> RetryConfig {
@@ -99,6 +144,21 @@ mod tests {
     use object_store::ClientConfigKey;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_limit_of_an_upload_grows_with_its_size() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = client(&options_with(true, false).unwrap().with_connect_timeout_disabled()).unwrap();
+        let env = towpath_env::Env::seeded(1, 0);
+        for (size_bytes, seconds) in [(1_000, 32), (96 << 20, 100)] {
+            let mut request = HttpRequest::new(vec![0; size_bytes].into());
+            *request.method_mut() = "PUT".parse().unwrap();
+            *request.uri_mut() = format!("http://{}/", silent.local_addr().unwrap()).parse().unwrap();
+            let began = env.elapsed();
+            assert_eq!(client.execute(request).await.unwrap_err().kind(), HttpErrorKind::Timeout);
+            assert_eq!((env.elapsed() - began).as_secs(), seconds);
+        }
+    }
 
     #[test]
     fn only_https_needs_certificate_authorities() {

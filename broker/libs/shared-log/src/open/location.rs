@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
-};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::path::Path;
 use object_store::{ClientOptions, HeaderValue, ObjectStoreExt};
 use parking_lot::Mutex;
 use towpath_env::Problem;
 
-use super::{open, process_environment};
+use super::{http, open, process_environment};
 use crate::StoreError;
 
 const REGION: &str = "x-amz-bucket-region";
@@ -106,7 +104,7 @@ impl Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = ReqwestConnector::default().connect(options)?;
+        let client = http::client(options)?;
         Ok(match self.0.clone() {
             Some(noted) => HttpClient::new(Noting { client, noted }),
             None => client,
