@@ -90,6 +90,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, "starting\n").into_response();
     };
     shared.metrics.refresh_process();
+    shared.metadata.jobs().export(&shared.metrics.failing_jobs);
     shared.objects.refresh(shared.partitions.appended_bytes());
     shared.objects.cost.refresh(shared.env.elapsed());
     match TextEncoder::new().encode_to_string(&registry.gather()) {

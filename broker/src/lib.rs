@@ -21,6 +21,7 @@ mod group;
 mod handover;
 mod http;
 mod inspect;
+mod jobs;
 mod maintenance;
 pub mod metadata;
 mod metrics;

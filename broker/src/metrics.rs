@@ -47,6 +47,8 @@ pub struct ServerMetrics {
     pub fetch_session_partitions: IntGauge,
     /// `fetch_sessions_evicted_total`.
     pub fetch_sessions_evicted: IntCounter,
+    /// `job_failing_seconds{task}`. Prometheus uses the label `job` for the scraped target.
+    pub failing_jobs: IntGaugeVec,
     resident: Gauge,
     cpu_seconds: Gauge,
     open_files: Gauge,
@@ -99,6 +101,11 @@ impl ServerMetrics {
             fetch_sessions_evicted: make.counter(
                 "fetch_sessions_evicted_total",
                 "Number of fetch sessions evicted to make room for new sessions",
+            )?,
+            failing_jobs: make.gauges(
+                "job_failing_seconds",
+                "Time for which a background job has failed at every attempt, or 0 below five minutes",
+                "task",
             )?,
             resident: make.float("resident_bytes", "Resident memory of the process")?,
             cpu_seconds: make.float("cpu_seconds", "User and system CPU time of the process")?,
@@ -160,6 +167,12 @@ struct Maker<'a> {
 impl Maker<'_> {
     fn gauge(&self, name: &str, help: &str) -> Result<IntGauge, prometheus::Error> {
         let metric = IntGauge::with_opts(opts(name, help))?;
+        self.registry.register(Box::new(metric.clone()))?;
+        Ok(metric)
+    }
+
+    fn gauges(&self, name: &str, help: &str, label: &str) -> Result<IntGaugeVec, prometheus::Error> {
+        let metric = IntGaugeVec::new(opts(name, help), &[label])?;
         self.registry.register(Box::new(metric.clone()))?;
         Ok(metric)
     }

@@ -405,3 +405,30 @@ groups:
           fix: >-
             Check the latency of the disk and of the object store, or raise `storage.wal_queue_bytes_max` or
             `storage.unuploaded_bytes_max`.
+      - alert: TowpathBrokerJobFailing
+        expr: towpath_broker_job_failing_seconds > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: The job {{ $labels.task }} of {{ $labels.instance }} keeps failing
+          description: >-
+            A background job, such as merging or the metadata checkpoint, has failed at every attempt for five minutes or more.
+          fix: Run `towpath broker status`, and check the broker's log for the cause.
+      - alert: TowpathBrokerDeadBytesOverdue
+        expr: max by (job) (towpath_broker_dead_bytes_age_seconds > towpath_broker_dead_bytes_age_max_seconds)
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: Deleted records have stayed in the object store for {{ $value | humanizeDuration }}
+          description: >-
+            Deleted, expired or compacted records are still in the object store after `storage.dead_bytes_age_max_ms`.
+          fix: Run `towpath broker status`, which shows failing jobs, and whether a broker still needs an upgrade.
+      - alert: TowpathBrokerManyAbortedTransactions
+        expr: towpath_broker_aborted_transactions > 2500000
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} retains {{ $value | humanize }} aborted transactions"
+          description: >-
+            A partition with five million aborted transactions cannot move, and is offline while its broker is down.
+          fix: Limit the retention of the topics whose producers often abort, or spread them over more brokers.

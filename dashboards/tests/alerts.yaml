@@ -330,3 +330,21 @@ tests:
           - { labels: '{alertname="TowpathCriticalAlarm", family="unexplained"}', value: 1 }
           - { labels: '{alertname="TowpathGroupStopped", family="stopped"}', value: 1 }
           - { labels: '{alertname="TowpathDifferencesFound", family="different"}', value: 1 }
+  - name: A failing job fires one alert, and overdue dead bytes fire one for the whole cluster. Both resolve.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_broker_job_failing_seconds{job="east", instance="a", task="checkpoint"}', values: 300+60x7 0 }
+      - { series: 'towpath_broker_job_failing_seconds{job="east", instance="a", task="merge"}', values: 0x8 }
+      - { series: 'towpath_broker_dead_bytes_age_seconds{job="east", instance="a"}', values: 90000x7 80000 }
+      - { series: 'towpath_broker_dead_bytes_age_seconds{job="east", instance="b"}', values: 90000x7 80000 }
+      - { series: 'towpath_broker_dead_bytes_age_max_seconds{job="east", instance="a"}', values: 86400x8 }
+      - { series: 'towpath_broker_dead_bytes_age_max_seconds{job="east", instance="b"}', values: 86400x8 }
+    promql_expr_test:
+      - expr: count by (alertname, task) (ALERTS{alertstate="firing", job="east"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TowpathBrokerJobFailing", task="checkpoint"}', value: 1 }
+          - { labels: '{alertname="TowpathBrokerDeadBytesOverdue"}', value: 1 }
+      - expr: ALERTS{job="east"}
+        eval_time: 9m
+        exp_samples: []

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use towpath_wire::private::{
     BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, LinkGroupError, PartitionOnBroker,
-    TransferStatus,
+    StoreStatus, TransferStatus,
 };
 
 use super::routing::Routing;
 use crate::config::address;
-use crate::metadata::{Image, MemberState, Placement, TransferRecord};
+use crate::metadata::{Format, Image, MemberState, Placement, TransferRecord};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 use crate::shared::Shared;
@@ -57,6 +57,10 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
                 true => broker.wal_status(),
                 false => broker.cluster.as_ref().and_then(|cluster| cluster.wal_status(id)),
             },
+            failing_jobs: match &broker.cluster {
+                Some(cluster) if id != own => cluster.failing_jobs(id),
+                _ => broker.metadata.jobs().failing(),
+            },
             record_bytes: match id == own {
                 true => Some(broker.zones.traffic.record_bytes()),
                 false => broker.cluster.as_ref().and_then(|cluster| cluster.record_bytes(id)),
@@ -66,12 +70,22 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
     // A broker without the client's listener is offline for that client.
     let routing = Routing::new(broker, ctx, &image);
     let transfers = image.cluster.iter().flat_map(|cluster| &cluster.transfers).cloned();
+    let dead = image.dead_bytes();
+    let store = StoreStatus {
+        dead_bytes: dead.bytes,
+        dead_bytes_age_ms: dead
+            .since_ms
+            .map(|since_ms| broker.env.now_ms().saturating_sub(since_ms).max(0) as u64),
+        dead_bytes_age_max_ms: broker.partitions.shared.config.dead_bytes_age_max.as_millis() as u64,
+        has_previous_format: image.format < Format::V2,
+    };
     let status = BrokersStatus {
         cluster_id: image.cluster_id.clone(),
         is_cluster: broker.cluster.is_some(),
         reported_by: own,
         controller: if broker.cluster.is_some() { image.controller() } else { Some(own) },
         brokers: brokers.collect(),
+        store: Some(store),
         offline_partitions: partitions(&image, |placement| {
             Some(placement.owner).filter(|owner| routing.node(*owner).is_none())
         }),

@@ -10,8 +10,8 @@ use object_store::{ObjectMeta, ObjectStore};
 use towpath_env::Env;
 
 use super::{Account, AuditError, Finding, FindingKind};
-use crate::metadata::{Image, ObjectId, SnapshotAt, WalImage};
-use crate::partition::segment_of_snapshot;
+use crate::metadata::{Contents, Image, ObjectId, WalImage};
+use crate::partition::{segment_of_snapshot, snapshot_keys};
 
 /// Folders of the linking service in the same store.
 const LINKER_FOLDERS: [(&str, &str); 3] = [
@@ -102,13 +102,17 @@ impl Listing {
 
     /// Classifies every object. Returns a finding for each that is an orphan, is unknown, or lies past a hole
     /// in the metadata log.
-    pub fn account(&mut self, image: &Image) -> Vec<Finding> {
+    pub fn account(&mut self, image: &Image, has_all_ranges: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (object, listed) in std::mem::take(&mut self.segments) {
             let (what, orphan) = match image.objects.get(&object) {
+                Some(held) if held.live_ranges > 0 && held.contents == Contents::Index => {
+                    ("index objects", false)
+                }
                 Some(held) if held.live_ranges > 0 => ("segments", false),
                 Some(_) => (UNREFERENCED, false),
                 None if image.tombstoned.contains_key(&object) => (TOMBSTONED, false),
+                None if !has_all_ranges => ("segments that an unreadable index object may refer to", false),
                 None if listed.old => (ORPHANS, true),
                 None => (YOUNG, false),
             };
@@ -204,8 +208,8 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
         },
         ["snapshots", ..] if segment_of_snapshot(name).is_none() => unknown(name),
         ["snapshots", ..] => match wal_of_snapshot(image, name) {
-            Some(wal) if wal.former.as_deref() == Some(name) => (OLD_PRODUCER_STATE, None),
-            Some(_) => ("producer state", None),
+            Some(wal) if needs_snapshot(wal, name) => ("producer state", None),
+            Some(_) => (OLD_PRODUCER_STATE, None),
             None => orphan(name, listed),
         },
         ["sources", _] => ("the addresses of source clusters", None),
@@ -224,9 +228,11 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
 
 /// The WAL whose producer state this object is, or was until the last commit.
 pub(super) fn wal_of_snapshot<'a>(image: &'a Image, name: &str) -> Option<&'a WalImage> {
-    let is_it = |at: &SnapshotAt| at.key() == Some(name);
-    let mut wals = image.wals.values();
-    wals.find(|wal| wal.snapshot.as_ref().is_some_and(is_it) || wal.former.as_deref() == Some(name))
+    image.wals.values().find(|wal| needs_snapshot(wal, name) || wal.former.as_deref() == Some(name))
+}
+
+fn needs_snapshot(wal: &WalImage, name: &str) -> bool {
+    wal.snapshot.iter().flat_map(snapshot_keys).any(|key| key == name)
 }
 
 pub(super) fn unknown(name: &str) -> (&'static str, Option<Finding>) {

@@ -6,6 +6,7 @@
 //! unreferenced.
 
 mod account;
+mod index;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -23,8 +24,9 @@ use thiserror::Error;
 use towpath_env::{Env, Problem};
 
 use self::account::Listing;
-use crate::metadata::{Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
-use crate::partition::is_snapshot;
+use self::index::{Unsealed, unseal_all};
+use crate::metadata::{Contents, Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
+use crate::partition::{is_snapshot, snapshot_keys};
 use crate::storage::{SegmentStore, Stores, open_by_url};
 
 /// How thorough an audit is.
@@ -49,6 +51,10 @@ pub struct Audit {
     pub partitions: u64,
     /// Ranges of the index.
     pub ranges: u64,
+    /// Bytes of deleted, expired, compacted or moved records in objects that are still in use.
+    pub dead_bytes: u64,
+    /// When the broker found the oldest of the dead bytes (UTC ms).
+    pub dead_since_ms: Option<i64>,
     /// Every object of the store, by kind.
     pub accounts: Vec<Account>,
     /// What is wrong, by object.
@@ -170,14 +176,20 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     if image.cluster_id.is_empty() {
         return Err(AuditError::NoCluster);
     }
-    let accounted = listing.account(&image).into_iter();
+    let segments = segments::open(&store, &env)?;
+    let dead = image.dead_bytes();
+    let Unsealed { image, suspects: unreadable } = unseal_all(&segments, &image).await?;
+    let is_complete = unreadable.is_empty();
+    let accounted = listing.account(&image, is_complete).into_iter();
     let (orphans, mut findings): (Vec<_>, Vec<_>) =
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
     findings.extend(image_findings(&image));
+    findings.retain(|finding| is_complete || finding.kind != FindingKind::Count);
     findings.extend(wal_stores::check(stores, &image, &mut listing).await?);
     let mut suspects = missing(&store, &image, &listing).await?;
-    let checked = segments::check(&store, &env, &image, &listing, &suspects, options.checksums).await?;
+    let checked = segments::check(&segments, &image, &listing, &suspects, options.checksums).await?;
     suspects.extend(checked);
+    suspects.extend(unreadable.iter().cloned());
     suspects.extend(snapshots(&store, &image).await?);
     if !suspects.is_empty() || !orphans.is_empty() {
         // A running broker may have merged, expired or deleted them meanwhile.
@@ -185,6 +197,12 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         if newer.version < image.version {
             return Err(AuditError::Store("its metadata log became shorter during the audit".to_owned()));
         }
+        if unreadable.iter().any(|(subject, _)| !subject.is_referred_to(&newer)) {
+            return Err(AuditError::Store(
+                "an index object was replaced before the audit had read it".to_owned(),
+            ));
+        }
+        let newer = unseal_all(&segments, &newer).await?.image;
         suspects.retain(|(subject, _)| subject.is_referred_to(&newer));
         for orphan in orphans {
             match is_orphan(&store, &newer, &orphan.object).await? {
@@ -209,6 +227,8 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         checksums: options.checksums,
         partitions: image.topics_by_id.values().map(|topic| topic.partitions.len() as u64).sum(),
         ranges,
+        dead_bytes: dead.bytes,
+        dead_since_ms: dead.since_ms,
         accounts: listing.accounts(),
         findings,
         open_disk_wals,
@@ -237,6 +257,7 @@ async fn is_orphan(store: &Arc<dyn ObjectStore>, newer: &Image, name: &str) -> R
 enum Subject {
     Object(ObjectId),
     Snapshot(SnapshotAt),
+    SnapshotObject(String),
 }
 
 impl Subject {
@@ -244,6 +265,9 @@ impl Subject {
         match self {
             Subject::Object(object) => image.objects.get(object).is_some_and(|held| held.live_ranges > 0),
             Subject::Snapshot(at) => image.wals.values().any(|wal| wal.snapshot.as_ref() == Some(at)),
+            Subject::SnapshotObject(key) => {
+                image.wals.values().flat_map(|wal| &wal.snapshot).any(|at| snapshot_keys(at).contains(key))
+            }
         }
     }
 }
@@ -289,7 +313,8 @@ fn image_findings(image: &Image) -> Vec<Finding> {
             findings.push(Finding::of(FindingKind::Count, SegmentStore::segment_key(*object), what));
         }
     }
-    let in_use = image.objects.iter().filter(|(_, held)| held.live_ranges > 0);
+    let in_use =
+        image.objects.iter().filter(|(_, held)| held.live_ranges > 0 && held.contents != Contents::Index);
     for (object, held) in in_use.filter(|(object, _)| !counts.contains_key(object)) {
         let what = format!(
             "no range points to it, but the metadata counts {}: it would never be deleted",
@@ -333,22 +358,25 @@ async fn snapshots(store: &Arc<dyn ObjectStore>, image: &Image) -> Result<Vec<Su
     let mut suspects = Vec::new();
     for (node_id, wal) in image.wals.iter() {
         let Some(at) = &wal.snapshot else { continue };
-        let (key, content) = match at {
-            SnapshotAt::Inline(content) => (format!("metadata (broker {node_id})"), Ok(content.clone())),
-            SnapshotAt::Object(key) => {
-                let path = Path::from(key.as_str());
-                (key.clone(), async { store.get(&path).await?.bytes().await }.await)
-            }
+        let finding = |kind, key: &str, what: &str| {
+            Finding::of(kind, key, format!("the producer state of broker {node_id} {what}"))
         };
-        let suspect = |kind, what: &str| {
-            let what = format!("the producer state of broker {node_id} {what}");
-            (Subject::Snapshot(at.clone()), Finding::of(kind, key.clone(), what))
-        };
-        match content {
-            Ok(content) if is_snapshot(&content) => {}
-            Ok(_) => suspects.push(suspect(FindingKind::Snapshot, "is corrupt")),
-            Err(StoreError::NotFound { .. }) => suspects.push(suspect(FindingKind::Missing, "is missing")),
-            Err(error) => return Err(AuditError::Store(error.to_string())),
+        if let SnapshotAt::Inline(content) = at
+            && !is_snapshot(content)
+        {
+            let corrupt =
+                finding(FindingKind::Snapshot, &format!("metadata (broker {node_id})"), "is corrupt");
+            suspects.push((Subject::Snapshot(at.clone()), corrupt));
+        }
+        for key in snapshot_keys(at) {
+            let content = async { store.get(&Path::from(key.as_str())).await?.bytes().await };
+            let found = match content.await {
+                Ok(content) if is_snapshot(&content) => continue,
+                Ok(_) => finding(FindingKind::Snapshot, &key, "is corrupt"),
+                Err(StoreError::NotFound { .. }) => finding(FindingKind::Missing, &key, "is missing"),
+                Err(error) => return Err(AuditError::Store(error.to_string())),
+            };
+            suspects.push((Subject::SnapshotObject(key), found));
         }
     }
     Ok(suspects)

@@ -22,21 +22,23 @@ const OBJECTS_AT_ONCE: usize = 8;
 /// Bytes read with one request; a larger page is read whole.
 const CHUNK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
+pub(super) fn open(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<SegmentStore, AuditError> {
+    let metrics = StorageMetrics::register(&Registry::new());
+    let metrics = metrics.map_err(|error| AuditError::Store(error.to_string()))?;
+    // Everything is read once: a cache would not help.
+    let config = StorageConfig { block_cache_bytes_max: 0, ..StorageConfig::new(0, "") };
+    Ok(SegmentStore::new(store.clone(), &config, env.clone(), metrics))
+}
+
 /// Checks every object that the metadata refers to, including those that are newer than the listing, except
 /// the `missing` ones.
 pub(super) async fn check(
-    store: &Arc<dyn ObjectStore>,
-    env: &Env,
+    segments: &SegmentStore,
     image: &Image,
     listing: &Listing,
     missing: &[Suspect],
     checksums: bool,
 ) -> Result<Vec<Suspect>, AuditError> {
-    let metrics = StorageMetrics::register(&Registry::new());
-    let metrics = metrics.map_err(|error| AuditError::Store(error.to_string()))?;
-    // Everything is read once: a cache would not help.
-    let config = StorageConfig { block_cache_bytes_max: 0, ..StorageConfig::new(0, "") };
-    let segments = SegmentStore::new(store.clone(), &config, env.clone(), metrics);
     let mut by_object = HashMap::<ObjectId, Vec<SegmentRange>>::new();
     for range in image.partitions_in_order().into_iter().flat_map(|(_, _, held)| held.ranges()) {
         by_object.entry(range.object).or_default().push(*range);
@@ -47,7 +49,7 @@ pub(super) async fn check(
         }
     }
     let checks = by_object.into_iter().map(|(object, ranges)| {
-        let checked = Checked { segments: &segments, image, object };
+        let checked = Checked { segments, image, object };
         let listed = listing.segment(object);
         async move {
             let mut findings = Vec::new();

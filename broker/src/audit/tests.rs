@@ -161,7 +161,12 @@ async fn a_segment_that_is_newer_than_the_listing_is_read_too() {
 
 #[tokio::test]
 async fn producer_state_is_no_orphan_from_its_commit_until_the_second_one_after_it() {
-    let (world, _) = world(0).await;
+    // In the first format, each upload replaces the whole snapshot.
+    let store = Arc::new(InMemory::new());
+    crate::metadata::tests::create_released_store(store.clone(), &Env::real()).await;
+    let world = World::on(store, Env::real(), &[], |config| config.snapshot_inline_bytes_max = 0).await;
+    world.partition().append(batch(&["first"]), Origin::Client).unwrap().durable.await.unwrap();
+    world.upload().await;
     let key = |world: &World| {
         let image = world.metadata.image();
         Path::from(image.wal(1).unwrap().snapshot.as_ref().unwrap().key().unwrap())
@@ -268,14 +273,19 @@ async fn another_segment_under_an_objects_name_is_found() {
 
 #[tokio::test]
 async fn producer_state_that_is_gone_or_damaged_is_found() {
-    let snapshot = |world: &World| {
-        let image = world.metadata.image();
-        Path::from(image.wal(1).unwrap().snapshot.as_ref().unwrap().key().unwrap())
-    };
-    let damaged = async |world: &World| change(world, &snapshot(world), |bytes| bytes[9] ^= 1).await;
-    assert_eq!(kinds(&findings_after(LONG, damaged).await), [FindingKind::Snapshot]);
-    let gone = async |world: &World| world.store.delete(&snapshot(world)).await.unwrap();
-    assert_eq!(kinds(&findings_after(LONG, gone).await), [FindingKind::Missing]);
+    // The base, and the delta against it.
+    for part in 0..2 {
+        let snapshot = async |world: &World| {
+            world.upload().await;
+            let keys = snapshot_keys(world.metadata.image().wal(1).unwrap().snapshot.as_ref().unwrap());
+            Path::from(keys[part].as_str())
+        };
+        let damaged =
+            async |world: &World| change(world, &snapshot(world).await, |bytes| bytes[9] ^= 1).await;
+        assert_eq!(kinds(&findings_after(LONG, damaged).await), [FindingKind::Snapshot]);
+        let gone = async |world: &World| world.store.delete(&snapshot(world).await).await.unwrap();
+        assert_eq!(kinds(&findings_after(LONG, gone).await), [FindingKind::Missing]);
+    }
 }
 
 #[tokio::test]
@@ -316,13 +326,16 @@ async fn an_index_that_contradicts_itself_is_found() {
     let (world, _) = world(0).await;
     let mut image = Image::clone(&world.metadata.image());
     assert_eq!(image_findings(&image), []);
-    let objects = Arc::make_mut(&mut image.objects);
-    objects.values_mut().for_each(|held| held.live_ranges += u32::from(held.live_ranges > 0));
+    for (id, held) in image.objects.clone().iter().filter(|(_, held)| held.live_ranges > 0) {
+        image
+            .objects
+            .insert(*id, crate::metadata::ObjectImage { live_ranges: held.live_ranges + 1, ..*held });
+    }
     assert_eq!(kinds(&image_findings(&image)), [FindingKind::Count; 3]);
     let nowhere = ObjectId(Uuid::from_u128(3));
-    let held = crate::metadata::ObjectImage { size_bytes: 1, live_ranges: 2, generation: 0, layer: 0 };
+    let held = crate::metadata::ObjectImage { size_bytes: 1, live_ranges: 2, ..Default::default() };
     let mut image = Image::clone(&world.metadata.image());
-    Arc::make_mut(&mut image.objects).insert(nowhere, held);
+    image.objects.insert(nowhere, held);
     let found = image_findings(&image);
     assert_eq!(kinds(&found), [FindingKind::Count]);
     assert_eq!(found[0].object, SegmentStore::segment_key(nowhere));

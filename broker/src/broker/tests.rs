@@ -1,5 +1,6 @@
 //! The whole front over TCP, with an embedded broker.
 
+mod catch_up;
 mod cluster;
 pub(crate) mod distant;
 mod listeners;

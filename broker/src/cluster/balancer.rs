@@ -9,6 +9,7 @@ use futures::future::join_all;
 
 use super::placement::{Placed, even_counts, even_loads, is_uneven, mean};
 use super::{Cluster, PeerRequest, transfer};
+use crate::jobs::Job;
 use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::shared::Shared;
 
@@ -40,9 +41,12 @@ pub(super) async fn balance(broker: Arc<Shared>, cluster: Arc<Cluster>) {
         let current: BTreeSet<_> = brokers.iter().map(|node_id| image.incarnation(*node_id)).collect();
         if !current.is_subset(&filled) {
             balancer.relieved.clear();
-            match balancer.round(&brokers, Goal::Fill, "balancing after a broker joined or left").await {
-                true => filled = current,
-                false => cluster.env.sleep(RETRY).await,
+            if balancer.round(&brokers, Goal::Fill, "balancing after a broker joined or left").await {
+                cluster.metadata.jobs().succeeded(Job::Balancing);
+                filled = current;
+            } else {
+                cluster.metadata.jobs().failed(Job::Balancing);
+                cluster.env.sleep(RETRY).await;
             }
             even_at = cluster.env.elapsed();
             continue;

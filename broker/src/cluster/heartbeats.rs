@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use towpath_wire::private::{RecordBytes, WalStatus};
+use towpath_wire::private::{FailingJob, RecordBytes, WalStatus};
 
 use super::delays::PeakDelay;
 use super::load::Load;
@@ -44,6 +44,8 @@ pub struct Heartbeat {
     pub load: Load,
     pub record_bytes: RecordBytes,
     pub wal: Option<WalStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failing_jobs: Vec<FailingJob>,
     /// False from a version that stops at the metadata of a separate WAL store.
     pub knows_wal_stores: bool,
 }
@@ -99,6 +101,7 @@ impl Cluster {
             load,
             record_bytes,
             wal,
+            failing_jobs: self.metadata.jobs().failing(),
             knows_wal_stores: true,
         }
     }
@@ -174,6 +177,13 @@ impl Cluster {
     /// The WAL of another broker whose heartbeats arrive.
     pub fn wal_status(&self, node_id: i32) -> Option<WalStatus> {
         self.peers.borrow().get(&node_id).filter(|peer| self.hears(peer))?.latest.wal.clone()
+    }
+
+    /// The failing jobs of another broker whose heartbeats arrive.
+    pub fn failing_jobs(&self, node_id: i32) -> Vec<FailingJob> {
+        let peers = self.peers.borrow();
+        let peer = peers.get(&node_id).filter(|peer| self.hears(peer));
+        peer.map(|peer| peer.latest.failing_jobs.clone()).unwrap_or_default()
     }
 
     /// Whether two brokers exchange heartbeats, as far as this broker knows.

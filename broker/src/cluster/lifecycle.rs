@@ -18,7 +18,7 @@ use super::{Cluster, Membership, Transport, balancer, detector, load, placement,
 use crate::background::Background;
 use crate::config::{BrokerConfig, address};
 use crate::metadata::entry::{BrokerJoined, StateChange};
-use crate::metadata::{BrokerRegistered, Entry, Image, MemberState, Metadata};
+use crate::metadata::{BrokerRegistered, Entry, Format, Image, MemberState, Metadata};
 use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 use crate::shared::Shared;
@@ -67,6 +67,7 @@ impl Cluster {
                 .map(|endpoint| (endpoint.name.clone(), endpoint.advertised.clone()))
                 .collect(),
             peer_address: address(&listener.advertised.0, listener.advertised.1),
+            format: Format::LATEST,
         };
         membership.claim(&metadata.image(), node_id)?;
         let image = metadata.propose(Entry::BrokerJoined(joined)).await;

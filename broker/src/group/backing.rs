@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::ownership::LoadedPartitions;
 use super::records::Record;
 use super::topics::{Topics, TopicsCache};
+use crate::jobs::JobHealth;
 use crate::metadata::config::Configs;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{Entry, Image, Metadata};
@@ -45,6 +46,11 @@ pub(super) trait Backing: Send + Sync + 'static {
     /// The partitions of the coordinator's topic that this broker owns.
     fn owned(&self) -> Vec<i32> {
         (0..self.partitions().unwrap_or(0)).collect()
+    }
+
+    /// `None` outside a broker.
+    fn jobs(&self) -> Option<JobHealth> {
+        None
     }
 
     /// Fails if another broker may coordinate the groups of this partition.
@@ -191,6 +197,10 @@ fn replay_batch(batch: &Batch, visit: &mut (dyn FnMut(LogEntry) + Send)) -> Resu
 }
 
 impl Backing for BrokerBacking {
+    fn jobs(&self) -> Option<JobHealth> {
+        Some(self.metadata.jobs().clone())
+    }
+
     fn owned(&self) -> Vec<i32> {
         let (image, node_id) = (self.metadata.image(), self.partitions.shared.config.node_id);
         image.topic(OFFSETS_TOPIC).map(|topic| topic.owned_by(node_id).collect()).unwrap_or_default()

@@ -23,6 +23,7 @@ use super::topics::TopicsCache;
 use super::transactional::GroupsByProducer;
 use super::{GroupConfig, RouteView, expire, load, route};
 use crate::background::Background;
+use crate::jobs::JobHealth;
 use crate::metadata::Metadata;
 use crate::partition::Partitions;
 
@@ -43,6 +44,7 @@ pub(super) struct Inner {
     pub env: Env,
     pub backing: Box<dyn Backing>,
     pub metrics: GroupMetrics,
+    pub jobs: JobHealth,
     pub timers: Timers,
     pub loading: Loading,
     pub groups_by_producer: GroupsByProducer,
@@ -110,6 +112,7 @@ impl Groups {
         registry: &Registry,
     ) -> Result<Groups, prometheus::Error> {
         let inner = Arc::new(Inner {
+            jobs: backing.jobs().unwrap_or_else(|| JobHealth::new(env.clone())),
             config,
             env,
             metrics: GroupMetrics::new(registry)?,

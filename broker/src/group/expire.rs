@@ -13,6 +13,7 @@ use super::classic::{Effects, Now};
 use super::commits::remove;
 use super::coordinator::Inner;
 use super::state::Group;
+use crate::jobs::Job;
 use crate::metadata::Metadata;
 
 /// Expires the offsets of all groups, once per configured interval.
@@ -24,6 +25,7 @@ pub(super) async fn expire_periodically(inner: Arc<Inner>) {
 }
 
 pub(super) fn expire_all(inner: &Inner) {
+    let mut outcome = Ok(());
     for group in inner.all() {
         inner.change(&group, |group, now, effects| {
             if group.is_dead() {
@@ -32,6 +34,7 @@ pub(super) fn expire_all(inner: &Inner) {
             let to_delete = expired(group, inner.config.offsets_retention_ms, now.wall_ms);
             if let Err(error) = remove(group, inner, &to_delete) {
                 tracing::info!(group = group.name, %error, "cannot remove expired offsets; retrying later");
+                outcome = Err(error);
                 return;
             }
             inner.metrics.expired.inc_by(to_delete.len() as u64);
@@ -39,6 +42,7 @@ pub(super) fn expire_all(inner: &Inner) {
         });
         remove_if_dead(inner, &group);
     }
+    inner.jobs.record(Job::OffsetExpiry, &outcome);
 }
 
 /// Deletes a group that has neither members nor offsets, unless a link owns it.

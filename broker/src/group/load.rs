@@ -14,6 +14,7 @@ use super::coordinator::Inner;
 use super::records::{Entry, GroupRecord, OffsetKey, OffsetRecord, Record, RouteRecord};
 use super::state::Group;
 use super::transactional::TransactionReplay;
+use crate::jobs::Job;
 
 /// Delay after a failed read of the log.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -72,8 +73,10 @@ pub(super) async fn load_all(inner: Arc<Inner>, partitions: i32) {
 pub(super) async fn load_partition(inner: &Inner, partition: i32) {
     while let Err(reason) = load(inner, partition).await {
         tracing::warn!(partition, reason, "cannot read __consumer_offsets; retrying");
+        inner.jobs.failed(Job::GroupLoad);
         inner.env.sleep(RETRY_DELAY).await;
     }
+    inner.jobs.succeeded(Job::GroupLoad);
     inner.loading.mark_loaded(partition);
 }
 

@@ -1,15 +1,20 @@
-//! Background work on the logs of a broker's partitions: upload, retention, merging, compaction, and the
-//! deletion of unreferenced objects.
+//! Background work on the logs of a broker's partitions: upload, retention, merging, compaction, sealing,
+//! and the deletion of unreferenced objects.
 //!
 //! Each job is a type that owns the job's state. [`Maintenance`] creates the jobs and starts their tasks. The
 //! partitions and their locks belong to `partition`.
 
 mod collect;
 mod compact;
+mod dead_bytes;
+pub(crate) mod expiry;
+mod index;
 pub(crate) mod merge;
 pub(crate) mod replace;
 mod retention;
 mod rewrite_locks;
+mod rounds;
+mod sweep;
 mod upload;
 
 use std::sync::Arc;
@@ -17,15 +22,19 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use retention::successor;
-pub(crate) use upload::Transfer;
+pub(crate) use upload::{Run, Transfer};
 
 use crate::background::Background;
+use crate::jobs::Job;
 use crate::partition::{PartitionRegistry, Shared};
 use collect::Collector;
 use compact::Compactor;
+use index::Indexer;
 use merge::{Merger, Rules};
 use retention::Retention;
 use rewrite_locks::RewriteLocks;
+use rounds::{JobError, REQUESTS_IN_FLIGHT, run_all};
+use sweep::Sweeper;
 use upload::Uploader;
 
 /// Creates each job with its dependencies. Cheap to clone.
@@ -45,7 +54,10 @@ impl Maintenance {
     /// Runs all jobs in `tasks` until `stopping` is cancelled.
     pub fn start(&self, tasks: &Background, stopping: &CancellationToken) {
         tasks.spawn("the uploader", self.uploader().run(stopping.clone()));
-        tasks.spawn("retention", self.clone().retain_and_collect(stopping.clone()));
+        // Shutdown also cancels a round in progress: while the store is down, each proposal takes half a minute.
+        tasks.spawn_until("retention", stopping.clone(), Box::pin(self.clone().retain_and_collect()));
+        tasks.spawn_until("the orphan sweep", stopping.clone(), Box::pin(self.clone().sweep()));
+        tasks.spawn_until("the index", stopping.clone(), Box::pin(self.clone().maintain_index()));
         tasks.spawn("compaction", self.compactor().run(self.registry.clone(), stopping.clone()));
         tasks.spawn("merging", self.merger(Rules::of(&self.shared.config)).run(stopping.clone()));
     }
@@ -62,6 +74,14 @@ impl Maintenance {
         Collector::new(self.shared.clone())
     }
 
+    pub fn sweeper(&self) -> Sweeper {
+        Sweeper::new(self.shared.clone())
+    }
+
+    pub fn indexer(&self, rules: Rules) -> Indexer {
+        Indexer::new(self.shared.clone(), self.rewrite_locks.clone(), rules)
+    }
+
     pub fn compactor(&self) -> Compactor {
         Compactor::new(self.shared.clone(), self.rewrite_locks.clone())
     }
@@ -72,29 +92,44 @@ impl Maintenance {
 
     /// Runs retention and then the collector once per interval. The two jobs share a task, so that the
     /// objects that retention releases are tombstoned in the same round.
-    async fn retain_and_collect(self, stopping: CancellationToken) {
+    async fn retain_and_collect(self) {
         let (retention, mut collector) = (self.retention(), self.collector());
-        let is_controller = || self.shared.metadata.image().is_controller(self.shared.config.node_id);
-        if self.shared.config.sweep_at_start && is_controller() {
-            tokio::select! {
-                () = collector.sweep_when_due() => {}
-                () = stopping.cancelled() => return,
+        while self.next_round().await {
+            retention.retain().await;
+            if self.is_controller() {
+                collector.collect().await;
             }
         }
-        while !self.shared.wal.has_failed() {
-            let round = async {
-                self.shared.env.sleep(self.shared.config.maintenance_interval).await;
-                retention.retain().await;
-                if is_controller() {
-                    collector.collect().await;
-                }
-            };
-            // Shutdown also cancels a round in progress: while the store is down, each proposal takes half a
-            // minute.
-            tokio::select! {
-                () = round => {}
-                () = stopping.cancelled() => return,
+    }
+
+    /// The sweep has its own task, because the listing of a large store can take an hour.
+    async fn sweep(self) {
+        let mut sweeper = self.sweeper();
+        if self.shared.config.sweep_at_start && self.is_controller() {
+            sweeper.sweep_when_due().await;
+        }
+        while self.next_round().await {
+            if self.is_controller() {
+                sweeper.sweep_when_due().await;
             }
         }
+    }
+
+    async fn maintain_index(self) {
+        let mut indexer = self.indexer(Rules::of(&self.shared.config));
+        while self.next_round().await {
+            let result = indexer.round().await;
+            self.shared.finish_round(Job::Index, result);
+        }
+    }
+
+    /// Waits for one interval; false if the broker has lost its WAL.
+    async fn next_round(&self) -> bool {
+        self.shared.env.sleep(self.shared.config.maintenance_interval).await;
+        !self.shared.wal.has_failed()
+    }
+
+    fn is_controller(&self) -> bool {
+        self.shared.metadata.image().is_controller(self.shared.config.node_id)
     }
 }

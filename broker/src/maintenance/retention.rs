@@ -6,12 +6,19 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 
+use super::REQUESTS_IN_FLIGHT;
 use crate::config::address;
 use crate::forward::alias;
-use crate::metadata::{BrokerImage, Image, SegmentRange};
-use crate::partition::{Partition, PartitionRegistry, Shared};
-use crate::storage::FencedBy;
+use crate::jobs::Job;
+use crate::metadata::config::TopicSettings;
+use crate::metadata::{BrokerImage, Image, Span};
+use crate::partition::{Partition, PartitionRegistry, Shared, View};
+use crate::storage::{FencedBy, SegmentError};
+
+/// The index pages of one partition that a round reads; the next round continues.
+const PAGES_PER_ROUND: usize = 64;
 
 /// Advances the log start offsets of all partitions and expires their idle producers.
 pub(crate) struct Retention {
@@ -28,23 +35,50 @@ impl Retention {
     pub(crate) async fn retain(&self) {
         self.shared.segments.expire_prefetches();
         let now_ms = self.shared.env.now_ms();
-        let all = self.registry.all();
-        let due = all.iter().filter_map(|partition| {
-            partition.expire_producers(now_ms);
-            Some((partition, partition.retained_from(now_ms)?))
-        });
-        let due: Vec<_> = due.collect();
-        if due.is_empty() || self.shared.is_superseded().await {
-            return;
-        }
-        let advanced = due.into_iter().map(async |(partition, offset)| {
-            if let Err(reason) = partition.advance_log_start(offset).await && !partition.is_frozen() {
-                tracing::warn!(partition = %partition.name, offset, %reason, "retention could not advance the log start; the next round repeats it");
+        let mut checks = stream::iter(self.registry.all().to_vec())
+            .map(|partition| async move {
+                partition.expire_producers(now_ms);
+                let view = partition.view()?;
+                let log_start = partition.retained_from(&view, now_ms).await.transpose()?;
+                Some((partition, view, log_start))
+            })
+            .buffered(REQUESTS_IN_FLIGHT);
+        let mut due = Vec::new();
+        let mut has_succeeded = true;
+        while let Some(checked) = checks.next().await {
+            let Some((partition, view, log_start)) = checked else { continue };
+            match log_start {
+                Ok(offset) => due.push(advance(partition, view, offset)),
+                Err(error) => {
+                    tracing::warn!(partition = %partition.name, %error, "retention could not read the index");
+                    has_succeeded = false;
+                }
             }
-        });
-        // All at once, so that they share entries of the metadata log.
-        join_all(advanced).await;
+        }
+        if !due.is_empty() {
+            // All at once, so that they share entries of the metadata log.
+            has_succeeded &= !self.shared.is_superseded().await && !join_all(due).await.contains(&false);
+        }
+        self.shared.report(Job::Retention, has_succeeded);
     }
+}
+
+/// Returns false if the next round must repeat this step.
+async fn advance(partition: Arc<Partition>, checked: Arc<View>, offset: i64) -> bool {
+    // An operator may have extended the retention while the index was read.
+    if partition
+        .view()
+        .is_none_or(|view| view.settings != checked.settings || view.topic.mirror != checked.topic.mirror)
+    {
+        return true;
+    }
+    if let Err(reason) = partition.advance_log_start(offset).await
+        && !partition.is_frozen()
+    {
+        tracing::warn!(partition = %partition.name, offset, %reason, "retention could not advance the log start; the next round repeats it");
+        return false;
+    }
+    true
 }
 
 /// The broker that has taken over from this registration, according to this image.
@@ -81,33 +115,62 @@ impl Shared {
 impl Partition {
     /// The new log start, if retention or the source has advanced it past the one in the metadata. A mirror
     /// follows its source, unless its link has handed the retention over.
-    fn retained_from(&self, now_ms: i64) -> Option<i64> {
-        let view = self.view()?;
-        let image = self.shared.metadata.image();
-        let known = image.partition(self.name.topic_id, self.name.index)?.log_start;
-        let log_start = self.offsets().log_start;
-        if view.mirror().is_some_and(|mirror| !mirror.has_own_retention) || !view.settings.cleanup.delete {
-            return (log_start > known).then_some(log_start);
-        }
-        let held = image.segments(self.name.topic_id, self.name.index)?;
-        let expired_before = view.settings.retention_ms.map(|ms| now_ms.saturating_sub(ms));
-        let mut bytes = self.size_bytes();
-        let mut from = log_start;
-        for range in held.from(log_start) {
-            let too_old = expired_before.is_some_and(|before| is_older(range, before));
-            let rest = bytes.saturating_sub(u64::from(range.length));
-            let too_much = view.settings.retention_bytes.is_some_and(|bytes_max| rest >= bytes_max);
-            if too_old || too_much {
-                from = range.last_offset + 1;
-            } else if range.max_timestamp_ms >= 0 {
-                break;
+    async fn retained_from(&self, view: &View, now_ms: i64) -> Result<Option<i64>, SegmentError> {
+        let Some(partition) = view.topic.partitions.get(self.name.index as usize) else { return Ok(None) };
+        let mut from = self.offsets().log_start;
+        if view.settings.cleanup.delete && view.mirror().is_none_or(|mirror| mirror.has_own_retention) {
+            from = self.first_retained(from, &view.settings, now_ms).await?;
+            if view.topic.is_written_back() {
+                from = from.min(*self.written_back.borrow());
             }
-            bytes = rest;
         }
-        if view.topic.is_written_back() {
-            from = from.min(*self.written_back.borrow());
+        Ok((from > partition.log_start).then_some(from))
+    }
+
+    /// The offset after the last range that is too old, or without which the log is still large enough.
+    /// Records without a timestamp, as from message format v0, expire with the next range that has one.
+    async fn first_retained(
+        &self,
+        log_start: i64,
+        settings: &TopicSettings,
+        now_ms: i64,
+    ) -> Result<i64, SegmentError> {
+        let expired = 0..settings.retention_ms.map_or(0, |ms| now_ms.saturating_sub(ms));
+        let is_due = |timestamp_ms: i64, bytes_left: u64| {
+            expired.contains(&timestamp_ms)
+                || settings.retention_bytes.is_some_and(|bytes_max| bytes_left >= bytes_max)
+        };
+        let segments = self.segments();
+        let mut bytes = self.size_with(&segments);
+        let mut from = log_start;
+        let mut pages_read = 0;
+        for span in segments.spans() {
+            if let Span::Page(page) = span
+                && page.base_offset >= log_start
+            {
+                let has_due_range = is_due(page.first_timestamp_ms, bytes - u64::from(page.first_length));
+                if !has_due_range && page.first_timestamp_ms < 0 {
+                    bytes -= page.totals.bytes;
+                    continue;
+                }
+                if !has_due_range || pages_read == PAGES_PER_ROUND {
+                    break;
+                }
+                pages_read += 1;
+            }
+            for range in self.shared.segments.ranges_of(span).await? {
+                bytes -= u64::from(range.length);
+                if range.last_offset < log_start {
+                    continue;
+                }
+                if is_due(range.max_timestamp_ms, bytes) {
+                    from = range.last_offset + 1;
+                } else if range.max_timestamp_ms >= 0 {
+                    return Ok(from);
+                }
+            }
         }
-        (from > known).then_some(from)
+        Ok(from)
     }
 
     fn expire_producers(&self, now_ms: i64) {
@@ -123,10 +186,4 @@ impl Partition {
         log.producers.expire(oldest_ms, config.producers_per_partition_max, keep);
         order.retain(|id, _| log.producers.0.contains_key(id));
     }
-}
-
-/// Whether all of a range is older than `before_ms`. Records without a timestamp, as from message format v0,
-/// expire with the next range that has one.
-fn is_older(range: &SegmentRange, before_ms: i64) -> bool {
-    (0..before_ms).contains(&range.max_timestamp_ms)
 }

@@ -1,33 +1,35 @@
 //! The background upload: writes segments to the store, then trims the WAL up to there.
 //!
 //! ```text
-//! cut (each partition under its lock: batches, state) ─▶ all of it durable in the WAL ─▶ put object
-//! ─▶ SegmentCommitted, with the state ─▶ batches become cache ─▶ trim WAL
+//! cut (each partition under its lock: batches, state) ─▶ all of it durable in the WAL ─▶ put objects
+//! ─▶ one proposal: SegmentCommitted for each, and the state ─▶ batches become cache ─▶ trim WAL
 //! ```
-//! State that is too large for the entry (`snapshot_inline_bytes_max`) is an object of its own, put before,
-//! and the previous one is deleted afterwards:
-//! ```text
-//! ─▶ put object, put snapshot ─▶ SegmentCommitted ─▶ … ─▶ delete the previous snapshot
-//! ```
+//! State that is too large for the entry (`snapshot_inline_bytes_max`) is put before the commit, and the
+//! objects that only the previous snapshot needed are deleted afterwards.
+//!
 //! A crash at any point leaves either the old boundary with its WAL, or the new one with its snapshot.
+
+mod objects;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_wire::batch::Batch;
 
+pub(crate) use objects::Run;
+
+use crate::jobs::Job;
 use crate::metadata::entry::{
-    Entry, Handoff, HandoffsAbsorbed, PartitionsTransferred, Rejection, SegmentCommitted, WalSealed, WalTrim,
+    Entry, Handoff, HandoffsAbsorbed, PartitionsTransferred, Rejection, WalSealed, WalTrim,
 };
-use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError, SnapshotAt};
-use crate::partition::snapshot::SnapshotBuilder;
-use crate::partition::{Partition, PartitionRegistry, Shared};
+use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError};
+use crate::partition::snapshot::{Encoded, SnapshotBuilder, SnapshotName};
+use crate::partition::{Partition, PartitionRegistry, Shared, snapshot_keys};
 use crate::safeguard::Safeguard;
-use crate::storage::{FencedBy, SegmentBuilder};
+use crate::storage::FencedBy;
 
 /// How long an upload under way may still take when the broker stops; the store may be down.
 const UPLOAD_ENDS_WITHIN: Duration = Duration::from_secs(5);
@@ -51,10 +53,8 @@ pub(crate) struct Uploader {
 
 /// One upload: a consistent cut of all partitions.
 struct Cut {
-    /// How many slots of the metadata were applied when the object was named.
-    born: u64,
-    segment: SegmentBuilder,
-    snapshot: Bytes,
+    runs: Vec<Run>,
+    snapshot: Encoded,
     /// The received partitions that `snapshot` includes for the first time.
     absorbed: Vec<(PartitionId, u64)>,
     /// The partitions that leave. `snapshot` omits them: a stale state must not be found if they return.
@@ -162,22 +162,25 @@ impl Uploader {
         if !is_durable && !seals {
             return;
         }
-        let mut segment = cut.segment.finish();
-        let (object, size_bytes) = (segment.object, segment.size_bytes);
-        let ranges = std::mem::take(&mut segment.ranges);
-        self.shared.segments.put_segment(segment).await;
+        self.shared.report_if_stuck(Job::Upload, self.put_and_commit(cut, transfer, seals, began)).await;
+    }
+
+    async fn put_and_commit(&self, cut: Cut, transfer: &Transfer, seals: bool, began: Duration) {
+        let objects = self.shared.put_runs(cut.runs).await;
+        let object = objects.first();
         let node_id = self.shared.config.node_id;
-        let snapshot = self.shared.store_snapshot(node_id, cut.trim_to, object, cut.snapshot).await;
+        let name = SnapshotName { node_id, trim_to: cut.trim_to, segment: object };
+        let snapshot = self.shared.store_own_snapshot(name, cut.snapshot).await;
+        let needed = snapshot_keys(&snapshot);
         let before = self.shared.metadata.image().wal(node_id).and_then(|wal| wal.snapshot.clone());
         let trim = WalTrim {
             node_id,
             epoch: self.shared.epoch,
             trimmed_to: cut.trim_to,
             position: self.shared.wal.position(cut.trim_to),
-            snapshot: Some(snapshot.clone()),
+            snapshot: Some(snapshot),
         };
-        let entry = SegmentCommitted { object, born: cut.born, size_bytes, ranges, wal: Some(trim) };
-        let mut entries = vec![Entry::SegmentCommitted(entry)];
+        let mut entries = objects.into_entries(trim);
         if !cut.absorbed.is_empty() && Safeguard::HandoffAbsorbed.is_on() {
             entries.push(Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: cut.absorbed }));
         }
@@ -202,11 +205,11 @@ impl Uploader {
             part.uploaded();
         }
         self.shared.wal.trim(cut.trim_to);
-        if let Some(before) = before.as_ref().filter(|before| **before != snapshot).and_then(SnapshotAt::key)
-            && let Err(error) = self.shared.segments.delete(before).await
-        {
-            tracing::warn!(%error, "could not delete the previous snapshot; the orphan sweep will");
-        }
+        let mut unneeded = before.as_ref().map(snapshot_keys).unwrap_or_default();
+        unneeded.retain(|key| !needed.contains(key));
+        // The orphan sweep deletes the objects that remain after a failure.
+        self.shared.segments.delete_all(unneeded).await;
+        self.shared.metadata.jobs().succeeded(Job::Upload);
     }
 
     /// Uploads whatever the WAL holds beyond its boundary.
@@ -249,11 +252,10 @@ impl Uploader {
     /// Collects what is not uploaded from every partition, with its state at exactly that point.
     fn cut(&self, transfer: &Transfer) -> Cut {
         let image = self.shared.metadata.image();
-        let (born, object) = (image.version, ObjectId(self.shared.env.uuid()));
         let _no_transaction_writes = self.shared.cut.write();
         // Read first: a record below this was applied by its partition before that partition is locked below.
         let trim_to = self.shared.wal.next_sequence();
-        let mut segment = SegmentBuilder::new(object);
+        let mut runs = Vec::new();
         let mut snapshot = SnapshotBuilder::new(self.shared.wal.id());
         let (mut parts, mut aborted) = (Vec::new(), 0);
         let (mut absorbed, mut handoffs) = (Vec::new(), Vec::new());
@@ -269,12 +271,14 @@ impl Uploader {
             }
             let log = &state.log;
             let (id, tenure) = (partition.id(), partition.tenure);
-            if let Some(&to) = transfer.owners.get(&id) {
+            if let Some(&to) = transfer.owners.get(&id)
+                && let Some(handed) = log.handed_if_it_fits(id)
+            {
                 handoffs.push(Handoff {
                     partition: id,
                     tenure,
                     to,
-                    state: log.handed(id),
+                    state: handed,
                     link: partition.handed_link(),
                 });
             } else {
@@ -294,15 +298,14 @@ impl Uploader {
             let bytes = waiting().map(Batch::size_bytes).sum();
             // What DeleteRecords or the source deleted meanwhile needs no upload.
             let kept = waiting().filter(|batch| batch.next_offset() > log.log_start);
-            segment.add(name.topic_id, name.index, kept.cloned());
+            runs.push(Run { partition: id, batches: kept.cloned().collect() });
             let (end, applied_below) = (log.log_end, log.applied_below);
             drop(state);
             parts.push(Part { partition: partition.clone(), end, applied_below, bytes });
         }
         self.shared.metrics.aborted_transactions.set(aborted as i64);
         Cut {
-            born,
-            segment,
+            runs,
             snapshot: snapshot.finish(),
             absorbed,
             handoffs,
@@ -340,6 +343,7 @@ impl Uploader {
                     rejection @ (Rejection::ObjectTombstoned(_) | Rejection::ObjectLate { .. }),
                 )) => {
                     tracing::info!(%rejection, "segment commit rejected; uploading it again");
+                    self.shared.metadata.jobs().failed(Job::Upload);
                     return false;
                 }
                 // Nothing that this broker acknowledges from now on would ever be uploaded.
@@ -353,6 +357,7 @@ impl Uploader {
                 }
                 Err(error @ ProposeError::Rejected(_)) => {
                     tracing::error!(%error, %object, "segment commit rejected; uploading it again");
+                    self.shared.metadata.jobs().failed(Job::Upload);
                     self.shared.env.sleep(RetryPolicy::FOREVER.delay_max).await;
                     return false;
                 }
@@ -363,24 +368,6 @@ impl Uploader {
                 }
             }
         }
-    }
-}
-
-impl Shared {
-    /// Puts a snapshot that is too large for the commit of `segment`.
-    pub async fn store_snapshot(
-        &self,
-        node_id: i32,
-        trim_to: u64,
-        segment: ObjectId,
-        snapshot: Bytes,
-    ) -> SnapshotAt {
-        if snapshot.len() <= self.config.snapshot_inline_bytes_max {
-            return SnapshotAt::Inline(snapshot);
-        }
-        let key = format!("snapshots/{node_id}/{trim_to:020}-{segment}");
-        self.segments.put(&key, vec![snapshot]).await;
-        SnapshotAt::Object(key)
     }
 }
 

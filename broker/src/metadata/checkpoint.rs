@@ -2,14 +2,15 @@
 //!
 //! ```text
 //! format u8 = 1 | flags u8 | state length varint | state (JSON) | objects | ranges
+//! format u8 = 2 | flags u8 | zstd(state length varint | state (JSON) | objects | ranges | pages | dropped pages)
 //! ```
-//! [`State`], objects and ranges are all that is persistent; the rest of the image is derived. A flag says
+//! These parts are all that is persistent; the rest of the image is derived. A flag says
 //! that the state has something that an older broker must not ignore: it stops there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -17,11 +18,13 @@ use super::cluster::ClusterImage;
 use super::config::mirror_state;
 use super::entry::{PerSecond, Quota, QuotaEntity};
 use super::image::{BrokerImage, Image, ScramCredentials, TopicImage, WalImage};
-use super::segments::{ObjectId, ObjectImage, PartitionSegments, read_ranges, write_ranges};
-use super::varint::{Reader, Unreadable, put_bytes, put_u64, put_uuid};
+use super::index_page::{read_pages, write_pages};
+use super::segments::{read_ranges, write_ranges};
+use super::varint::{Reader, Unreadable, put_bytes};
+use super::{Format, ObjectId, Objects, PartitionSegments, Span};
 use crate::security::acl::Acl;
 
-const FORMAT: u8 = 1;
+const ZSTD_LEVEL: i32 = 1;
 /// There are SCRAM credentials. Without them a broker would refuse their users, and drop them at its next
 /// checkpoint.
 const HAS_CREDENTIALS: u8 = 1;
@@ -33,8 +36,6 @@ const HAS_QUOTAS: u8 = 4;
 const IS_CLUSTER: u8 = 8;
 /// A WAL is in a separate store. A broker that ignored this would recover it as empty.
 const HAS_WAL_STORES: u8 = 32;
-/// Smallest size of an encoded object.
-const OBJECT_BYTES_MIN: usize = 20;
 
 type Configs = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -53,6 +54,10 @@ struct State {
     #[serde(rename = "barred")]
     tombstoned: Arc<BTreeMap<ObjectId, u64>>,
     born_floor: u64,
+    #[serde(default)]
+    sealed_through: u64,
+    #[serde(default)]
+    dropped_since_ms: Option<i64>,
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     client_quotas: Vec<(QuotaEntity, BTreeMap<Quota, PerSecond>)>,
@@ -75,6 +80,8 @@ pub(super) fn encode(image: &Image) -> Bytes {
         wals: image.wals.clone(),
         tombstoned: image.tombstoned.clone(),
         born_floor: image.born_floor,
+        sealed_through: image.sealed_through,
+        dropped_since_ms: image.dropped_since_ms,
         next_producer_id: image.next_producer_id,
         client_quotas: image.client_quotas.iter().map(|(whom, held)| (whom.clone(), held.clone())).collect(),
         acls: image.acls.iter().cloned().collect(),
@@ -84,22 +91,23 @@ pub(super) fn encode(image: &Image) -> Bytes {
     #[allow(clippy::expect_used)]
     let state = serde_json::to_vec(&state).expect("the image has a JSON form");
     let mut out = BytesMut::with_capacity(state.len() + 64 + image.objects.len() * 24);
-    out.put_slice(&[FORMAT, flags(image)]);
     put_bytes(&mut out, &state);
-    let mut objects = image.objects.iter().collect::<Vec<_>>();
-    objects.sort_unstable_by_key(|(id, _)| **id);
-    put_u64(&mut out, objects.len() as u64);
-    for (id, object) in objects {
-        put_uuid(&mut out, id.0);
-        put_u64(&mut out, object.size_bytes);
-        put_u64(&mut out, u64::from(object.live_ranges));
-        out.put_u8(object.generation);
-        put_u64(&mut out, object.layer);
-    }
+    image.objects.write(&mut out, image.format);
     // By name, so that an image has exactly one encoding.
     let topics = image.topics_by_name.values().filter_map(|topic| image.segments.get(&topic.id));
-    write_ranges(&mut out, topics.flat_map(|topic| topic.iter().flat_map(|partition| partition.ranges())));
-    out.freeze()
+    let partitions = topics.flat_map(|topic| topic.iter());
+    write_ranges(&mut out, partitions.clone().flat_map(|partition| partition.ranges()));
+    let mut checkpoint = vec![image.format.0, flags(image)];
+    if image.format == Format::V1 {
+        checkpoint.extend_from_slice(&out);
+    } else {
+        write_pages(&mut out, partitions.flat_map(|partition| partition.pages()));
+        write_pages(&mut out, image.dropped_pages());
+        // Neither a slice nor a vector has I/O errors.
+        #[allow(clippy::expect_used)]
+        zstd::stream::copy_encode(&out[..], &mut checkpoint, ZSTD_LEVEL).expect("compression in memory");
+    }
+    checkpoint.into()
 }
 
 fn flags(image: &Image) -> u8 {
@@ -115,21 +123,20 @@ fn flags(image: &Image) -> u8 {
 
 /// Decodes what [`encode`] wrote; `version` is that of the image.
 pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
-    let mut reader = Reader::new(bytes);
-    let (format, flags) = (reader.u8()?, reader.u8()?);
-    if format != FORMAT
+    let mut reader = Reader::new(bytes.clone());
+    let (format, flags) = (Format(reader.u8()?), reader.u8()?);
+    if !(Format::V1..=Format::LATEST).contains(&format)
         || flags & !(HAS_CREDENTIALS | HAS_ACLS | HAS_QUOTAS | IS_CLUSTER | HAS_WAL_STORES) != 0
     {
         return Err(Unreadable("its format is unknown"));
     }
+    if format > Format::V1 {
+        let body = zstd::decode_all(&bytes[2..]).map_err(|_| Unreadable("it cannot be decompressed"))?;
+        reader = Reader::new(body.into());
+    }
     let state = serde_json::from_slice::<State>(&reader.bytes()?);
     let state = state.map_err(|_| Unreadable("its state cannot be parsed"))?;
-    let count = reader.count(OBJECT_BYTES_MIN)?;
-    let objects = (0..count).map(|_| {
-        let id = ObjectId(reader.uuid()?);
-        Ok((id, read_object(&mut reader)?))
-    });
-    let objects = Arc::new(objects.collect::<Result<_, _>>()?);
+    let objects = Objects::read(&mut reader, format)?;
     let ranges = read_ranges(&mut reader)?;
     let mut image = Image {
         cluster_id: state.cluster_id,
@@ -143,6 +150,9 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         objects,
         tombstoned: state.tombstoned,
         born_floor: state.born_floor,
+        format,
+        sealed_through: state.sealed_through,
+        dropped_since_ms: state.dropped_since_ms,
         cluster: state.cluster,
         next_producer_id: state.next_producer_id,
         client_quotas: Arc::new(state.client_quotas.into_iter().collect()),
@@ -150,19 +160,22 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         ..Image::default()
     };
     add_topics(&mut image, state.topics);
-    let segments = Arc::make_mut(&mut image.segments);
-    for range in ranges {
-        let topic = segments.get_mut(&range.topic_id).map(Arc::make_mut);
-        let index = usize::try_from(range.partition).ok();
-        let partition = topic.zip(index).and_then(|(topic, index)| topic.get_mut(index));
-        Arc::make_mut(partition.ok_or(Unreadable("a range belongs to no partition"))?).push(range);
+    let no_partition = Unreadable("a range belongs to no partition");
+    for run in ranges.chunk_by(|one, next| (one.topic_id, one.partition) == (next.topic_id, next.partition)) {
+        let segments = image.segments_mut((run[0].topic_id, run[0].partition)).ok_or(no_partition)?;
+        run.iter().for_each(|range| segments.push(*range));
+    }
+    if format == Format::V1 {
+        for range in &ranges {
+            image.objects.change(range.object, |row| row.live_bytes += u64::from(range.length));
+        }
+    } else {
+        for page in read_pages(&mut reader)? {
+            image.segments_mut(page.partition).ok_or(no_partition)?.insert(Span::Page(&page));
+        }
+        read_pages(&mut reader)?.iter().for_each(|page| image.add_dropped(page));
     }
     Ok(image)
-}
-
-fn read_object(reader: &mut Reader) -> Result<ObjectImage, Unreadable> {
-    let (size_bytes, live_ranges) = (reader.u64()?, reader.u32()?);
-    Ok(ObjectImage { size_bytes, live_ranges, generation: reader.u8()?, layer: reader.u64()? })
 }
 
 fn add_topics(image: &mut Image, topics: Vec<Arc<TopicImage>>) {
@@ -185,6 +198,8 @@ mod tests {
     use super::*;
     use crate::metadata::entry::*;
     use crate::metadata::image::tests::{busy_image, commit};
+
+    const FORMAT: u8 = Format::V1.0;
 
     #[test]
     fn an_image_survives_a_round_trip() {

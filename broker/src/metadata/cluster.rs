@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::Format;
 use super::entry::Rejection;
 use super::image::{Image, PartitionImage, TopicImage, text_of_bytes};
 use super::links::{LinkProgress, ProducerHold};
@@ -45,6 +46,10 @@ pub struct Member {
     /// The broker shut down cleanly, even if its partitions needed a takeover afterwards.
     #[serde(default)]
     pub has_stopped: bool,
+    /// The latest format that the broker can read. An older controller omits this from its checkpoints, so no
+    /// entry's effect may depend on it.
+    #[serde(default)]
+    pub format: Format,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use towpath_wire::scram::Hash;
 use uuid::Uuid;
 
-use super::PRODUCER_ID_FIRST;
 use super::cluster::{ClusterImage, Placement};
 use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
 use super::entry::{ClientQuotas, Entry, Rejection, ScramCredential};
-use super::segments::{ObjectId, ObjectImage, PartitionSegments};
+use super::{Format, IndexPage, ObjectId, Objects, PRODUCER_ID_FIRST, PartitionId, PartitionSegments};
 use crate::address::address;
 use crate::safeguard::Safeguard;
 use crate::security::acl::Acls;
@@ -27,6 +27,7 @@ pub struct Image {
     pub store_id: Uuid,
     /// Number of applied slots of the shared log, which is the index of the next one.
     pub version: u64,
+    pub format: Format,
     /// Topics by name.
     pub topics_by_name: Arc<BTreeMap<String, Arc<TopicImage>>>,
     /// Topics by id.
@@ -43,8 +44,15 @@ pub struct Image {
     pub brokers: Arc<BTreeMap<i32, BrokerImage>>,
     /// The WAL of each broker, by node id.
     pub wals: Arc<BTreeMap<i32, WalImage>>,
-    /// Committed data objects that ranges may still refer to.
-    pub objects: Arc<HashMap<ObjectId, ObjectImage>>,
+    /// The committed objects, except those whose ranges are all sealed.
+    pub objects: Objects,
+    /// Every object that has left `objects` by sealing was committed by this `version`. See
+    /// [`super::ObjectTombstoned::checked_at`].
+    pub(super) sealed_through: u64,
+    /// See [`Image::dropped_pages`]. By index object and base offset.
+    pub(super) dropped: RedBlackTreeMapSync<(ObjectId, i64), IndexPage>,
+    /// Since when there have been dropped pages without interruption (UTC ms), once the controller has noticed.
+    pub dropped_since_ms: Option<i64>,
     /// Objects that can no longer be committed because they are being deleted, with the `version` of their
     /// tombstone.
     pub tombstoned: Arc<BTreeMap<ObjectId, u64>>,
@@ -109,6 +117,9 @@ pub struct PartitionImage {
     pub leader_epoch: i32,
     /// The log start offset: records below it are deleted.
     pub log_start: i64,
+    /// The first range was rewritten without its records below this offset.
+    #[serde(default)]
+    pub erased_to: i64,
     /// The offset up to which the log is compacted: below it no key has more than one record.
     #[serde(default)]
     pub compacted_to: i64,
@@ -247,7 +258,11 @@ impl Default for Image {
             client_quotas: Arc::default(),
             brokers: Arc::default(),
             wals: Arc::default(),
-            objects: Arc::default(),
+            format: Format::V1,
+            objects: Objects::default(),
+            sealed_through: 0,
+            dropped: RedBlackTreeMapSync::new_sync(),
+            dropped_since_ms: None,
             tombstoned: Arc::default(),
             born_floor: 0,
             next_producer_id: PRODUCER_ID_FIRST,
@@ -287,6 +302,18 @@ impl Image {
             (0_i32..).zip(partitions.iter()).map(|(index, held)| (*topic_id, index, &**held))
         });
         partitions.collect()
+    }
+
+    /// The index pages of deleted topics and of expired offsets. Their ranges keep their objects alive until
+    /// the controller has read and unsealed them.
+    pub fn dropped_pages(&self) -> impl Iterator<Item = &IndexPage> {
+        self.dropped.values()
+    }
+
+    /// Every index page, including the dropped ones.
+    pub fn index_pages(&self) -> Vec<IndexPage> {
+        let live = self.partitions_in_order().into_iter().flat_map(|(_, _, segments)| segments.pages());
+        live.chain(self.dropped_pages()).copied().collect()
     }
 
     /// The WAL that this broker is bound to.
@@ -350,14 +377,33 @@ impl Image {
         Some(result)
     }
 
-    /// Removes one reference to each of these objects.
-    pub(super) fn unreference(&mut self, ranges: impl IntoIterator<Item = ObjectId>) {
-        let objects = Arc::make_mut(&mut self.objects);
-        for object in ranges {
-            if let Some(held) = objects.get_mut(&object) {
-                held.live_ranges = held.live_ranges.saturating_sub(1);
-            }
+    pub(super) fn segments_mut(&mut self, (topic_id, index): PartitionId) -> Option<&mut PartitionSegments> {
+        let topic = Arc::make_mut(Arc::make_mut(&mut self.segments).get_mut(&topic_id)?);
+        topic.get_mut(usize::try_from(index).ok()?).map(Arc::make_mut)
+    }
+
+    /// Removes the spans that lie entirely below the partition's log start offset.
+    pub(super) fn drop_expired(&mut self, (topic_id, index): PartitionId) {
+        let Some(log_start) = self.partition(topic_id, index).map(|partition| partition.log_start) else {
+            return;
+        };
+        let first = self.segments(topic_id, index).and_then(|segments| segments.spans().next());
+        if first.is_some_and(|first| first.last_offset() < log_start)
+            && let Some(segments) = self.segments_mut((topic_id, index))
+        {
+            let expired = segments.take(i64::MIN..log_start);
+            self.release(&expired);
         }
+    }
+
+    /// Accounts for spans that have left the index.
+    pub(super) fn release(&mut self, removed: &PartitionSegments) {
+        self.objects.release(removed.ranges());
+        removed.pages().iter().for_each(|page| self.add_dropped(page));
+    }
+
+    pub(super) fn add_dropped(&mut self, page: &IndexPage) {
+        self.dropped.insert_mut((page.object.id, page.base_offset), *page);
     }
 }
 

@@ -10,9 +10,15 @@
 mod checkpoint;
 mod cluster;
 pub mod config;
+mod dead_bytes;
 pub mod entry;
+mod format;
 mod image;
+mod index_page;
 mod links;
+mod objects;
+#[cfg(test)]
+mod scale;
 mod segments;
 mod service;
 mod topic_name;
@@ -20,6 +26,7 @@ mod varint;
 mod writer;
 
 pub use cluster::{ClusterImage, Incarnation, Member, MemberState, PartitionId, Placement, TransferRecord};
+pub use dead_bytes::DeadBytes;
 pub use entry::{
     AclsCreated, AclsDeleted, BrokerRegistered, ClusterCreated, CompactionAdvanced, ConfigResource,
     ConfigsAltered, Entry, LeaderEpochRaised, LogStartAdvanced, ObjectDeleted, ObjectTombstoned,
@@ -27,12 +34,17 @@ pub use entry::{
     ScramCredentialSet, SegmentCommitted, SegmentsMerged, TopicCreated, TopicDeleted, WalBound, WalSealed,
     WalTrim,
 };
+pub use format::Format;
+#[cfg(test)]
+pub(crate) use image::tests;
 pub use image::{
     BrokerImage, EpochStart, Image, MirrorState, PartitionImage, SnapshotAt, TopicImage, WalImage,
     WalPosition,
 };
+pub use index_page::{IndexObject, IndexPage, SealedRange};
 pub use links::{LinkProgress, ProducerHold, SourceProducer};
-pub use segments::{ObjectId, ObjectImage, PartitionSegments, SegmentRange};
+pub use objects::{Contents, ObjectId, ObjectImage, Objects, SealedObject, Totals};
+pub use segments::{PartitionSegments, SegmentRange, Span};
 pub use service::{Metadata, OpenError, ProposeError};
 pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};
 

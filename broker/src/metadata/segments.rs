@@ -1,30 +1,13 @@
 //! The index of committed segments: which bytes of which object hold which offsets.
 
 use std::collections::HashMap;
-use std::fmt;
+use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::varint::{Reader, Unreadable, put_i64, put_u64, put_uuid};
-
-/// Identifies one data object of the store. Assigned by the writer before it puts the object; never reused.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ObjectId(pub Uuid);
-
-impl fmt::Display for ObjectId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Debug for ObjectId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
+use super::{IndexPage, ObjectId, Totals};
 
 /// A contiguous run of bytes in one object that holds the batches of one partition for a range of offsets.
 ///
@@ -51,36 +34,89 @@ pub struct SegmentRange {
     pub checksum: u32,
 }
 
-/// The committed ranges of one partition, ordered by offset, not overlapping.
+/// One element of a partition's index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span<'a> {
+    Range(&'a SegmentRange),
+    Page(&'a IndexPage),
+}
+
+impl Span<'_> {
+    pub fn object(self) -> ObjectId {
+        match self {
+            Span::Range(range) => range.object,
+            Span::Page(page) => page.object.id,
+        }
+    }
+
+    pub fn base_offset(self) -> i64 {
+        match self {
+            Span::Range(range) => range.base_offset,
+            Span::Page(page) => page.base_offset,
+        }
+    }
+
+    pub fn last_offset(self) -> i64 {
+        match self {
+            Span::Range(range) => range.last_offset,
+            Span::Page(page) => page.last_offset,
+        }
+    }
+
+    pub fn max_timestamp_ms(self) -> i64 {
+        match self {
+            Span::Range(range) => range.max_timestamp_ms,
+            Span::Page(page) => page.max_timestamp_ms,
+        }
+    }
+
+    pub fn totals(self) -> Totals {
+        match self {
+            Span::Range(range) => Totals { ranges: 1, bytes: u64::from(range.length) },
+            Span::Page(page) => page.totals,
+        }
+    }
+}
+
+/// The index of one partition. Its ranges and pages may alternate, but never overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionSegments {
     ranges: Vec<SegmentRange>,
+    /// Shared, so that an upload does not copy them.
+    pages: Arc<Vec<IndexPage>>,
 }
 
 impl PartitionSegments {
-    /// All ranges, ascending.
+    /// The ranges that are not sealed, ascending. A reader needs [`PartitionSegments::spans_from`] instead.
     pub fn ranges(&self) -> &[SegmentRange] {
         &self.ranges
     }
 
+    pub fn pages(&self) -> &[IndexPage] {
+        &self.pages
+    }
+
     /// The first offset not committed to the store yet: one past the last range; `None`: there are no ranges.
     pub fn end(&self) -> Option<i64> {
-        self.ranges.last().map(|range| range.last_offset + 1)
+        let sealed_end = self.pages.last().map(|page| page.last_offset + 1);
+        self.ranges.last().map(|range| range.last_offset + 1).max(sealed_end)
     }
 
-    /// The range that covers `offset`, or else the first one after it.
-    pub fn at_or_after(&self, offset: i64) -> Option<&SegmentRange> {
-        self.ranges.get(self.ranges.partition_point(|range| range.last_offset < offset))
+    pub fn spans(&self) -> Spans<'_> {
+        Spans { ranges: &self.ranges, pages: &self.pages }
     }
 
-    /// The ranges from the one that covers `offset`, or else the first one after it, to the end.
-    pub fn from(&self, offset: i64) -> &[SegmentRange] {
-        &self.ranges[self.ranges.partition_point(|range| range.last_offset < offset)..]
+    /// The index from the span that covers `offset`, or else the first one after it, to the end.
+    pub fn spans_from(&self, offset: i64) -> Spans<'_> {
+        Spans {
+            ranges: &self.ranges[self.ranges.partition_point(|range| range.last_offset < offset)..],
+            pages: &self.pages[self.pages.partition_point(|page| page.last_offset < offset)..],
+        }
     }
 
-    /// Bytes in all ranges.
+    /// Bytes in all ranges, sealed or not.
     pub fn size_bytes(&self) -> u64 {
-        self.ranges.iter().map(|range| u64::from(range.length)).sum()
+        self.spans().map(|span| span.totals().bytes).sum()
     }
 
     pub(super) fn push(&mut self, range: SegmentRange) {
@@ -88,11 +124,13 @@ impl PartitionSegments {
     }
 
     /// The indexes of the ranges that `range` covers exactly: it starts where one starts and ends where one
-    /// ends.
+    /// ends, and no page lies between.
     pub(super) fn run_of(&self, range: &SegmentRange) -> Option<std::ops::Range<usize>> {
         let first = self.ranges.partition_point(|held| held.base_offset < range.base_offset);
         let after = self.ranges.partition_point(|held| held.last_offset <= range.last_offset);
+        let next_page = self.spans_from(range.base_offset).pages.first();
         let exact = first < after
+            && next_page.is_none_or(|page| page.base_offset > range.last_offset)
             && self.ranges[first].base_offset == range.base_offset
             && self.ranges[after - 1].last_offset == range.last_offset;
         exact.then_some(first..after)
@@ -102,25 +140,53 @@ impl PartitionSegments {
         self.ranges.splice(run, [range]).collect()
     }
 
-    /// Removes and returns the ranges that lie entirely before `log_start`.
-    pub(super) fn drop_before(&mut self, log_start: i64) -> Vec<SegmentRange> {
-        let keep_from = self.ranges.partition_point(|range| range.last_offset < log_start);
-        self.ranges.drain(..keep_from).collect()
+    /// Removes and returns the spans whose last offset is among `offsets`.
+    pub(super) fn take(&mut self, offsets: std::ops::Range<i64>) -> PartitionSegments {
+        let ranges_before = |offset| self.ranges.partition_point(|range| range.last_offset < offset);
+        let pages_before = |offset| self.pages.partition_point(|page| page.last_offset < offset);
+        let ranges = ranges_before(offsets.start)..ranges_before(offsets.end);
+        let pages = pages_before(offsets.start)..pages_before(offsets.end);
+        let mut taken =
+            PartitionSegments { ranges: self.ranges.drain(ranges).collect(), pages: Arc::default() };
+        if !pages.is_empty() {
+            taken.pages = Arc::new(Arc::make_mut(&mut self.pages).drain(pages).collect());
+        }
+        taken
+    }
+
+    /// Inserts a span whose offsets the index does not cover.
+    pub(super) fn insert(&mut self, span: Span<'_>) {
+        match span {
+            Span::Range(range) => {
+                let at = self.ranges.partition_point(|other| other.last_offset < range.base_offset);
+                self.ranges.insert(at, *range);
+            }
+            Span::Page(page) => {
+                let at = self.pages.partition_point(|other| other.last_offset < page.base_offset);
+                Arc::make_mut(&mut self.pages).insert(at, *page);
+            }
+        }
     }
 }
 
-/// One committed data object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectImage {
-    /// Size of the whole object.
-    pub size_bytes: u64,
-    /// Number of ranges in the index that refer to it; at zero it may be tombstoned and deleted.
-    pub live_ranges: u32,
-    /// How often its bytes were merged; 0 after an upload.
-    pub generation: u8,
-    /// Orders the objects of a generation by age: the index of the entry that committed it or, after a merge,
-    /// the largest layer among its sources. All objects merged from the same sources share it.
-    pub layer: u64,
+/// The ranges and pages of a partition, in the order of their offsets.
+#[derive(Clone)]
+pub struct Spans<'a> {
+    ranges: &'a [SegmentRange],
+    pages: &'a [IndexPage],
+}
+
+impl<'a> Iterator for Spans<'a> {
+    type Item = Span<'a>;
+
+    fn next(&mut self) -> Option<Span<'a>> {
+        if let Some(page) = self.pages.first()
+            && self.ranges.first().is_none_or(|range| page.base_offset < range.base_offset)
+        {
+            return self.pages.split_off_first().map(Span::Page);
+        }
+        self.ranges.split_off_first().map(Span::Range)
+    }
 }
 
 /// Smallest size of an encoded range.
@@ -241,9 +307,9 @@ mod tests {
         for held in [range(0, 9), range(10, 19), range(30, 39)] {
             segments.push(held);
         }
-        assert_eq!(segments.at_or_after(15).map(|found| found.base_offset), Some(10));
-        assert_eq!(segments.at_or_after(25).map(|found| found.base_offset), Some(30));
-        assert_eq!(segments.at_or_after(40), None);
+        assert_eq!(segments.spans_from(15).next().map(Span::base_offset), Some(10));
+        assert_eq!(segments.spans_from(25).next().map(Span::base_offset), Some(30));
+        assert_eq!(segments.spans_from(40).next(), None);
         assert_eq!(segments.end(), Some(40));
     }
 
@@ -258,7 +324,7 @@ mod tests {
         assert_eq!(segments.run_of(&range(0, 15)), None);
         assert_eq!(segments.run_of(&range(50, 60)), None);
         assert_eq!(segments.replace(1..3, range(10, 39)).len(), 2);
-        assert_eq!(segments.drop_before(10).len(), 1);
+        assert_eq!(segments.take(i64::MIN..10).ranges.len(), 1);
         assert_eq!(segments.ranges(), &[range(10, 39)]);
     }
 }

@@ -12,12 +12,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use towpath_env::{Env, Problem};
 use towpath_shared_log::{LogError, LogOptions, Polling, SharedLog};
 
+use super::ObjectId;
 use super::entry::codec::{decode_slot, encode_group, encode_slot};
 use super::entry::{Entry, Rejection};
 use super::image::Image;
-use super::segments::ObjectId;
 use super::writer::{Proposal, Request, Writer};
 use crate::background::Background;
+use crate::jobs::JobHealth;
 use crate::safeguard::Safeguard;
 
 /// The prefix of the metadata log in the store.
@@ -43,6 +44,7 @@ pub(super) struct Published {
     image: Mutex<Arc<Image>>,
     has_client_quotas: AtomicBool,
     changes: watch::Sender<u64>,
+    pub(super) jobs: JobHealth,
 }
 
 /// Why the metadata could not be opened.
@@ -118,7 +120,7 @@ impl Metadata {
         options: LogOptions,
     ) -> Result<Metadata, OpenError> {
         let log = SharedLog::open_with(store, LOG_PREFIX, env.clone(), options).await?;
-        let published = Arc::new(Published::new());
+        let published = Arc::new(Published::new(&env));
         let writer = Writer::start(log, env, node_id, published.clone()).await?;
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         let tasks = Background::new();
@@ -135,6 +137,11 @@ impl Metadata {
     /// The background task that writes the log.
     pub(crate) fn tasks(&self) -> &Background {
         &self.tasks
+    }
+
+    /// Where all background jobs of this broker report their outcomes.
+    pub(crate) fn jobs(&self) -> &JobHealth {
+        &self.published.jobs
     }
 
     /// The newest image that this broker knows.
@@ -252,11 +259,12 @@ impl Metadata {
 }
 
 impl Published {
-    pub(super) fn new() -> Published {
+    pub(super) fn new(env: &Env) -> Published {
         Published {
             image: Mutex::default(),
             has_client_quotas: AtomicBool::new(false),
             changes: watch::channel(0).0,
+            jobs: JobHealth::new(env.clone()),
         }
     }
 

@@ -5,23 +5,30 @@
 //! is valid at its position, and a proposal is only rejected if a replay would have rejected it too.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 use towpath_env::Env;
 use towpath_shared_log::{Appended, LogError, Polling, SharedLog, Tail};
 
 use super::checkpoint;
 use super::entry::codec::{decode_slot, encode_group, encode_slot};
-use super::entry::{ClusterCreated, Entry, Rejection};
+use super::entry::{ClusterCreated, Entry, FormatRaised, Rejection};
 use super::image::Image;
 use super::service::{OpenError, ProposeError, Published};
+use crate::jobs::{Job, JobHealth};
 
 /// Slots between two checkpoints: about the most that a start replays in addition to the checkpoint.
 const CHECKPOINT_EVERY: u64 = 1_000;
+/// A checkpoint is also due when the slots after the last one are as large as that checkpoint, and at least
+/// this large. A start then reads about twice the checkpoint's size, and checkpoints about double the writes.
+const CHECKPOINT_AFTER_BYTES_MIN: usize = 16 << 20;
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(60);
 /// Proposals share a slot up to this size.
 const SLOT_BYTES_MAX: usize = 4 << 20;
 
@@ -42,6 +49,13 @@ pub(super) struct Proposal {
 
 type Answer = Result<Arc<Image>, ProposeError>;
 
+/// A checkpoint that is in the store.
+#[derive(Clone, Copy, Default)]
+struct Checkpointed {
+    upto: u64,
+    size_bytes: usize,
+}
+
 pub(super) struct Writer {
     log: SharedLog,
     env: Env,
@@ -51,9 +65,13 @@ pub(super) struct Writer {
     image: Arc<Image>,
     tail: Tail,
     polling: Option<Polling>,
-    /// The `upto` of the newest known checkpoint.
-    checkpointed: u64,
-    checkpointing: Option<JoinHandle<()>>,
+    /// The newest known checkpoint.
+    checkpointed: Checkpointed,
+    /// The size of the slots since a checkpoint was last loaded or begun.
+    log_bytes: usize,
+    checkpointing: Option<JoinHandle<Option<Checkpointed>>>,
+    /// When a failed checkpoint is repeated, by [`Env::elapsed`].
+    checkpoint_retry_at: Option<Duration>,
 }
 
 impl Writer {
@@ -69,19 +87,21 @@ impl Writer {
         while writer.image.cluster_id.is_empty() {
             let cluster_id = URL_SAFE_NO_PAD.encode(writer.env.uuid().as_bytes());
             let created = ClusterCreated { cluster_id, store_id: writer.env.uuid() };
-            let slot = encode_slot(&[encode_group(&[created.into()])]);
+            let raised = FormatRaised { format: super::Format::LATEST, readers: Vec::new() };
+            let slot = encode_slot(&[encode_group(&[created.into(), Entry::FormatRaised(raised)])]);
             writer.log.append_at(writer.image.version, slot).await?;
             writer.catch_up().await?;
         }
         writer.publish();
-        writer.checkpoint_when_due().await;
+        writer.checkpoint_when_due();
         Ok(writer)
     }
 
     /// The image at the end of the log. Writes nothing.
     pub(super) async fn replayed(log: SharedLog, env: Env) -> Result<Arc<Image>, OpenError> {
         let no_node = -1;
-        let writer = Writer::at_the_end(log, env, no_node, Arc::new(Published::new())).await?;
+        let published = Arc::new(Published::new(&env));
+        let writer = Writer::at_the_end(log, env, no_node, published).await?;
         Ok(writer.image)
     }
 
@@ -101,8 +121,10 @@ impl Writer {
             image,
             tail,
             polling: None,
-            checkpointed: 0,
+            checkpointed: Checkpointed::default(),
+            log_bytes: 0,
             checkpointing: None,
+            checkpoint_retry_at: None,
         };
         writer.load_checkpoint().await?;
         writer.catch_up().await?;
@@ -112,6 +134,7 @@ impl Writer {
     /// Serves until every handle is dropped or one requests to close.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Request>) {
         loop {
+            let retry_in = self.checkpoint_retry_at.map(|at| at.saturating_sub(self.env.elapsed()));
             tokio::select! {
                 request = queue.recv() => match request {
                     None => break,
@@ -131,7 +154,10 @@ impl Writer {
                     }
                     self.tail.found(found.unwrap_or(false));
                 }
+                Some(ended) = OptionFuture::from(self.checkpointing.as_mut()) => self.checkpoint_ended(ended),
+                () = self.env.sleep(retry_in.unwrap_or_default()), if retry_in.is_some() => {}
             }
+            self.checkpoint_when_due();
         }
         self.finish_checkpoint().await;
     }
@@ -157,7 +183,7 @@ impl Writer {
         if !batch.proposals.is_empty() {
             self.append(batch.proposals).await;
         }
-        self.checkpoint_when_due().await;
+        self.checkpoint_when_due();
         batch.close
     }
 
@@ -181,8 +207,12 @@ impl Writer {
             if groups.is_empty() {
                 return self.answer(proposals, verdicts);
             }
-            match self.log.append_at(self.image.version, encode_slot(&groups)).await {
+            let slot = encode_slot(&groups);
+            match self.log.append_at(self.image.version, slot.clone()).await {
                 Ok(Appended::Written) => {
+                    self.log_bytes += slot.len();
+                    // A single broker rarely reads the log, but an append also proves that it is at the end.
+                    self.published.jobs.succeeded(Job::MetadataRead);
                     self.image = Arc::new(next);
                     self.publish();
                     return self.answer(proposals, verdicts);
@@ -220,6 +250,7 @@ impl Writer {
     async fn catch_up_and_publish(&mut self) -> Result<bool, LogError> {
         let before = self.image.version;
         let result = self.catch_up().await;
+        self.published.jobs.record(Job::MetadataRead, &result);
         if self.image.version != before {
             self.publish();
         }
@@ -266,6 +297,7 @@ impl Writer {
     }
 
     fn replay(&mut self, index: u64, payload: Bytes) -> Result<(), OpenError> {
+        self.log_bytes += payload.len();
         let groups = decode_slot(payload);
         let groups = groups.map_err(|error| OpenError::Unreadable { index, reason: error.0.to_owned() })?;
         let image = Arc::make_mut(&mut self.image);
@@ -280,11 +312,13 @@ impl Writer {
 
     async fn load_checkpoint(&mut self) -> Result<(), OpenError> {
         let Some((upto, body)) = self.log.latest_checkpoint().await? else { return Ok(()) };
+        let size_bytes = body.len();
         let image = checkpoint::decode(upto, body);
         let image =
             image.map_err(|error| OpenError::Unreadable { index: upto, reason: error.0.to_owned() })?;
         self.image = Arc::new(image);
-        self.checkpointed = upto;
+        self.checkpointed = Checkpointed { upto, size_bytes };
+        self.log_bytes = 0;
         Ok(())
     }
 
@@ -295,46 +329,72 @@ impl Writer {
         self.tail.set(self.polling.unwrap_or(by_rule));
     }
 
-    /// Writes a checkpoint in the background, then trims the log up to the previous one: readers that lag a
-    /// little still find their entries.
-    async fn checkpoint_when_due(&mut self) {
-        if self.image.version - self.checkpointed < CHECKPOINT_EVERY
-            || !self.image.is_controller(self.node_id)
-        {
+    fn checkpoint_when_due(&mut self) {
+        if !self.image.is_controller(self.node_id) {
+            self.checkpoint_retry_at = None;
+            self.published.jobs.forget_controller_jobs();
             return;
         }
-        if self.checkpointing.as_ref().is_some_and(|running| !running.is_finished()) {
-            return;
-        }
-        self.finish_checkpoint().await;
-        let (log, image, before) = (self.log.clone(), self.image.clone(), self.checkpointed);
-        self.checkpointed = image.version;
-        self.checkpointing = Some(tokio::spawn(async move {
-            let upto = image.version;
-            let written = async {
-                let body = match crate::background::compute(move || checkpoint::encode(&image)).await {
-                    Ok(body) => body,
-                    Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
-                    Err(_) => return Ok(()), // the runtime is going down
-                };
-                log.checkpoint(upto, body).await?;
-                log.trim(before).await
-            };
-            if let Err(error) = written.await {
-                tracing::warn!(%error, upto, "cannot write a checkpoint of the metadata; retrying later");
+        let is_due = match self.checkpoint_retry_at {
+            Some(retry_at) => self.env.elapsed() >= retry_at,
+            None => {
+                self.image.version >= self.checkpointed.upto + CHECKPOINT_EVERY
+                    || self.log_bytes >= self.checkpointed.size_bytes.max(CHECKPOINT_AFTER_BYTES_MIN)
             }
-        }));
+        };
+        if is_due && self.checkpointing.is_none() {
+            self.log_bytes = 0;
+            self.checkpoint_retry_at = None;
+            let jobs = self.published.jobs.clone();
+            let writing = write_checkpoint(self.log.clone(), self.image.clone(), self.checkpointed, jobs);
+            self.checkpointing = Some(tokio::spawn(writing));
+        }
     }
 
     async fn finish_checkpoint(&mut self) {
-        // Pass on its panic, which stops the broker: without checkpoints the log would grow forever.
-        if let Some(running) = self.checkpointing.take()
-            && let Err(ended) = running.await
-            && ended.is_panic()
-        {
-            std::panic::resume_unwind(ended.into_panic());
+        if let Some(running) = self.checkpointing.take() {
+            self.checkpoint_ended(running.await);
         }
     }
+
+    fn checkpoint_ended(&mut self, ended: Result<Option<Checkpointed>, JoinError>) {
+        self.checkpointing = None;
+        match ended {
+            Ok(Some(written)) => self.checkpointed = written,
+            // The panic stops the broker: without checkpoints the log would grow forever.
+            Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+            Ok(None) | Err(_) => self.checkpoint_retry_at = Some(self.env.elapsed() + CHECKPOINT_RETRY),
+        }
+    }
+}
+
+/// Writes a checkpoint, then trims the log up to the previous one: readers that lag a little still find their
+/// entries. Returns `None` if the checkpoint was not written.
+async fn write_checkpoint(
+    log: SharedLog,
+    image: Arc<Image>,
+    previous: Checkpointed,
+    jobs: JobHealth,
+) -> Option<Checkpointed> {
+    let upto = image.version;
+    let body = match crate::background::compute(move || checkpoint::encode(&image)).await {
+        Ok(body) => body,
+        Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+        Err(_) => return None, // the runtime is going down
+    };
+    let size_bytes = body.len();
+    let written = log.checkpoint(upto, body).await;
+    jobs.record(Job::Checkpoint, &written);
+    if let Err(error) = written {
+        tracing::warn!(%error, upto, "cannot write a checkpoint of the metadata; retrying in a minute");
+        return None;
+    }
+    let trimmed = log.trim(previous.upto).await;
+    jobs.record(Job::MetadataTrim, &trimmed);
+    if let Err(error) = trimmed {
+        tracing::warn!(%error, "cannot trim the metadata log; retrying after the next checkpoint");
+    }
+    Some(Checkpointed { upto, size_bytes })
 }
 
 /// Applies entries that take effect together or not at all.
@@ -387,3 +447,6 @@ fn gather(first: Request, queue: &mut mpsc::Receiver<Request>) -> Batch {
     }
     batch
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::transactions::Aborted;
 use super::{Isolation, Partition, ReadError, State};
-use crate::metadata::SegmentRange;
-use crate::storage::SlotId;
+use crate::metadata::{IndexPage, SegmentRange, Span};
+use crate::storage::{SegmentError, SegmentStore, SlotId};
 
 /// The most slots or segment ranges in one [`Directions`].
 const SOURCES_MAX: usize = 32;
@@ -30,11 +30,53 @@ pub(crate) struct Directions {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Source {
     Segment(SegmentRange),
+    /// The front reads the page itself, because directions are made under the partition's lock.
+    Page(IndexPage),
     /// A slot of the owner's WAL, and the offset after the last batch to take from it.
     Slot {
         id: SlotId,
         end: i64,
     },
+}
+
+impl Directions {
+    /// Replaces the index pages by their ranges from `from` on, up to the usual number of sources. A page that
+    /// cannot be read stays, so that the read of that page reports the error.
+    pub async fn resolve_pages(&mut self, store: &SegmentStore, from: i64) {
+        let mut at = 0;
+        while at < self.sources.len().min(SOURCES_MAX) {
+            if let Source::Page(page) = self.sources[at]
+                && let Ok(ranges) = self.ranges_of(store, &page, from).await
+            {
+                self.sources.splice(at..=at, ranges.into_iter().map(Source::Segment));
+            } else {
+                at += 1;
+            }
+        }
+        self.truncate(SOURCES_MAX);
+    }
+
+    pub async fn ranges_of(
+        &self,
+        store: &SegmentStore,
+        page: &IndexPage,
+        from: i64,
+    ) -> Result<Vec<SegmentRange>, SegmentError> {
+        let mut ranges = store.ranges_of(Span::Page(page)).await?;
+        ranges.retain(|range| range.last_offset >= from && range.base_offset < self.end);
+        Ok(ranges)
+    }
+
+    /// Keeps `count` sources in segments. The end moves too, or the reader would skip the other sources.
+    pub fn truncate(&mut self, count: usize) {
+        let next_offset = match self.sources.get(count) {
+            Some(Source::Segment(range)) => range.base_offset,
+            Some(Source::Page(page)) => page.base_offset,
+            Some(Source::Slot { .. }) | None => return,
+        };
+        self.end = self.end.min(next_offset);
+        self.sources.truncate(count);
+    }
 }
 
 impl Partition {
@@ -82,16 +124,19 @@ impl Partition {
     /// aborted transactions the partition has forgotten.
     fn in_segments(&self, from: i64, end: i64, bytes_max: usize) -> Directions {
         let image = self.shared.metadata.image();
-        let ranges = image.segments(self.name.topic_id, self.name.index).map(|held| held.from(from));
+        let spans = image.segments(self.name.topic_id, self.name.index).map(|held| held.spans_from(from));
         let (mut directions, mut bytes) = (Directions { end, ..Directions::default() }, 0);
-        for range in ranges.unwrap_or_default().iter().take_while(|range| range.base_offset < end) {
+        for span in spans.into_iter().flatten().take_while(|span| span.base_offset() < end) {
             if bytes > bytes_max || directions.sources.len() == SOURCES_MAX {
-                directions.end = range.base_offset;
+                directions.end = span.base_offset();
                 break;
             }
-            // Little may be left of a range that begins earlier.
-            bytes += if range.base_offset < from { 0 } else { range.length as usize };
-            directions.sources.push(Source::Segment(*range));
+            // Little may be left of a span that begins earlier.
+            bytes += if span.base_offset() < from { 0 } else { span.totals().bytes as usize };
+            directions.sources.push(match span {
+                Span::Range(range) => Source::Segment(*range),
+                Span::Page(page) => Source::Page(*page),
+            });
         }
         directions
     }

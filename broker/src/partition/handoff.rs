@@ -16,6 +16,9 @@ use crate::safeguard::Safeguard;
 /// follow in the next entry.
 pub(crate) const HANDED_BYTES_MAX: usize = 8 << 20;
 
+/// An entry of the metadata log has at most 256 MiB, and encodes the state as base64.
+const PARTITION_BYTES_MAX: usize = 160 << 20;
+
 /// How long a producer's first batch may still be waiting at the previous owner: the clients'
 /// `request.timeout.ms`, and a margin.
 pub(super) const FIRST_BATCH_WITHIN: Duration = Duration::from_secs(35);
@@ -35,7 +38,18 @@ impl LogState {
         }
         let mut snapshot = SnapshotBuilder::new(Uuid::nil());
         snapshot.add(topic_id, index, &log);
-        snapshot.finish()
+        snapshot.finish().bytes
+    }
+
+    /// `None` if the partition cannot move. The metadata log would reject its state, and with it the records
+    /// and the other partitions of the same commit.
+    pub fn handed_if_it_fits(&self, id: PartitionId) -> Option<Bytes> {
+        let state = self.handed(id);
+        if state.len() > PARTITION_BYTES_MAX {
+            tracing::warn!(topic_id = %id.0, index = id.1, "a partition has too much producer state to move");
+            return None;
+        }
+        Some(state)
     }
 
     /// The state from the previous owner, unless the owner's snapshot has replaced it.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use towpath_wire::batch::{Batch, split, views};
 
 use super::{DECOMPRESSED_BYTES_MAX, Isolation, OffsetAndTime, Partition, ReadError};
-use crate::metadata::SegmentRange;
+use crate::metadata::{SegmentRange, Span};
 use crate::storage::SegmentError;
 
 impl Partition {
@@ -32,7 +32,20 @@ impl Partition {
             let with_records = visible.filter(|batch| batch.record_count() > 0);
             with_records.map(Batch::max_timestamp_ms).fold(-1, i64::max)
         };
-        let mut ranges = self.ranges();
+        let segments = self.segments();
+        let mut spans: Vec<Span> = segments.spans_from(self.offsets().log_start).collect();
+        spans.sort_by_key(|span| std::cmp::Reverse(span.max_timestamp_ms()));
+        for span in spans {
+            if span.max_timestamp_ms() > newest {
+                newest = self.newest_in(span, newest).await?;
+            }
+        }
+        Ok(newest)
+    }
+
+    /// The largest timestamp of a record in the span, or `newest` if that is larger.
+    async fn newest_in(&self, span: Span<'_>, mut newest: i64) -> Result<i64, SegmentError> {
+        let mut ranges = self.retained_ranges(span).await?;
         ranges.sort_by_key(|range| std::cmp::Reverse(range.max_timestamp_ms));
         for range in ranges {
             if range.max_timestamp_ms <= newest {
@@ -57,13 +70,17 @@ impl Partition {
     }
 
     async fn look_up(&self, timestamp_ms: i64) -> Result<Option<OffsetAndTime>, SegmentError> {
-        let ranges = self.ranges();
-        for range in ranges.iter().filter(|range| range.max_timestamp_ms >= timestamp_ms) {
-            if let Some(found) = self.look_up_in(range, timestamp_ms).await? {
-                return Ok(Some(found));
+        let segments = self.segments();
+        for span in segments.spans().filter(|span| span.max_timestamp_ms() >= timestamp_ms) {
+            for range in self.retained_ranges(span).await? {
+                if range.max_timestamp_ms >= timestamp_ms
+                    && let Some(found) = self.look_up_in(&range, timestamp_ms).await?
+                {
+                    return Ok(Some(found));
+                }
             }
         }
-        let committed = ranges.last().map_or(i64::MIN, |range| range.last_offset + 1);
+        let committed = segments.end().unwrap_or(i64::MIN);
         let (start, candidates) = {
             let state = self.state.lock();
             let end = state.read_end(Isolation::ReadUncommitted);
@@ -95,10 +112,11 @@ impl Partition {
         Ok(None)
     }
 
-    fn ranges(&self) -> Vec<SegmentRange> {
-        let image = self.shared.metadata.image();
-        let held = image.segments(self.name.topic_id, self.name.index);
-        held.map(|held| held.from(self.offsets().log_start).to_vec()).unwrap_or_default()
+    async fn retained_ranges(&self, span: Span<'_>) -> Result<Vec<SegmentRange>, SegmentError> {
+        let mut ranges = self.shared.segments.ranges_of(span).await?;
+        let log_start = self.offsets().log_start;
+        ranges.retain(|range| range.last_offset >= log_start);
+        Ok(ranges)
     }
 }
 

@@ -62,15 +62,15 @@ pub use wal_location::WalLocation;
 pub(crate) use handoff::HANDED_BYTES_MAX;
 pub(crate) use marker::CoordinatorOrder;
 pub(crate) use registry::PartitionRegistry;
-pub(crate) use shared::Shared;
-pub(crate) use snapshot::{is_snapshot, segment_of_snapshot};
+pub(crate) use shared::{PARALLEL_REQUESTS_MAX, Shared};
+pub(crate) use snapshot::{is_snapshot, segment_of_snapshot, snapshot_keys};
 pub(crate) use state::State;
 pub(crate) use validate::{DECOMPRESSED_BYTES_MAX, refuse};
 pub(crate) use wal_entry::WalEntry;
 
 use crate::metadata::config::{BrokerDefaults, Configs, TopicSettings};
 use crate::metadata::entry::{Entry, LogStartAdvanced, Rejection};
-use crate::metadata::{Image, MirrorState, ProposeError, TopicImage};
+use crate::metadata::{Image, MirrorState, PartitionSegments, ProposeError, TopicImage};
 use crate::storage::{FencedBy, Owner, WalError};
 
 /// One partition.
@@ -252,14 +252,28 @@ impl Partition {
         self.state.lock().log.halted.clone()
     }
 
+    /// The partition's index in the newest image; empty once the topic is deleted.
+    pub(crate) fn segments(&self) -> Arc<PartitionSegments> {
+        self.shared
+            .metadata
+            .image()
+            .segments(self.name.topic_id, self.name.index)
+            .cloned()
+            .unwrap_or_default()
+    }
+
     /// Bytes from log start to log end, for DescribeLogDirs.
     pub fn size_bytes(&self) -> u64 {
-        let image = self.shared.metadata.image();
-        let committed =
-            image.segments(self.name.topic_id, self.name.index).map_or(0, |held| held.size_bytes());
+        self.size_with(&self.segments())
+    }
+
+    /// The size of this version of the partition's index, and of the later batches that are not uploaded.
+    pub(crate) fn size_with(&self, segments: &PartitionSegments) -> u64 {
+        let committed = segments.size_bytes();
         let state = self.state.lock();
-        let waiting = state.tail.from(state.uploaded_end).map(|batch| batch.size_bytes() as u64);
-        committed + waiting.sum::<u64>()
+        // The image has a commit before the uploader has advanced `uploaded_end`.
+        let waiting = state.tail.from(state.uploaded_end.max(segments.end().unwrap_or(0)));
+        committed + waiting.map(|batch| batch.size_bytes() as u64).sum::<u64>()
     }
 
     /// Deletes everything below `before` (-1: the high watermark); returns the new log start.

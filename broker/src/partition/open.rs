@@ -11,12 +11,12 @@ use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
 use super::log_state::LogState;
-use super::snapshot::Snapshot;
+use super::snapshot::{Snapshot, load_snapshot};
 use super::wal_location::WalResources;
 use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
 use crate::background::Background;
 use crate::maintenance::{Maintenance, successor};
-use crate::metadata::{Image, Metadata, ProposeError, SnapshotAt};
+use crate::metadata::{Image, Metadata, ProposeError};
 use crate::partition::mirror::Halt;
 use crate::storage::{
     Registration, Replayed, SegmentStore, StorageConfig, StorageMetrics, Stores, WalOpenError,
@@ -36,9 +36,10 @@ impl Partitions {
         env: Env,
         registry: &Registry,
     ) -> Result<Partitions, Problem> {
-        let metrics = StorageMetrics::register(registry).map_err(|error| {
+        let mut metrics = StorageMetrics::register(registry).map_err(|error| {
             Problem::new(format!("metrics: {error}"), "give each broker a registry of its own")
         })?;
+        metrics.wal.jobs = Some(metadata.jobs().clone());
         let segments = SegmentStore::new(stores.main.clone(), &config, env.clone(), metrics.clone());
         let image = metadata.image();
         let snapshot = load_snapshot(&image, config.node_id, &segments).await?;
@@ -86,31 +87,6 @@ async fn image_after_fence(metadata: &Metadata, node_id: i32, epoch: i64) -> Res
 /// The metadata could not be read or written.
 pub(super) fn not_opened(error: &ProposeError) -> Problem {
     error.problem().within("the partitions can't be opened")
-}
-
-pub(super) async fn load_snapshot(
-    image: &Image,
-    node_id: i32,
-    segments: &SegmentStore,
-) -> Result<Snapshot, Problem> {
-    let Some(snapshot) = image.wal(node_id).and_then(|wal| wal.snapshot.clone()) else {
-        return Ok(Snapshot::default());
-    };
-    let key = match snapshot {
-        SnapshotAt::Object(key) => key,
-        SnapshotAt::Inline(content) => {
-            let key = format!("in the metadata, of broker {node_id}");
-            return Snapshot::decode(&content).ok_or_else(|| unreadable(&key, "it is corrupt"));
-        }
-    };
-    let bytes = segments.get(&key).await.map_err(|error| unreadable(&key, &error.to_string()))?;
-    Snapshot::decode(&bytes).ok_or_else(|| unreadable(&key, "it is corrupt"))
-}
-
-/// The producer state at the WAL's boundary could not be read.
-fn unreadable(key: &str, reason: &str) -> Problem {
-    let fix = "restore the object from a backup of the store";
-    Problem::new(format!("snapshot {key} can't be read: {reason}"), fix)
 }
 
 /// The partitions of a broker, as its snapshot or their previous owner left them.

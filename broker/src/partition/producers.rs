@@ -1,6 +1,6 @@
 //! What a partition remembers of its producers (Kafka's `ProducerStateManager`).
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use towpath_wire::batch::Batch;
@@ -48,8 +48,9 @@ impl Producer {
 }
 
 /// All producers of a partition, by id. The entries with negative IDs belong to `mirror::sequence_base`.
+/// They are ordered, so that two snapshots differ only where a producer has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Producers(pub HashMap<i64, Producer>);
+pub(crate) struct Producers(pub BTreeMap<i64, Producer>);
 
 impl Producers {
     /// Checks the sequence numbers of a client's batch. Returns the original if it is a duplicate, `None` if

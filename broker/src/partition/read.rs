@@ -6,8 +6,11 @@ use bytes::Bytes;
 use towpath_wire::batch::{Batch, views};
 
 use super::{AbortedTransaction, Isolation, Partition, ReadError, ReadLimits, ReadResult, State};
+use crate::metadata::SegmentRange;
 use crate::partition::transactions::TransactionIndex;
-use crate::storage::{FilePages, SegmentError, SegmentRead, size_bytes};
+use crate::storage::{
+    FilePages, RANGES_AHEAD_MAX, RangeRead, RangeResults, SegmentError, SegmentRead, is_small, size_bytes,
+};
 
 /// How often a read restarts because its segment was merged or expired meanwhile.
 const ATTEMPTS_MAX: usize = 5;
@@ -30,6 +33,60 @@ struct Older {
     aborted_forgotten: u64,
     /// The batches are sent on without a look inside: they may stay in files.
     only_sent: bool,
+    /// The read ends with the first range that has batches, since each range costs a round trip.
+    one_range: bool,
+}
+
+impl Older {
+    /// `None` unless a read at `from` begins in segments.
+    fn of(state: &State, from: i64, isolation: Isolation) -> Option<Older> {
+        let end = state.read_end(isolation);
+        let tail_start = state.tail.start();
+        if from >= tail_start || from >= end || from < state.offsets().log_start {
+            return None;
+        }
+        let only_sent = match isolation {
+            Isolation::ReadCommitted => state.log.transactions.aborted().next().is_none(),
+            Isolation::ReadUncommitted => true,
+        };
+        Some(Older {
+            end,
+            tail_start,
+            aborted_forgotten: state.aborted_forgotten,
+            only_sent,
+            one_range: false,
+        })
+    }
+}
+
+/// A fetch whose ranges the caller reads together with those of other partitions.
+pub(crate) struct PlannedFetch {
+    from: i64,
+    isolation: Isolation,
+    older: Older,
+    ranges: Vec<SegmentRange>,
+    /// One for each of the first `ranges`.
+    pub reads: Vec<RangeRead>,
+}
+
+impl PlannedFetch {
+    /// Chooses the reads for about `room` bytes of batches. Returns how much memory they need.
+    pub fn choose_reads(&mut self, mut room: usize) -> usize {
+        let end = self.older.end.min(self.older.tail_start);
+        for range in self.ranges.iter().take_while(|range| range.base_offset < end) {
+            let length = range.length as usize;
+            // The next fetch would need the rest of a small range, and might have to request all of it again.
+            if room == 0 || (is_small(range) && length > room && !self.reads.is_empty()) {
+                break;
+            }
+            self.reads.push(RangeRead { range: *range, from: self.from, bytes_max: room });
+            // Only the object's footer knows exactly how much is left of the first range.
+            let offsets_left = range.last_offset - self.from.max(range.base_offset) + 1;
+            let share = offsets_left as f64 / (range.last_offset - range.base_offset + 1) as f64;
+            room = room.saturating_sub((length as f64 * share) as usize);
+        }
+        self.reads.iter().map(RangeRead::held_bytes).sum()
+    }
 }
 
 impl Partition {
@@ -54,20 +111,89 @@ impl Partition {
         let read = self.find(from, limits, isolation, true).await?;
         self.traffic.fetched(read.size_bytes());
         if read.from_segments
+            && !self.shared.config.store_is_folder
             && let Some(last) = read.batches.last().and_then(last_offset)
+            && let Ok(ranges) = self.next_ranges(last + 1, RANGES_AHEAD_MAX).await
         {
-            self.prefetch(from, last + 1);
+            self.prefetch(from, last + 1, &ranges);
         }
         Ok(read)
     }
 
-    fn prefetch(&self, from: i64, next: i64) {
-        let (image, tail_start) = (self.shared.metadata.image(), self.state.lock().tail.start());
-        if let Some(held) = image.segments(self.name.topic_id, self.name.index) {
-            let ahead = held.from(next);
-            let ahead = &ahead[..ahead.partition_point(|range| range.base_offset < tail_start)];
-            self.shared.segments.prefetch((self.name.topic_id, self.name.index), from, next, ahead);
+    /// Whether a fetch at `from` reads segments that are not files of this machine.
+    pub(crate) fn needs_remote_store(&self, from: i64, isolation: Isolation) -> bool {
+        !self.shared.config.store_is_folder && Older::of(&self.state.lock(), from, isolation).is_some()
+    }
+
+    /// Looks up the next `count_max` ranges. `None` unless a fetch at `from` begins in segments.
+    pub(crate) async fn plan_fetch(
+        &self,
+        from: i64,
+        isolation: Isolation,
+        count_max: usize,
+    ) -> Option<PlannedFetch> {
+        let older = Older::of(&self.state.lock(), from, isolation)?;
+        // A plan without ranges leads to `fetch`, which reports the error.
+        let ranges = self.next_ranges(from, count_max).await.unwrap_or_default();
+        Some(PlannedFetch { from, isolation, older, ranges, reads: Vec::new() })
+    }
+
+    /// The batches before the first read that is incomplete or has failed. `None` if there are none: only
+    /// [`Partition::fetch`] handles gaps, oversized batches, and objects that are replaced or damaged.
+    pub(crate) fn finish_fetch(
+        &self,
+        plan: &PlannedFetch,
+        results: RangeResults,
+        mut limits: ReadLimits,
+    ) -> Option<Result<ReadResult, ReadError>> {
+        let PlannedFetch { from, isolation, older, .. } = *plan;
+        let mut all = SegmentRead::default();
+        'ranges: for (range, found) in plan.ranges.iter().zip(results) {
+            let found = match found {
+                Some(Ok(found)) => found,
+                Some(Err(error @ SegmentError::Store { .. })) if all.batches.is_empty() => {
+                    return Some(Err(self.unreadable(from, error)));
+                }
+                Some(Err(_)) | None => break,
+            };
+            for run in &found.batches {
+                all.add(range.object, run, from, older.end, &mut limits).ok()?;
+                if all.limited {
+                    break 'ranges;
+                }
+            }
+            if found.limited {
+                break;
+            }
         }
+        let last = all.batches.last().and_then(last_offset)?;
+        let read = {
+            let state = self.state.lock();
+            // As in `find`: these batches may have records of a transaction that is no longer listed.
+            if state.aborted_forgotten != older.aborted_forgotten {
+                return None;
+            }
+            ReadResult { from_segments: true, ..result(&state, from, all.batches, isolation) }
+        };
+        self.shared.metrics.read_bytes.with_label_values(&["segment"]).inc_by(read.size_bytes() as u64);
+        self.traffic.fetched(read.size_bytes());
+        self.prefetch(from, last + 1, &plan.ranges);
+        Some(Ok(read))
+    }
+
+    async fn next_ranges(&self, from: i64, count_max: usize) -> Result<Vec<SegmentRange>, SegmentError> {
+        let image = self.shared.metadata.image();
+        match image.segments(self.name.topic_id, self.name.index) {
+            Some(held) => self.shared.segments.ranges_from(held, from, count_max).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn prefetch(&self, from: i64, next: i64, ranges: &[SegmentRange]) {
+        let tail_start = self.state.lock().tail.start();
+        let ahead = &ranges[ranges.partition_point(|range| range.last_offset < next)..];
+        let ahead = &ahead[..ahead.partition_point(|range| range.base_offset < tail_start)];
+        self.shared.segments.prefetch(self.id(), from, next, ahead);
     }
 
     async fn find(
@@ -82,7 +208,11 @@ impl Partition {
             let older = match self.plan(from, limits, isolation)? {
                 Plan::Done(result) => return Ok(result),
                 // To list the aborted transactions among them, the batches must be in memory.
-                Plan::Segments(older) => Older { only_sent: only_sent && older.only_sent, ..older },
+                Plan::Segments(older) => Older {
+                    only_sent: only_sent && older.only_sent,
+                    one_range: only_sent && !self.shared.config.store_is_folder,
+                    ..older
+                },
             };
             let read = match self.read_segments(from, older, limits).await {
                 Ok(read) => read,
@@ -122,18 +252,11 @@ impl Partition {
                 high_watermark: offsets.high_watermark,
             });
         }
-        let end = state.read_end(isolation);
-        let tail_start = state.tail.start();
-        if from < tail_start && from < end {
-            let aborted_forgotten = state.aborted_forgotten;
-            let only_sent = match isolation {
-                Isolation::ReadCommitted => state.log.transactions.aborted().next().is_none(),
-                Isolation::ReadUncommitted => true,
-            };
-            return Ok(Plan::Segments(Older { end, tail_start, aborted_forgotten, only_sent }));
+        if let Some(older) = Older::of(&state, from, isolation) {
+            return Ok(Plan::Segments(older));
         }
         // Under the same lock: an upload may move the tail's start past `from` as soon as it is released.
-        let batches = self.counted(state.tail.read(from, end, limits));
+        let batches = self.counted(state.tail.read(from, state.read_end(isolation), limits));
         Ok(Plan::Done(result(&state, from, batches, isolation)))
     }
 
@@ -170,7 +293,11 @@ impl Partition {
         let mut all = SegmentRead::default();
         let Some(held) = image.segments(self.name.topic_id, self.name.index) else { return Ok(all) };
         let mut bytes = 0;
-        for range in held.from(from).iter().take_while(|range| range.base_offset < older.end) {
+        let mut next = from;
+        while let Some(range) = segments.ranges_from(held, next, 1).await?.first()
+            && range.base_offset < older.end
+        {
+            next = range.last_offset + 1;
             let mut read = match older.only_sent {
                 true => segments.fetch(range, from, older.end, limits).await?,
                 false => segments.read(range, from, older.end, limits).await?,
@@ -190,7 +317,7 @@ impl Partition {
             limits.bytes_max = limits.bytes_max.saturating_sub(found);
             limits.at_least_one &= bytes == 0;
             all.limited = read.limited;
-            if read.limited || (limits.bytes_max == 0 && bytes > 0) {
+            if read.limited || (bytes > 0 && (limits.bytes_max == 0 || older.one_range)) {
                 break;
             }
         }
@@ -209,7 +336,8 @@ impl Partition {
                 state.tail.start()
             };
             let one = ReadLimits { bytes_max: 0, at_least_one: true };
-            let all = Older { end: i64::MAX, tail_start, aborted_forgotten: 0, only_sent: false };
+            let all =
+                Older { end: i64::MAX, tail_start, aborted_forgotten: 0, only_sent: false, one_range: false };
             let read = self.read_segments(at, all, one).await?;
             if let Some(bytes) = read.batches.into_iter().next() {
                 return Ok(Batch::new(bytes).ok());

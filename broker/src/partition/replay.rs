@@ -18,10 +18,11 @@ impl Shared {
     /// to a coordinator's partition, and a replay reads them one round trip at a time.
     pub async fn preload(&self, (topic_id, index): PartitionId) {
         let Some(segments) = self.metadata.image().segments(topic_id, index).cloned() else { return };
+        // The replay reports errors.
+        let Ok(first) = self.segments.ranges_from(&segments, 0, PRELOADED_MAX).await else { return };
         let limits = ReadLimits { bytes_max: 0, at_least_one: true };
-        for ranges in segments.ranges().chunks(PRELOADS_INFLIGHT).take(PRELOADED_MAX / PRELOADS_INFLIGHT) {
+        for ranges in first.chunks(PRELOADS_INFLIGHT) {
             let small = ranges.iter().filter(|range| range.length as usize <= READ_BYTES);
-            // The replay reports errors.
             join_all(small.map(|range| self.segments.read(range, range.base_offset, i64::MAX, limits))).await;
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use towpath_env::Env;
 
 use super::directions::Advances;
+use super::snapshot::Base;
 use super::{Partition, Refusal};
 use crate::metadata::{Incarnation, Metadata};
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Stores, Wal};
@@ -16,6 +17,9 @@ use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Stores, Wal};
 /// For this long after an append, reads from files leave the disk to writers. A producer that writes less
 /// often may have to wait for a consumer's reads.
 const APPENDED_LATELY: Duration = Duration::from_secs(1);
+
+/// How many objects of one upload or snapshot are transferred at a time.
+pub(crate) const PARALLEL_REQUESTS_MAX: usize = 4;
 
 /// Shared by all partitions of one broker.
 pub(crate) struct Shared {
@@ -27,6 +31,7 @@ pub(crate) struct Shared {
     pub is_clustered: bool,
     /// Held from the cut of an upload until its outcome is known.
     pub uploading: tokio::sync::Mutex<()>,
+    pub(super) snapshot_base: Mutex<Option<Base>>,
     pub wal: Wal,
     /// The URL of the separate store that has the WAL. After a crash, it may differ from the configured one.
     pub wal_store: Option<String>,
@@ -73,6 +78,7 @@ impl Shared {
             uploading: tokio::sync::Mutex::new(()),
             wal_store: metadata.image().wal_store(config.node_id).map(str::to_owned),
             unreadable_wals: Mutex::default(),
+            snapshot_base: Mutex::default(),
             config,
             env: stores.env.clone(),
             stores,

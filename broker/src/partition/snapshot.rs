@@ -7,15 +7,20 @@
 //! ```
 //! Lists begin with a count of 4 bytes.
 
+mod delta;
+mod stored;
+
 use std::collections::HashMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use uuid::Uuid;
 
+pub(super) use stored::{Base, load_snapshot};
+pub(crate) use stored::{SnapshotName, is_snapshot, segment_of_snapshot, snapshot_keys};
+
 use super::epochs::LeaderEpochs;
 use super::log_state::LogState;
 use super::producers::{Producer, Producers, Written};
-use crate::metadata::ObjectId;
 use crate::partition::mirror::Halt;
 use crate::partition::transactions::{Aborted, TransactionIndex};
 
@@ -26,6 +31,15 @@ const CRC_BYTES: usize = 4;
 pub(crate) struct SnapshotBuilder {
     out: BytesMut,
     count: u32,
+    bounds: Vec<usize>,
+}
+
+/// A complete snapshot.
+pub(crate) struct Encoded {
+    pub bytes: Bytes,
+    /// Ascending positions, from 0 to the end, that divide `bytes` into items which change independently.
+    /// They affect only the size of a delta.
+    bounds: Vec<usize>,
 }
 
 /// Position of the partition count.
@@ -38,7 +52,7 @@ impl SnapshotBuilder {
         out.put_slice(&MAGIC);
         out.put_slice(wal_id.as_bytes());
         out.put_u32(0);
-        SnapshotBuilder { out, count: 0 }
+        SnapshotBuilder { out, count: 0, bounds: vec![0] }
     }
 
     /// Adds one partition. One that was never written needs no entry.
@@ -47,13 +61,15 @@ impl SnapshotBuilder {
             return;
         }
         self.count += 1;
-        let out = &mut self.out;
+        let SnapshotBuilder { out, bounds, .. } = self;
+        bounds.push(out.len());
         out.put_slice(topic_id.as_bytes());
         out.put_i32(index);
         for offset in [log.log_start, log.log_end, log.batches_end] {
             out.put_i64(offset);
         }
         out.put_u64(log.applied_below);
+        bounds.push(out.len());
         out.put_u32(log.epochs.starts().len() as u32);
         for (epoch, start) in log.epochs.starts() {
             out.put_i32(*epoch);
@@ -61,8 +77,10 @@ impl SnapshotBuilder {
         }
         out.put_u32(log.producers.0.len() as u32);
         for (id, producer) in &log.producers.0 {
+            bounds.push(out.len());
             put_producer(out, *id, producer);
         }
+        bounds.push(out.len());
         out.put_u32(log.transactions.open().count() as u32);
         for (producer_id, first_offset) in log.transactions.open() {
             out.put_i64(producer_id);
@@ -70,11 +88,13 @@ impl SnapshotBuilder {
         }
         out.put_u32(log.transactions.aborted().count() as u32);
         for aborted in log.transactions.aborted() {
+            bounds.push(out.len());
             for field in [aborted.producer_id, aborted.first_offset, aborted.last_offset, aborted.last_stable]
             {
                 out.put_i64(field);
             }
         }
+        bounds.push(out.len());
         match &log.halted {
             None => out.put_u8(0),
             Some(halt) => {
@@ -88,12 +108,24 @@ impl SnapshotBuilder {
     }
 
     /// The encoded snapshot.
-    pub fn finish(mut self) -> Bytes {
+    pub fn finish(mut self) -> Encoded {
         self.out[COUNT_AT..COUNT_AT + 4].copy_from_slice(&self.count.to_be_bytes());
-        let crc = crc32c::crc32c(&self.out);
-        self.out.put_u32(crc);
-        self.out.freeze()
+        let bytes = with_crc(self.out);
+        self.bounds.push(bytes.len());
+        Encoded { bytes, bounds: self.bounds }
     }
+}
+
+fn with_crc(mut out: BytesMut) -> Bytes {
+    out.put_u32(crc32c::crc32c(&out));
+    out.freeze()
+}
+
+/// The bytes between `magic` and a matching CRC.
+fn checked_body(bytes: &[u8], magic: [u8; 8]) -> Option<&[u8]> {
+    let (covered, crc) = bytes.split_last_chunk::<CRC_BYTES>()?;
+    let body = covered.strip_prefix(&magic)?;
+    (crc32c::crc32c(covered).to_be_bytes() == *crc).then_some(body)
 }
 
 fn put_producer(out: &mut BytesMut, id: i64, producer: &Producer) {
@@ -126,11 +158,7 @@ impl Snapshot {
 
     /// Reads a snapshot; `None` when it is damaged or of another format.
     pub fn decode(bytes: &[u8]) -> Option<Snapshot> {
-        let (mut body, crc) = bytes.split_at_checked(bytes.len().checked_sub(CRC_BYTES)?)?;
-        if crc32c::crc32c(body).to_be_bytes() != crc || !body.starts_with(&MAGIC) {
-            return None;
-        }
-        body.advance(MAGIC.len());
+        let mut body = checked_body(bytes, MAGIC)?;
         Snapshot::decode_body(&mut body).ok().filter(|_| body.is_empty())
     }
 
@@ -143,17 +171,6 @@ impl Snapshot {
         }
         Ok(snapshot)
     }
-}
-
-/// The segment whose commit names the snapshot of this key; `None` if this is not the key of a snapshot.
-pub(crate) fn segment_of_snapshot(key: &str) -> Option<ObjectId> {
-    let (sequence, object) = key.rsplit_once('/')?.1.split_once('-')?;
-    sequence.parse::<u64>().ok().and_then(|_| object.parse().ok()).map(ObjectId)
-}
-
-/// Whether these bytes are a valid snapshot.
-pub(crate) fn is_snapshot(bytes: &[u8]) -> bool {
-    Snapshot::decode(bytes).is_some()
 }
 
 fn get_log(body: &mut &[u8]) -> Result<LogState, TryGetError> {

@@ -6,20 +6,17 @@ use std::time::Duration;
 
 use towpath_env::Problem;
 
-use super::open::{load_snapshot, replay, restore};
-use super::snapshot::SnapshotBuilder;
+use super::open::{replay, restore};
+use super::snapshot::{SnapshotBuilder, SnapshotName, load_snapshot};
 use super::wal_location::{Opening, WalResources};
 use super::{HANDED_BYTES_MAX, Partitions};
+use crate::maintenance::Run;
 use crate::metadata::entry::{
     BrokerStateChanged, Handoff, HandoffsAbsorbed, PartitionsTransferred, StateChange,
 };
-use crate::metadata::{
-    Entry, Incarnation, ObjectId, PartitionId, SegmentCommitted, WalPosition, WalSealed, WalTrim,
-};
+use crate::metadata::{Entry, Incarnation, PartitionId, WalPosition, WalSealed, WalTrim};
 use crate::safeguard::Safeguard;
-use crate::storage::{
-    FencedWal, Registration, SegmentBuilder, StorageConfig, collect_unused_wal, fence_object_wal,
-};
+use crate::storage::{FencedWal, Registration, StorageConfig, collect_unused_wal, fence_object_wal};
 
 impl Partitions {
     /// Takes over from a broker that this one has declared down; `failed` has the epoch that the declaration
@@ -79,14 +76,10 @@ impl Partitions {
         }
         let logs: BTreeMap<_, _> = logs.into_iter().collect();
 
-        let (born, object) = (shared.metadata.image().version, ObjectId(shared.env.uuid()));
-        let mut segment = SegmentBuilder::new(object);
-        for ((topic_id, index), state) in &logs {
-            segment.add(*topic_id, *index, state.tail.batches().cloned());
-        }
-        let mut segment = segment.finish();
-        let (size_bytes, ranges) = (segment.size_bytes, std::mem::take(&mut segment.ranges));
-        shared.segments.put_segment(segment).await;
+        let runs = logs
+            .iter()
+            .map(|(&partition, state)| Run { partition, batches: state.tail.batches().cloned().collect() });
+        let objects = shared.put_runs(runs.collect()).await;
         // A refused connection does not prove that the broker has stopped responding to clients.
         if Safeguard::LeaseWait.is_on() {
             shared.env.sleep(fenced.lease_expiry.saturating_sub(shared.env.elapsed())).await;
@@ -96,29 +89,35 @@ impl Partitions {
         let (mut handoffs, mut handed_bytes) = (Vec::new(), 0);
         let mut remaining = SnapshotBuilder::new(wal.wal_id);
         for (&partition, state) in &logs {
-            match owners.get(&partition).zip(image.placement(partition)) {
-                Some((&to, placement)) if handed_bytes < HANDED_BYTES_MAX => {
-                    let state = state.log.handed(partition);
-                    handed_bytes += state.len();
-                    handoffs.push(Handoff { partition, tenure: placement.tenure, to, state, link: None });
-                }
-                _ => remaining.add(partition.0, partition.1, &state.log),
+            if handed_bytes < HANDED_BYTES_MAX
+                && let Some((&to, placement)) = owners.get(&partition).zip(image.placement(partition))
+                && let Some(state) = state.log.handed_if_it_fits(partition)
+            {
+                handed_bytes += state.len();
+                handoffs.push(Handoff { partition, tenure: placement.tenure, to, state, link: None });
+            } else {
+                remaining.add(partition.0, partition.1, &state.log);
             }
         }
+        if handoffs.is_empty() && !owners.is_empty() {
+            let message = "its remaining partitions have too much producer state to move";
+            return Err(Problem::new(message, format!("start broker {node_id} again")));
+        }
         let end = fenced.next_sequence;
-        let snapshot = shared.store_snapshot(node_id, end, object, remaining.finish()).await;
+        let name = SnapshotName { node_id, trim_to: end, segment: objects.first() };
+        let snapshot = shared.store_snapshot(name, remaining.finish().bytes).await;
         let position = wal.position.map(|_| WalPosition { epoch, slot: fenced.next_slot, lease_ms: 0 });
         let trim = WalTrim { node_id, epoch, trimmed_to: end, position, snapshot: Some(snapshot) };
         let moved = handoffs.iter().map(|handoff| (handoff.partition, handoff.to)).collect();
         let absorbed = logs.keys().filter_map(|id| Some((*id, image.placement(*id)?.tenure))).collect();
         let (reason, time_ms) = (reason.to_owned(), shared.env.now_ms());
-        let entries = vec![
-            SegmentCommitted { object, born, size_bytes, ranges, wal: Some(trim) }.into(),
+        let mut entries = objects.into_entries(trim);
+        entries.extend([
             Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: absorbed }),
             Entry::PartitionsTransferred(PartitionsTransferred { from: failed, handoffs, reason, time_ms }),
             WalSealed { node_id, epoch, end }.into(),
             Entry::BrokerStateChanged(BrokerStateChanged { broker: failed, change: StateChange::TakenOver }),
-        ];
+        ]);
         shared.metadata.propose_all(entries).await.map_err(|error| error.problem())?;
         Ok(moved)
     }

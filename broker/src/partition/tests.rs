@@ -21,6 +21,7 @@ pub(crate) const NOW_MS: i64 = 1_735_689_600_000;
 pub(crate) const TOPIC: Uuid = Uuid::from_u128(7);
 
 mod concurrent;
+mod growth;
 mod in_files;
 mod merge;
 mod model;
@@ -30,8 +31,11 @@ mod registry;
 mod replace;
 mod requests;
 mod rules;
+mod sealed;
 mod stops;
 mod takeover;
+mod uploads;
+mod year;
 
 /// A broker's storage whose process can be restarted.
 pub(crate) struct World {
@@ -121,9 +125,25 @@ impl World {
         while merger.merge_once().await != crate::maintenance::merge::Merged::Nothing {}
     }
 
+    /// One round of the index, the merger and the collector.
+    pub async fn maintain(&self) {
+        let maintenance = &self.partitions.maintenance;
+        let rules = crate::maintenance::merge::Rules::of(&self.config);
+        maintenance.indexer(rules).round().await.unwrap();
+        let mut merger = maintenance.merger(rules);
+        while merger.merge_once().await != crate::maintenance::merge::Merged::Nothing {}
+        maintenance.collector().collect().await;
+    }
+
+    /// Every unreferenced object counts as an orphan.
+    pub async fn audit(&self) -> crate::audit::Audit {
+        let options = crate::audit::Options { checksums: true, grace: std::time::Duration::ZERO };
+        crate::audit::audit(self.store.clone(), Env::seeded(0, i64::MAX / 2), options).await.unwrap()
+    }
+
     /// Looks for orphans.
     pub async fn sweep(&self) {
-        self.partitions.maintenance.collector().sweep().await.unwrap();
+        self.partitions.maintenance.sweeper().sweep().await.unwrap();
     }
 
     pub async fn upload(&self) {

@@ -13,6 +13,7 @@ use towpath_shared_log::advice;
 use towpath_wire::private::WalStatus;
 
 use super::{Partitions, Shared};
+use crate::jobs::Job;
 use crate::metadata::entry::{Entry, WalStoresSet};
 use crate::storage::{StoreFailure, WalError, collect_object_wal};
 
@@ -101,8 +102,10 @@ impl Shared {
                 }
             };
             if is_done {
+                self.metadata.jobs().succeeded(Job::FormerWalCollection);
                 return;
             }
+            self.metadata.jobs().failed(Job::FormerWalCollection);
             self.env.sleep(COLLECT_RETRY).await;
         }
     }

@@ -82,7 +82,7 @@ pub struct StorageConfig {
     /// `tail_cache_bytes`.
     pub tail_cache_bytes_max: usize,
     /// The size of the cache of segment pages and indexes, which serves catch-up reads. Most reads from a
-    /// `file://` store bypass it. Metric: `block_cache_bytes`.
+    /// `file://` store bypass it. The cache of index pages has the same size. Metric: `block_cache_bytes`.
     pub block_cache_bytes_max: usize,
     /// The maximum number of bytes that a catch-up read requests from the store at a time.
     pub read_ahead_bytes: usize,
@@ -109,6 +109,13 @@ pub struct StorageConfig {
     pub merge_layers_max: usize,
     /// The maximum number of times that the same data is merged.
     pub merge_generations_max: u8,
+    /// The time within which deleted, expired and compacted records leave the store. The broker rewrites the
+    /// objects that they share with other records after half of this time. Metric: `dead_bytes_age_seconds`.
+    #[serde(rename = "dead_bytes_age_max_ms", with = "milliseconds")]
+    pub dead_bytes_age_max: Duration,
+    /// The maximum number of ranges in an index page.
+    #[serde(skip)]
+    pub index_page_ranges_max: u32,
     /// Sweep for orphan objects right after the start, so that a broker that crashes repeatedly does not
     /// accumulate them.
     #[serde(skip)]
@@ -195,7 +202,9 @@ impl StorageConfig {
             merge_bytes_max: 96 * MIB,
             merge_run_bytes: 8 * MIB,
             merge_layers_max: 5,
-            merge_generations_max: 2,
+            merge_generations_max: 32,
+            dead_bytes_age_max: Duration::from_secs(24 * 3600),
+            index_page_ranges_max: 1_024,
             sweep_at_start: true,
             orphan_sweep_interval: Duration::from_secs(24 * 3600),
             delete_grace: Duration::from_secs(600),

@@ -19,6 +19,11 @@ pub struct MaintenanceMetrics {
     pub segment_objects: IntGaugeVec,
     /// Ranges in the index, by how often their bytes were merged.
     pub segment_ranges: IntGaugeVec,
+    pub index_pages: IntGauge,
+    pub index_cache_bytes: IntGauge,
+    pub dead_bytes: IntGauge,
+    pub dead_bytes_age_seconds: IntGauge,
+    pub dead_bytes_age_max_seconds: IntGauge,
     /// Tombstoned objects that are not deleted yet.
     pub objects_tombstoned: IntGauge,
     /// Objects deleted, by kind (`segment`, `snapshot`, `probe`).
@@ -44,13 +49,25 @@ impl MaintenanceMetrics {
                 .seconds("merge_seconds", "Duration of one segment merge, including its pauses")?,
             segment_objects: names.gauges(
                 "segment_objects",
-                "Number of segment objects, by the number of times their data was merged",
+                "Number of segment objects that are not sealed, by the number of times their data was merged",
                 &["generation"],
             )?,
             segment_ranges: names.gauges(
                 "segment_ranges",
-                "Number of offset ranges in the segment index, by the number of times their data was merged",
+                "Number of offset ranges that are not sealed, by the number of times their data was merged",
                 &["generation"],
+            )?,
+            index_pages: names
+                .gauge("index_pages", "Number of index pages into which old offset ranges are sealed")?,
+            index_cache_bytes: names.gauge("index_cache_bytes", "Size of the cache of index pages")?,
+            dead_bytes: names.gauge(
+                "dead_bytes",
+                "Bytes of deleted, expired, compacted or moved records in objects that are still in use",
+            )?,
+            dead_bytes_age_seconds: names.gauge("dead_bytes_age_seconds", "Age of the oldest dead bytes")?,
+            dead_bytes_age_max_seconds: names.gauge(
+                "dead_bytes_age_max_seconds",
+                "The value of `storage.dead_bytes_age_max_ms`, in seconds",
             )?,
             objects_tombstoned: names.gauge(
                 "objects_barred",

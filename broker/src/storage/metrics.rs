@@ -6,10 +6,13 @@ use prometheus::{
 };
 
 use super::maintenance::MaintenanceMetrics;
+use crate::jobs::JobHealth;
 
 /// Metrics of the WAL.
 #[derive(Clone)]
 pub struct WalMetrics {
+    /// `None` for a WAL outside a broker.
+    pub jobs: Option<JobHealth>,
     /// Bytes queued, not yet durable (bound: `wal_queue_bytes_max`).
     pub queued_bytes: IntGauge,
     /// Groups made durable: one vectored write and one `fdatasync` each.
@@ -112,6 +115,7 @@ impl StorageMetrics {
     pub fn register(registry: &Registry) -> Result<StorageMetrics, prometheus::Error> {
         let names = Names(registry);
         let wal = WalMetrics {
+            jobs: None,
             queued_bytes: names.gauge("wal_queued_bytes", "Bytes queued for the write-ahead log (WAL) and not yet durable")?,
             groups: names.counter("wal_groups_total", "Number of group commits of the WAL")?,
             records: names.counter("wal_records_total", "Number of WAL records made durable")?,

@@ -25,6 +25,7 @@ use towpath_wire::private::{FamilyClaim, FamilyOwner, TimedUse, TopicUse, TopicU
 
 pub use self::owners::agreed_owners;
 use self::table::{Rank, Table};
+use crate::jobs::Job;
 use crate::metadata::{Image, Metadata, validate_topic_name};
 use crate::server::ClientContext;
 
@@ -174,7 +175,9 @@ impl TopicUses {
         }
         let changes = self.table.lock().changes;
         let bytes = self.table.lock().encode();
-        match self.store.put(&path(self.node_id), bytes.into()).await {
+        let saved = self.store.put(&path(self.node_id), bytes.into()).await;
+        self.metadata.jobs().record(Job::TopicUse, &saved);
+        match saved {
             Ok(_) => self.table.lock().saved_changes = changes,
             Err(error) => {
                 tracing::debug!(%error, "cannot save which topics clients use; retrying");

@@ -9,6 +9,7 @@ use super::coordinator::{Inner, STATE_TOPIC};
 use super::record::{decode_key, decode_value};
 use super::shard::Shard;
 use super::state::Transaction;
+use crate::jobs::Job;
 use crate::partition::DECOMPRESSED_BYTES_MAX;
 
 /// How many partitions are read at a time.
@@ -33,6 +34,7 @@ pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
         let permit = inner.reads.acquire().await;
         let states = read(shard).await;
         drop(permit);
+        inner.metadata.jobs().record(Job::TransactionLoad, &states);
         match states {
             Ok(states) => {
                 shard.loaded(states);

@@ -8,24 +8,28 @@ use parking_lot::Mutex;
 
 use super::coordinator::Inner;
 use super::shard::{Entry, Shard};
+use crate::jobs::Job;
 use crate::partition::Outcome;
 
 pub(super) async fn abort_periodically(inner: Arc<Inner>) {
     loop {
         inner.env.sleep(Duration::from_millis(inner.config.timeout_check_ms)).await;
         let mut oldest_ms = i64::MAX;
+        let mut outcome = Ok(());
         for shard in inner.shards().iter().filter(|shard| shard.is_loaded()) {
             for entry in shard.open() {
                 // A transfer that was cancelled may have come between a decision and its completion.
                 inner.completion.ensure_task(&inner, shard, &mut entry.lock());
                 if let Err(error) = abort_if_timed_out(&inner, shard, &entry).await {
                     tracing::debug!(%error, "cannot abort a transaction; retrying at the next check");
+                    outcome = Err(error);
                 }
                 if let Some(state) = entry.lock().state.as_ref().filter(|state| state.status.is_open()) {
                     oldest_ms = oldest_ms.min(state.started_ms);
                 }
             }
         }
+        inner.metadata.jobs().record(Job::TransactionTimeout, &outcome);
         inner.metrics.oldest_open_seconds.set(inner.env.now_ms().saturating_sub(oldest_ms).max(0) / 1_000);
     }
 }
@@ -62,12 +66,15 @@ async fn abort_if_timed_out(
 pub(super) async fn expire_periodically(inner: Arc<Inner>) {
     loop {
         inner.env.sleep(Duration::from_millis(inner.config.id_expiration_check_ms)).await;
+        let mut outcome = Ok(());
         for shard in inner.shards().iter().filter(|shard| shard.is_loaded()) {
             if let Err(error) = expire(&inner, shard) {
                 tracing::debug!(%error, "cannot remove expired transactional IDs; retrying at the next check");
+                outcome = Err(error);
             }
             tokio::task::yield_now().await;
         }
+        inner.metadata.jobs().record(Job::TransactionExpiry, &outcome);
     }
 }
 

@@ -17,7 +17,7 @@ mod inbox;
 mod lanes;
 pub(crate) mod message;
 pub(crate) mod placement;
-mod reader;
+pub(crate) mod reader;
 pub(crate) mod staging;
 mod traffic;
 pub(crate) mod watch;

@@ -59,9 +59,12 @@ impl Reader {
         mut limits: ReadLimits,
     ) -> Result<Followed, SegmentError> {
         let (mut ranges, mut slots) = (Vec::<SegmentRange>::new(), Vec::new());
-        for source in directions.sources {
+        for &source in &directions.sources {
             match source {
                 Source::Segment(range) => ranges.push(range),
+                Source::Page(page) => {
+                    ranges.extend(directions.ranges_of(&storage.segments, &page, from).await?)
+                }
                 Source::Slot { id, end } => {
                     slots.push(async move { (id, end, self.slot(storage, id).await) })
                 }

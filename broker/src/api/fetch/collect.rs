@@ -1,11 +1,13 @@
 //! Reads the partitions of a fetch, and waits until there are enough bytes.
 
+mod catch_up;
 mod front;
 pub(crate) mod owner;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use tokio::sync::Notify;
@@ -207,6 +209,7 @@ impl<'a> Collector<'a> {
     }
 
     async fn read_all(&mut self) {
+        let mut catch_up = None;
         for at in 0..self.slots.len() {
             let slot = &mut self.slots[at];
             let Some(partition) = slot.partition.clone() else { continue };
@@ -241,8 +244,21 @@ impl<'a> Collector<'a> {
                 break;
             };
             let limits = ReadLimits { bytes_max, at_least_one };
+            let (from, isolation) = (self.slots[at].next, self.limits.isolation);
+            let read = if partition.needs_remote_store(from, isolation) {
+                let catch_up = match &mut catch_up {
+                    Some(catch_up) => catch_up,
+                    None => catch_up.insert(self.catch_up(at, bytes_max).boxed().await),
+                };
+                let now = self.call.broker.env.elapsed();
+                let Some(read) = catch_up.take(at, &partition, from, limits, isolation, now).await else {
+                    continue;
+                };
+                read
+            } else {
+                partition.fetch(from, limits, isolation).await
+            };
             let slot = &mut self.slots[at];
-            let read = partition.fetch(slot.next, limits, self.limits.isolation).await;
             if let Ok(read) = &read {
                 self.far_behind |= read.from_segments;
                 self.held_bytes += read.held_bytes();
@@ -253,8 +269,9 @@ impl<'a> Collector<'a> {
                 self.is_cut_short |= bytes_max < room;
             }
             self.bytes += bytes;
-            self.adjust_charge();
         }
+        // Not earlier, since the charge covers what `catch_up` has read for later slots.
+        self.adjust_charge();
     }
 
     /// Reserves fetch budget for a read of up to `room` bytes, less if little is left. `None`: the budget is
@@ -262,7 +279,8 @@ impl<'a> Collector<'a> {
     async fn grant(&mut self, room: usize) -> Option<usize> {
         let mut grant = room.min(u32::MAX as usize);
         loop {
-            if self.charge.try_grow(grant as u32) {
+            let missing = (self.held_bytes + grant).saturating_sub(self.charge.bytes());
+            if self.charge.try_grow(missing as u32) {
                 return Some(grant);
             }
             if grant <= GRANT_BYTES_MIN {
@@ -273,6 +291,8 @@ impl<'a> Collector<'a> {
         if self.bytes > 0 {
             return None;
         }
+        // Fetches that waited with a charge could block each other.
+        self.charge.shrink_to(0);
         self.charge.grow_within(grant as u32).await;
         Some(grant)
     }

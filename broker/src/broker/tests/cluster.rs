@@ -3,6 +3,7 @@
 mod client;
 mod failures;
 mod faults;
+mod front_catch_up;
 mod fronts;
 mod links;
 mod nemesis;

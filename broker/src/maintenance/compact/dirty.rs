@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use towpath_wire::batch::{TimestampType, views};
 
-use crate::metadata::SegmentRange;
 use crate::metadata::config::TopicSettings;
+use crate::metadata::{PartitionSegments, SegmentRange, Span};
 use crate::partition::Partition;
-use crate::storage::{PageInfo, SegmentError};
+use crate::storage::{PageInfo, SegmentError, SegmentStore};
 
 /// A partition of a compacted topic.
 pub(super) struct Candidate {
@@ -60,8 +60,12 @@ pub(super) async fn candidate(
         (offsets.log_start, state.uploaded_end.min(offsets.high_watermark).min(offsets.last_stable))
     };
     let first_dirty = held.compacted_to.max(log_start);
-    let ranges = segments.from(log_start);
-    let mut bound = uploaded.min(first_too_young(ranges, first_dirty, now_ms, settings));
+    let store = &partition.shared.segments;
+    let mut bound = uploaded;
+    if settings.compaction_lag_min_ms > 0 {
+        let youngest_ms = now_ms.saturating_sub(settings.compaction_lag_min_ms);
+        bound = bound.min(first_too_young(store, segments, first_dirty, youngest_ms).await?);
+    }
     if view.topic.is_written_back() {
         bound = bound.min(*partition.written_back.borrow());
     }
@@ -69,8 +73,8 @@ pub(super) async fn candidate(
         return Ok(None);
     }
     let (mut clean_bytes, mut dirty_bytes) = (0, 0);
-    for range in ranges {
-        let (clean, dirty) = split(partition, range, first_dirty, bound).await?;
+    for span in segments.spans_from(log_start) {
+        let (clean, dirty) = split(store, span, first_dirty, bound).await?;
         clean_bytes += clean;
         dirty_bytes += dirty;
     }
@@ -83,58 +87,82 @@ pub(super) async fn candidate(
         is_overdue: false,
         is_due: false,
     };
-    if dirty_bytes > 0 {
-        found.is_overdue = is_overdue(partition, ranges, first_dirty, settings, now_ms).await?;
-        let old_ms = first_range(ranges, first_dirty).map_or(-1, |range| range.max_timestamp_ms);
+    if dirty_bytes > 0
+        && let Some(oldest) = store.ranges_from(segments, first_dirty, 1).await?.first()
+    {
+        found.is_overdue = is_overdue(partition, oldest, first_dirty, settings, now_ms).await?;
         let is_worth_it = dirty_bytes >= dirty_bytes_min.min(settings.segment_bytes)
-            || (0..=now_ms.saturating_sub(settings.segment_ms)).contains(&old_ms);
+            || (0..=now_ms.saturating_sub(settings.segment_ms)).contains(&oldest.max_timestamp_ms);
         found.is_due = found.is_overdue || is_worth_it && found.dirty_ratio() > settings.dirty_ratio_min;
     }
     Ok(Some(found))
 }
 
-/// Where the first range begins that holds something younger than `min.compaction.lag.ms`.
-fn first_too_young(ranges: &[SegmentRange], first_dirty: i64, now_ms: i64, settings: &TopicSettings) -> i64 {
-    let lag_ms = settings.compaction_lag_min_ms;
-    let dirty = ranges.iter().filter(|range| range.last_offset >= first_dirty);
-    let mut young =
-        dirty.filter(|range| lag_ms > 0 && range.max_timestamp_ms > now_ms.saturating_sub(lag_ms));
-    young.next().map_or(i64::MAX, |range| range.base_offset)
+/// Where the first dirty range begins that has a timestamp after `youngest_ms`.
+async fn first_too_young(
+    store: &SegmentStore,
+    segments: &PartitionSegments,
+    first_dirty: i64,
+    youngest_ms: i64,
+) -> Result<i64, SegmentError> {
+    for span in segments.spans_from(first_dirty) {
+        if span.max_timestamp_ms() <= youngest_ms {
+            continue;
+        }
+        for range in store.ranges_of(span).await? {
+            if range.last_offset >= first_dirty && range.max_timestamp_ms > youngest_ms {
+                return Ok(range.base_offset);
+            }
+        }
+    }
+    Ok(i64::MAX)
 }
 
-fn first_range(ranges: &[SegmentRange], first_dirty: i64) -> Option<&SegmentRange> {
-    ranges.iter().find(|range| range.last_offset >= first_dirty)
-}
-
-/// Bytes of a range before and after the boundary, up to the bound. Reads its page index only if one of them
-/// lies within it.
+/// Bytes of a span before and after the boundary, up to the bound. Reads an index only if one of them lies
+/// within the span.
 async fn split(
-    partition: &Partition,
-    range: &SegmentRange,
+    store: &SegmentStore,
+    span: Span<'_>,
     first_dirty: i64,
     bound: i64,
 ) -> Result<(u64, u64), SegmentError> {
-    let length = u64::from(range.length);
-    if range.last_offset < first_dirty {
-        return Ok((length, 0));
+    if let Some(whole) = on_one_side(span, first_dirty, bound) {
+        return Ok(whole);
     }
-    if range.base_offset >= first_dirty && range.last_offset < bound {
-        return Ok((0, length));
+    let (mut clean_bytes, mut dirty_bytes) = (0, 0);
+    for range in store.ranges_of(span).await? {
+        if let Some((clean, dirty)) = on_one_side(Span::Range(&range), first_dirty, bound) {
+            clean_bytes += clean;
+            dirty_bytes += dirty;
+            continue;
+        }
+        let pages = store.pages(&range).await?;
+        let (clean, rest) = pages.split_at(pages.partition_point(|page| page.last_offset < first_dirty));
+        let dirty = &rest[..rest.partition_point(|page| page.base_offset < bound)];
+        let bytes = |pages: &[PageInfo]| pages.iter().map(|page| u64::from(page.length)).sum::<u64>();
+        clean_bytes += bytes(clean);
+        dirty_bytes += bytes(dirty);
     }
-    if range.base_offset >= bound {
-        return Ok((0, 0));
+    Ok((clean_bytes, dirty_bytes))
+}
+
+/// As [`split`], for a span that contains neither the boundary nor the bound.
+fn on_one_side(span: Span<'_>, first_dirty: i64, bound: i64) -> Option<(u64, u64)> {
+    if span.last_offset() < first_dirty {
+        Some((span.totals().bytes, 0))
+    } else if span.base_offset() >= first_dirty && span.last_offset() < bound {
+        Some((0, span.totals().bytes))
+    } else if span.base_offset() >= bound {
+        Some((0, 0))
+    } else {
+        None
     }
-    let pages = partition.shared.segments.pages(range).await?;
-    let (clean, rest) = pages.split_at(pages.partition_point(|page| page.last_offset < first_dirty));
-    let dirty = &rest[..rest.partition_point(|page| page.base_offset < bound)];
-    let bytes = |pages: &[PageInfo]| pages.iter().map(|page| u64::from(page.length)).sum::<u64>();
-    Ok((bytes(clean), bytes(dirty)))
 }
 
 /// Whether the first record that waits has waited for too long (KIP-354).
 async fn is_overdue(
     partition: &Partition,
-    ranges: &[SegmentRange],
+    range: &SegmentRange,
     first_dirty: i64,
     settings: &TopicSettings,
     now_ms: i64,
@@ -143,7 +171,6 @@ async fn is_overdue(
     let Some(oldest_ms) = now_ms.checked_sub(lag_ms).filter(|oldest_ms| *oldest_ms > 0) else {
         return Ok(false);
     };
-    let Some(range) = first_range(ranges, first_dirty) else { return Ok(false) };
     if (0..oldest_ms).contains(&range.max_timestamp_ms) {
         return Ok(true);
     }

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::rewrite_locks::RewriteLocks;
+use crate::jobs::Job;
 use crate::partition::{Partition, PartitionRegistry, Shared};
 use crate::storage::{CompactionMetrics, SegmentError};
 use dirty::Candidate;
@@ -38,12 +39,14 @@ pub(crate) struct Compactor {
     /// Where damage or a segment that is too large was found: the partition is skipped until its log starts
     /// after that offset.
     uncleanable: HashMap<(Uuid, i32), i64>,
+    /// The store or the metadata has failed in this round.
+    has_failed: bool,
 }
 
 impl Compactor {
     /// A compactor without any known damage.
     pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>) -> Compactor {
-        Compactor { shared, rewrite_locks, uncleanable: HashMap::new() }
+        Compactor { shared, rewrite_locks, uncleanable: HashMap::new(), has_failed: false }
     }
 
     /// Compacts what is due once per interval until the broker stops. A pass that is cancelled leaves nothing
@@ -67,6 +70,8 @@ impl Compactor {
         for candidate in self.due(partitions).await {
             more |= self.compact(&candidate).await;
         }
+        let has_failed = std::mem::take(&mut self.has_failed);
+        self.shared.report(Job::Compaction, !has_failed && self.uncleanable.is_empty());
         more
     }
 
@@ -95,6 +100,7 @@ impl Compactor {
                 }
                 // The store failed, or a merge came first: the next round tries again.
                 Err(error) => {
+                    self.has_failed = true;
                     tracing::info!(partition = %partition.name, %error, "could not determine what to compact; the next round tries again");
                 }
             }
@@ -120,7 +126,7 @@ impl Compactor {
             // Merging skips this partition meanwhile: it would replace what the pass is reading.
             let id = (partition.name.topic_id, partition.name.index);
             let _guard = self.rewrite_locks.lock_for_compaction(id).await;
-            Pass::new(candidate).run().await
+            async { Pass::new(candidate).await?.run().await }.await
         };
         let took = self.shared.env.elapsed() - began;
         count(&self.shared.metrics.compaction, &result, took);
@@ -137,6 +143,7 @@ impl Compactor {
                 return done.is_full;
             }
             Err(reason @ (Interrupted::Changed | Interrupted::Failed(_))) => {
+                self.has_failed |= reason != Interrupted::Changed;
                 tracing::info!(partition = %partition.name, %reason, "compaction pass interrupted; it restarts later");
             }
             Err(Interrupted::Damaged { offset, reason }) => {

@@ -9,8 +9,8 @@
 //!
 //! Each committed run is valid by itself: for every record that it removed, the log has a later one with the
 //! same key. So a pass may end anywhere; the next one begins at the same boundary and finds less to do. Runs
-//! in which nothing changes are written only where they join small ranges: merging skips what it has merged
-//! often enough, even if compaction makes that small again.
+//! in which nothing changes are written only where they join small ranges: merging skips the compacted
+//! part of a log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +23,11 @@ use super::dirty::Candidate;
 use super::key_map::KeyMap;
 use super::key_scan::KeyScan;
 use super::pace::{Pace, Piece};
+use crate::jobs::Job;
+use crate::maintenance::expiry::retention_window_ms;
 use crate::maintenance::replace::{Replaced, Replacement};
 use crate::metadata::entry::{CompactionAdvanced, Entry};
-use crate::metadata::{ProposeError, SegmentRange};
+use crate::metadata::{ProposeError, SegmentRange, Span};
 use crate::partition::{Partition, Shared, View};
 use crate::storage::{PageInfo, Pages, SegmentError, page_chunks};
 
@@ -80,7 +82,7 @@ pub(super) struct Pass {
 }
 
 /// Work on the bytes of pages; an error says at which offset.
-type Job<S, T> = fn(&mut S, Vec<Bytes>) -> Result<T, (i64, BatchError)>;
+type PageWork<S, T> = fn(&mut S, Vec<Bytes>) -> Result<T, (i64, BatchError)>;
 
 /// Neighbouring ranges that become one.
 #[derive(Default)]
@@ -101,15 +103,21 @@ struct CleanRange {
 
 impl Pass {
     /// A pass over this candidate.
-    pub fn new(candidate: &Candidate) -> Pass {
+    pub async fn new(candidate: &Candidate) -> Result<Pass, Interrupted> {
         let Candidate { partition, first_dirty, bound, .. } = candidate;
         let shared = partition.shared.clone();
         let log_start = partition.offsets().log_start;
-        let image = shared.metadata.image();
-        let held = image.segments(partition.name.topic_id, partition.name.index);
-        let ranges = held.map(|held| held.from(log_start).to_vec()).unwrap_or_default();
+        let ranges = shared.segments.ranges_from(&partition.segments(), log_start, usize::MAX).await;
+        let ranges = ranges.map_err(|error| Interrupted::Failed(error.to_string()))?;
         let pace = Pace::new(shared.env.clone(), shared.config.compact_bytes_per_second_max);
-        Pass { shared, partition: partition.clone(), pace, ranges, first_dirty: *first_dirty, bound: *bound }
+        Ok(Pass {
+            shared,
+            partition: partition.clone(),
+            pace,
+            ranges,
+            first_dirty: *first_dirty,
+            bound: *bound,
+        })
     }
 
     /// Runs the pass. May be cancelled at any point.
@@ -181,7 +189,14 @@ impl Pass {
         let end = cleaner.end();
         let config = &self.shared.config;
         let mut run = Run::default();
+        let window_ms = retention_window_ms(&self.compacted_view()?.settings);
+        let mut window = 0;
         for range in self.ranges.iter().take_while(|range| range.base_offset < end) {
+            // With `compact,delete`, records that every pass joined with younger ones would never expire.
+            if range.max_timestamp_ms / window_ms > window && run.bytes > 0 {
+                self.commit(std::mem::take(&mut run)).await?;
+            }
+            window = window.max(range.max_timestamp_ms / window_ms);
             let cleaned;
             (cleaner, cleaned) = self.clean_range(range, cleaner, &mut run).await?;
             let is_small = (range.length as usize) < config.merge_run_bytes / 2;
@@ -237,7 +252,7 @@ impl Pass {
         pages: &[PageInfo],
         bytes: Vec<Bytes>,
         mut state: S,
-        job: Job<S, T>,
+        job: PageWork<S, T>,
     ) -> Result<(S, T), Interrupted> {
         let began = self.shared.env.elapsed();
         let size = bytes.iter().map(Bytes::len).sum::<usize>() as u64;
@@ -274,9 +289,24 @@ impl Pass {
     }
 
     fn is_current(&self, range: &SegmentRange) -> bool {
-        let image = self.shared.metadata.image();
-        let held = image.segments(range.topic_id, range.partition);
-        held.is_some_and(|held| held.ranges().contains(range))
+        match self.partition.segments().spans_from(range.base_offset).next() {
+            Some(Span::Range(current)) => current == range,
+            Some(Span::Page(page)) => page.base_offset <= range.base_offset,
+            None => false,
+        }
+    }
+
+    /// Only unsealed ranges can be replaced.
+    async fn unseal(&self, run: &[SegmentRange]) -> Result<(), Interrupted> {
+        let (Some(first), Some(last)) = (run.first(), run.last()) else { return Ok(()) };
+        let offsets = first.base_offset..=last.last_offset;
+        for page in self.partition.segments().pages() {
+            if page.base_offset <= last.last_offset && page.last_offset >= first.base_offset {
+                let unsealed = self.shared.unseal(*page, |range| offsets.contains(&range.base_offset)).await;
+                unsealed.map_err(|error| Interrupted::Failed(error.to_string()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes a run as one object, which replaces the run's ranges.
@@ -284,15 +314,16 @@ impl Pass {
         if !run.is_changed && run.ranges.len() < 2 {
             return Ok(());
         }
-        self.compacted_view()?;
         let began = self.shared.env.elapsed();
+        self.unseal(&run.ranges).await?;
+        self.compacted_view()?;
         let image = self.shared.metadata.image();
         let generation = run.ranges.iter().filter_map(|range| image.objects.get(&range.object));
         let generation = generation.map(|held| held.generation).max().unwrap_or_default();
         let mut replacement = Replacement::new(&self.shared, generation);
         replacement.add_batches(&run.ranges, run.batches);
-        let written = self.shared.write(replacement).await;
-        match self.shared.commit(vec![written]).await.as_slice() {
+        let replace = async { self.shared.commit(vec![self.shared.write(replacement).await]).await };
+        match self.shared.report_if_stuck(Job::Compaction, replace).await.as_slice() {
             [Replaced::Applied { .. }] => {}
             [Replaced::Closed] => return Err(Interrupted::Failed("the broker is stopping".to_owned())),
             _ => return Err(Interrupted::Changed),

@@ -1,31 +1,37 @@
-//! Merging in the background: small ranges of many objects become large runs of one partition.
+//! Merging in the background: small ranges of many objects become large runs of one partition, and live
+//! ranges leave the objects that have dead bytes.
 //!
 //! ```text
 //! plan (pure) ─▶ per slice: one read per object, pages verified, one object put ─▶ all committed together
 //! ```
-//! One merge runs at a time. It holds one slice (`merge_bytes_max`) and one object's index in memory, and
-//! skips the partition that is being compacted. Commits and the end of a compaction pass wake it; idle it
-//! costs nothing. After each slice it sleeps for as long as the slice took, which leaves half of the store's
+//! One merge runs at a time. It holds one slice (`merge_bytes_max`) in memory, and skips the partition that
+//! is being compacted. Commits, the end of a compaction pass and the maintenance interval wake it; idle, it sends
+//! no requests. After each slice it sleeps for as long as the slice took, which leaves half of the store's
 //! capacity to uploads and reads.
 
 mod plan;
+pub(super) mod survey;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub(crate) use plan::Rules;
-use plan::{Excluded, Job, RangedRead, Slice, census, plan};
+use plan::{Job, RangedRead, Slice, census, plan, plan_rewrite};
+use survey::Scope;
 
+use super::dead_bytes::due_objects;
 use super::replace::{Replaced, Replacement, Written};
 use super::rewrite_locks::RewriteLocks;
-use crate::metadata::ObjectId;
+use crate::jobs;
+use crate::metadata::{Image, ObjectId};
 use crate::partition::Shared;
-use crate::storage::{PageInfo, SegmentError};
+use crate::storage::{PageInfo, SegmentError, SegmentStore};
 
 /// The longest rest after a slice.
 const REST_MAX: Duration = Duration::from_secs(1);
@@ -33,6 +39,8 @@ const REST_MAX: Duration = Duration::from_secs(1);
 const GATHER: Duration = Duration::from_millis(500);
 /// The rest after the store failed.
 const FAILED_REST: Duration = Duration::from_secs(5);
+/// The concurrent reads of a slice.
+const READS_IN_FLIGHT: usize = 8;
 
 /// Pages of ranges, by topic, partition and object.
 type Pages = HashMap<(Uuid, i32, ObjectId), Vec<(PageInfo, Bytes)>>;
@@ -42,7 +50,9 @@ pub(crate) struct Merger {
     shared: Arc<Shared>,
     rewrite_locks: Arc<RewriteLocks>,
     rules: Rules,
-    excluded: Excluded,
+    scope: Scope,
+    /// Merges and rewrites take turns, so that a backlog of one kind does not stop the other.
+    prefers_rewrite: bool,
 }
 
 /// The result of one step.
@@ -58,7 +68,8 @@ pub(crate) enum Merged {
 
 impl Merger {
     pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>, rules: Rules) -> Merger {
-        Merger { shared, rewrite_locks, rules, excluded: Excluded::default() }
+        let scope = Scope { node_id: shared.config.node_id, ..Scope::default() };
+        Merger { shared, rewrite_locks, rules, scope, prefers_rewrite: false }
     }
 
     /// Merges whenever commits have left enough to merge, until the broker stops.
@@ -69,7 +80,10 @@ impl Merger {
             loop {
                 changes.borrow_and_update();
                 drop(locked.borrow_and_update());
-                match self.merge_once().await {
+                let merged = self.merge_once().await;
+                self.shared
+                    .report(jobs::Job::Merge, merged != Merged::Failed && self.scope.damaged.is_empty());
+                match merged {
                     Merged::Objects(_) => {}
                     Merged::Failed => self.shared.env.sleep(FAILED_REST).await,
                     Merged::Nothing => {
@@ -77,6 +91,8 @@ impl Merger {
                             changed = changes.changed() => changed,
                             // After a compaction pass there may be more to merge.
                             changed = locked.changed() => changed,
+                            // Dead bytes become due without any change.
+                            () = self.shared.env.sleep(self.shared.config.maintenance_interval) => Ok(()),
                         };
                         if changed.is_err() {
                             return;
@@ -100,15 +116,14 @@ impl Merger {
             let generation = number.to_string();
             (generation, count.objects, count.ranges)
         }));
-        let foreign =
-            image.placements().filter(|(_, placement)| placement.owner != self.shared.config.node_id);
-        self.excluded.foreign = foreign.map(|(id, _)| id).collect();
-        // The guard must not borrow `self`: a failed merge updates `self.excluded` while the partitions are
+        self.scope.damaged.retain(|object| image.objects.contains_key(object));
+        self.prefers_rewrite = !self.prefers_rewrite;
+        // The guard must not borrow `self`: a failed merge updates `self.scope` while the partitions are
         // locked.
         let locks = self.rewrite_locks.clone();
         let (job, _guard) = loop {
-            self.excluded.partition = locks.compacting();
-            let Some(job) = plan(&image, &self.rules, &self.excluded) else { return Merged::Nothing };
+            self.scope.compacting = locks.compacting();
+            let Some(job) = self.next_job(&image) else { return Merged::Nothing };
             // `None` if compaction has locked one of the partitions since.
             if let Some(guard) = locks.try_lock_for_merge(job.partitions()) {
                 break (job, guard);
@@ -131,7 +146,7 @@ impl Merger {
             self.shared.env.sleep(took.min(REST_MAX)).await;
         }
         // What was written before a failure is complete in itself.
-        let replaced = self.shared.commit(written).await;
+        let replaced = self.shared.report_if_stuck(jobs::Job::Merge, self.shared.commit(written)).await;
         let applied = replaced.iter().filter(|one| matches!(one, Replaced::Applied { .. })).count();
         metrics.merge_seconds.observe((self.shared.env.elapsed() - started).as_secs_f64());
         match failed {
@@ -143,6 +158,12 @@ impl Merger {
                 Merged::Objects(applied)
             }
         }
+    }
+
+    fn next_job(&self, image: &Image) -> Option<Job> {
+        let merge = || plan(image, &self.rules, &self.scope);
+        let rewrite = || plan_rewrite(image, &self.rules, &self.scope, &due_objects(&self.shared, image));
+        if self.prefers_rewrite { rewrite().or_else(merge) } else { merge().or_else(rewrite) }
     }
 
     fn not_merged(&mut self, object: ObjectId, error: SegmentError) -> Merged {
@@ -159,7 +180,7 @@ impl Merger {
             error => {
                 tracing::error!(%error, "a segment is corrupt and cannot be merged; fix: list the affected offsets with `towpath broker \
                      audit --checksums`");
-                self.excluded.objects.insert(object);
+                self.scope.damaged.insert(object);
             }
         }
         Merged::Objects(0)
@@ -168,30 +189,37 @@ impl Merger {
     /// Reads a slice, checks every byte and writes it as one object.
     async fn merge_slice(&self, job: &Job, slice: &Slice) -> Result<Written, (ObjectId, SegmentError)> {
         let mut pages = Pages::new();
-        for read in &slice.reads {
-            self.read_pages(slice, read, &mut pages).await.map_err(|error| (read.object, error))?;
+        let mut reads =
+            stream::iter(slice.reads.clone())
+                .map(|read| async move {
+                    self.read_pages(slice, &read).await.map_err(|error| (read.object, error))
+                })
+                .buffered(READS_IN_FLIGHT);
+        while let Some(read) = reads.next().await {
+            pages.extend(read?);
         }
         let shared = &self.shared;
         shared.metrics.maintenance.merge_read_bytes.inc_by(slice.bytes());
         let mut replacement = Replacement::new(shared, job.generation);
-        replacement.made_of(job.sources.iter().copied());
+        replacement.made_of(job.sources.last().copied());
         for run in &slice.runs {
             let of_run = run.iter().flat_map(|range| {
                 pages.remove(&(range.topic_id, range.partition, range.object)).unwrap_or_default()
             });
             replacement.add_pages(run, of_run);
         }
-        let written = shared.write(replacement).await;
+        // The copy would make the dead bytes look new, and so hide them from the alert.
+        if let Some((source, error)) = &replacement.not_erased {
+            let object = SegmentStore::segment_key(*source);
+            return Err((*source, SegmentError::Damaged { object, reason: error.to_string() }));
+        }
+        let written = shared.report_if_stuck(jobs::Job::Merge, shared.write(replacement)).await;
         shared.metrics.maintenance.merge_written_bytes.inc_by(written.size_bytes());
         Ok(written)
     }
 
-    async fn read_pages(
-        &self,
-        slice: &Slice,
-        read: &RangedRead,
-        pages: &mut Pages,
-    ) -> Result<(), SegmentError> {
+    async fn read_pages(&self, slice: &Slice, read: &RangedRead) -> Result<Pages, SegmentError> {
+        let mut pages = Pages::new();
         let segments = &self.shared.segments;
         let index = segments.index(read.object).await?;
         let bytes = segments.read_bytes(read.object, read.start..read.end).await?;
@@ -205,6 +233,6 @@ impl Merger {
             // Checksums of 64 MiB take a while: let other tasks run.
             tokio::task::yield_now().await;
         }
-        Ok(())
+        Ok(pages)
     }
 }

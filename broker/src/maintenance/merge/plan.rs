@@ -3,7 +3,8 @@
 //! Objects of one generation are merged by age: all objects of the oldest few layers at once, so that every
 //! partition's neighbouring ranges meet and the sources are left without references. The job is cut into
 //! slices: partitions that follow one another in every object, so that one request per object reads all of a
-//! slice.
+//! slice. Ranges grow by the number of layers in each generation until they are settled, so the unsealed
+//! ranges of a partition, and the rewrites of a byte, are logarithmic in the number of uploads.
 //!
 //! Requests per GiB, with segments of S, n layers at once and slices of at most B: a job of n·S bytes reads
 //! ⌈n·S/B⌉ slices with n requests each, and writes one object per slice. With S = 32 MiB and B = 96 MiB:
@@ -16,8 +17,8 @@
 //! reads  per generation                        5·2 of 160 MiB = 64    5·2 of 160 MiB = 64
 //! writes per generation                        2   of 160 MiB = 13    2   of 160 MiB = 13
 //! commits per generation                       1   of 160 MiB = 6     1   of 160 MiB = 6
-//! generations                   0              1                      2 (the bound)
-//! merging, per GiB              0              83                     166
+//! generations                   0              1                      3
+//! merging, per GiB              0              83                     249
 //! uploading: segment, commit    64             64                     64 (and 64 for snapshots too large for the
 //!                                                                     commit)
 //! ```
@@ -30,12 +31,22 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use uuid::Uuid;
 
-use crate::metadata::{Image, ObjectId, PartitionSegments, SegmentRange};
+use super::survey::{Scope, SurveyedPartition, SurveyedRange, survey};
+use crate::maintenance::expiry::Expiry;
+use crate::metadata::{Contents, Image, ObjectId, ObjectImage, SegmentRange};
 use crate::storage::StorageConfig;
 
 /// Gaps of up to this size between two ranges of a slice are read along: that costs less than another
 /// request.
 const GAP_BYTES_MAX: u64 = 256 * 1024;
+/// A job ends after the size of this many full slices, or after [`SLICES_MAX`] smaller ones, and the next job
+/// continues. The layers of a high generation can have terabytes, but an object must be committed within the
+/// grace period, and new uploads must not wait.
+const FULL_SLICES_MAX: u64 = 4;
+const SLICES_MAX: usize = 64;
+/// Below this generation, open ranges share objects whenever they expire. They move again within hours, and
+/// separate objects would multiply the requests of the most frequent merges.
+const GROUPED_GENERATION: u8 = 3;
 
 /// The bounds of merging.
 #[derive(Clone, Copy, Debug)]
@@ -61,8 +72,9 @@ impl Rules {
         }
     }
 
-    fn is_small(&self, range: &SegmentRange) -> bool {
-        u64::from(range.length) < (self.run_bytes / 2).min(self.bytes_max)
+    /// Whether the open ranges of this object are merged again.
+    pub fn merges(&self, object: &ObjectImage) -> bool {
+        self.layers_max >= 2 && object.generation < self.generations_max
     }
 }
 
@@ -82,8 +94,16 @@ pub(crate) struct RangedRead {
 pub(crate) struct Slice {
     pub runs: Vec<Run>,
     pub reads: Vec<RangedRead>,
+    group: Group,
     last_read: HashMap<ObjectId, usize>,
     bytes: u64,
+}
+
+/// Runs of different groups never share an object, because they would leave it at different times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Group {
+    is_open: bool,
+    expiry: Option<Expiry>,
 }
 
 /// A merge.
@@ -91,7 +111,7 @@ pub(crate) struct Slice {
 pub(crate) struct Job {
     /// Generation of the objects that it writes.
     pub generation: u8,
-    /// All objects that it merges.
+    /// All objects that it merges, by ascending layer.
     pub sources: Vec<ObjectId>,
     pub slices: Vec<Slice>,
 }
@@ -103,78 +123,85 @@ pub(crate) struct Count {
     pub ranges: i64,
 }
 
-/// What merging skips.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Excluded {
-    /// Objects that are damaged or missing: they stay as they are until an operator repairs them.
-    pub objects: HashSet<ObjectId>,
-    /// The partition that is being compacted.
-    pub partition: Option<(Uuid, i32)>,
-    /// The partitions that other brokers own.
-    pub foreign: HashSet<(Uuid, i32)>,
-}
-
-impl Excluded {
-    fn has(&self, id: (Uuid, i32)) -> bool {
-        self.partition == Some(id) || self.foreign.contains(&id)
-    }
-}
-
 /// How much of each object is worth merging.
 #[derive(Clone, Copy, Default)]
 struct Weight {
-    live_bytes: u64,
-    small_bytes: u64,
-    /// Sum of the squares of the small ranges' lengths: large ones decide how much is enough.
-    small_squares: u128,
+    large_bytes: u64,
+    open_bytes: u64,
+    /// Sum of the squares of the open ranges' lengths: large ones decide how much is enough.
+    open_squares: u128,
 }
 
 /// Counts what the image refers to, by generation.
 pub(crate) fn census(image: &Image) -> BTreeMap<u8, Count> {
     let mut counts = BTreeMap::<u8, Count>::new();
-    for held in image.objects.values() {
+    for held in image.objects.values().filter(|held| held.contents != Contents::Index) {
         let count = counts.entry(held.generation).or_default();
         count.objects += 1;
-        count.ranges += i64::from(held.live_ranges);
+        count.ranges += i64::from(held.live_ranges - held.sealed_ranges);
     }
     counts
 }
 
-/// The next job, if one is worth it.
-pub(crate) fn plan(image: &Image, rules: &Rules, excluded: &Excluded) -> Option<Job> {
-    if rules.layers_max < 2 {
-        return None;
+/// The next merge, if one is worth it.
+pub(crate) fn plan(image: &Image, rules: &Rules, scope: &Scope) -> Option<Job> {
+    let partitions = survey(image, rules, scope);
+    let weights = weigh(&partitions);
+    let mut generations = BTreeMap::<u8, BTreeMap<u64, Vec<ObjectId>>>::new();
+    for (id, weight) in &weights {
+        if weight.open_bytes > 0
+            && !scope.damaged.contains(id)
+            && let Some(object) = image.objects.get(id).filter(|object| rules.merges(object))
+        {
+            generations.entry(object.generation).or_default().entry(object.layer).or_default().push(*id);
+        }
     }
-    let mut counts = census(image).into_iter().filter(|(generation, _)| *generation < rules.generations_max);
-    if !counts.any(|(_, count)| count.objects >= 2) {
-        return None;
-    }
-    let weights = weigh(image, rules, excluded);
-    let oldest = |generation| oldest_layers(image, rules, generation, &excluded.objects, &weights);
-    let (generation, sources) =
-        (0..rules.generations_max).find_map(|generation| Some((generation, oldest(generation)?)))?;
-    let whole = sources.iter().map(|object| {
-        let weight = weights.get(object).copied().unwrap_or_default();
-        // If little else is left of an object, that moves, too: otherwise it would keep the object from being
-        // deleted.
-        (*object, weight.small_bytes * 2 >= weight.live_bytes)
-    });
-    let slices = slices(image, rules, &whole.collect(), excluded);
-    (!slices.is_empty()).then_some(Job { generation: generation + 1, sources, slices })
+    let (generation, sources) = generations
+        .into_iter()
+        .find_map(|(generation, layers)| Some((generation + 1, oldest_layers(layers, rules, &weights)?)))?;
+    let selected: HashMap<ObjectId, Weight> = sources.iter().map(|id| (*id, weights[id])).collect();
+    let moves = |partition: &SurveyedPartition, range: &SegmentRange| {
+        let Some(weight) = selected.get(&range.object) else { return false };
+        let length = u64::from(range.length);
+        // If little else is left of an object, that moves too, so that the object can be deleted.
+        length < partition.large_bytes
+            || (length <= rules.bytes_max && weight.large_bytes <= weight.open_bytes)
+    };
+    let slices = slices(&partitions, rules, generation >= GROUPED_GENERATION, moves);
+    Some(Job { generation, sources, slices })
 }
 
-fn weigh(image: &Image, rules: &Rules, excluded: &Excluded) -> HashMap<ObjectId, Weight> {
-    let mut weights = HashMap::<ObjectId, Weight>::new();
-    let all = image.partitions_in_order().into_iter().flat_map(|(_, _, held)| held.ranges());
-    for range in all {
-        let length = u64::from(range.length);
-        let weight = weights.entry(range.object).or_default();
-        weight.live_bytes += length;
-        // A range that must not move now is no reason to merge: the same job would be planned over and over.
-        if rules.is_small(range) && !excluded.has((range.topic_id, range.partition)) {
-            // An empty range counts as a byte, or it would never be merged.
-            weight.small_bytes += length.max(1);
-            weight.small_squares += u128::from(length) * u128::from(length);
+/// The next job that moves the live ranges out of objects with dead bytes, which are given by urgency. The
+/// ranges keep their generation and layer, so that they still meet their neighbours in later merges.
+pub(crate) fn plan_rewrite(image: &Image, rules: &Rules, scope: &Scope, due: &[ObjectId]) -> Option<Job> {
+    if due.is_empty() {
+        return None;
+    }
+    let partitions = survey(image, rules, scope);
+    let weights = weigh(&partitions);
+    let level = |id: &ObjectId| image.objects.get(id).map(|object| (object.generation, object.layer));
+    let mut sources = due.to_vec();
+    sources.retain(|id| weights.contains_key(id) && !scope.damaged.contains(id));
+    let (generation, layer) = level(sources.first()?)?;
+    sources.retain(|id| level(id) == Some((generation, layer)));
+    let selected: HashSet<ObjectId> = sources.iter().copied().collect();
+    let slices = slices(&partitions, rules, true, |_, range| selected.contains(&range.object));
+    Some(Job { generation, sources, slices })
+}
+
+fn weigh(partitions: &[SurveyedPartition]) -> BTreeMap<ObjectId, Weight> {
+    let mut weights = BTreeMap::<ObjectId, Weight>::new();
+    for partition in partitions {
+        for surveyed in &partition.ranges {
+            let length = u64::from(surveyed.range.length);
+            let weight = weights.entry(surveyed.range.object).or_default();
+            if surveyed.is_open() {
+                // An empty range counts as a byte, or it would never be merged.
+                weight.open_bytes += length.max(1);
+                weight.open_squares += u128::from(length) * u128::from(length);
+            } else if length >= partition.large_bytes {
+                weight.large_bytes += length;
+            }
         }
     }
     weights
@@ -183,23 +210,14 @@ fn weigh(image: &Image, rules: &Rules, excluded: &Excluded) -> HashMap<ObjectId,
 /// All objects of the oldest layers of a generation, if there are enough for a run of the target size, or as
 /// many as the bound allows.
 fn oldest_layers(
-    image: &Image,
+    layers: BTreeMap<u64, Vec<ObjectId>>,
     rules: &Rules,
-    generation: u8,
-    excluded: &HashSet<ObjectId>,
-    weights: &HashMap<ObjectId, Weight>,
+    weights: &BTreeMap<ObjectId, Weight>,
 ) -> Option<Vec<ObjectId>> {
-    let mut layers = BTreeMap::<u64, Vec<ObjectId>>::new();
-    for (object, held) in image.objects.iter().filter(|(_, held)| held.generation == generation) {
-        let small = weights.get(object).is_some_and(|weight| weight.small_bytes > 0);
-        if small && !excluded.contains(object) {
-            layers.entry(held.layer).or_default().push(*object);
-        }
-    }
     let oldest: Vec<Vec<ObjectId>> = layers.into_values().take(rules.layers_max).collect();
     let considered = oldest.iter().flatten().filter_map(|object| weights.get(object));
     let (bytes, squares) = considered.fold((0, 0), |(bytes, squares), weight| {
-        (bytes + u128::from(weight.small_bytes), squares + weight.small_squares)
+        (bytes + u128::from(weight.open_bytes), squares + weight.open_squares)
     });
     // The length of the range in which a typical byte lies. An eighth less than the target is close enough.
     let typical = (squares / bytes.max(1)).max(1);
@@ -208,57 +226,65 @@ fn oldest_layers(
     if oldest.len() < wanted {
         return None;
     }
-    let mut sources: Vec<ObjectId> = oldest.into_iter().take(wanted).flatten().collect();
-    sources.sort_unstable();
-    Some(sources)
+    Some(oldest.into_iter().take(wanted).flatten().collect())
 }
 
-/// Splits what moves out of `sources` into slices. The flag of a source: all of its ranges move.
+/// Splits the ranges that move into slices, up to the size of a job.
 fn slices(
-    image: &Image,
+    partitions: &[SurveyedPartition],
     rules: &Rules,
-    sources: &HashMap<ObjectId, bool>,
-    excluded: &Excluded,
+    groups_open_ranges: bool,
+    moves: impl Fn(&SurveyedPartition, &SegmentRange) -> bool,
 ) -> Vec<Slice> {
-    let moves = |range: &SegmentRange| {
-        let whole = sources.get(&range.object);
-        u64::from(range.length) <= rules.bytes_max
-            && whole.is_some_and(|whole| *whole || rules.is_small(range))
-    };
     let mut slices: Vec<Slice> = Vec::new();
-    let partitions = image.partitions_in_order().into_iter();
-    for (topic_id, partition, held) in partitions.filter(|(id, index, _)| !excluded.has((*id, *index))) {
-        for run in first_run(held, rules.bytes_max, moves) {
-            let fits = slices.last().is_some_and(|slice| slice.fits(topic_id, partition, &run, rules));
-            if !fits {
-                slices.push(Slice::default());
-            }
-            if let Some(slice) = slices.last_mut() {
+    for partition in partitions {
+        for surveyed in runs(partition, |range| moves(partition, range)) {
+            let (first, last) = (surveyed[0], surveyed[surveyed.len() - 1]);
+            let run: Run = surveyed.iter().map(|surveyed| *surveyed.range).collect();
+            let bytes: u64 = run.iter().map(|range| u64::from(range.length)).sum();
+            let is_open = bytes < partition.large_bytes && (first.awaits_previous || last.awaits_next);
+            let expiry = if is_open && !groups_open_ranges { None } else { Some(last.expiry) };
+            let group = Group { is_open, expiry };
+            if let Some(slice) =
+                slices.iter_mut().rfind(|slice| slice.group == group && slice.fits(&run, rules))
+            {
                 slice.push(run);
+            } else {
+                let mut slice = Slice { group, ..Slice::default() };
+                slice.push(run);
+                slices.push(slice);
+            }
+            let job_bytes: u64 = slices.iter().map(Slice::bytes).sum();
+            if slices.len() >= SLICES_MAX || job_bytes >= FULL_SLICES_MAX * rules.bytes_max {
+                return slices;
             }
         }
     }
     slices
 }
 
-/// The first run of ranges that move, in pieces of at most `bytes_max`. What lies after a range that stays is
-/// left to a later job: an object holds each partition only once.
-fn first_run(held: &PartitionSegments, bytes_max: u64, moves: impl Fn(&SegmentRange) -> bool) -> Vec<Run> {
-    let mut pieces: Vec<Run> = Vec::new();
-    let mut bytes = 0;
-    let moving = held.ranges().iter().skip_while(|range| !moves(range)).take_while(|range| moves(range));
-    for range in moving {
-        let length = u64::from(range.length);
-        match pieces.last_mut() {
-            Some(piece) if bytes + length <= bytes_max => piece.push(*range),
-            _ => {
-                pieces.push(vec![*range]);
-                bytes = 0;
+/// The runs of adjacent ranges that move. Only a single range can exceed `run_bytes_max`.
+fn runs<'a>(
+    partition: &SurveyedPartition<'a>,
+    moves: impl Fn(&SegmentRange) -> bool,
+) -> Vec<Vec<SurveyedRange<'a>>> {
+    let mut runs: Vec<Vec<SurveyedRange>> = Vec::new();
+    for moving in partition.ranges.split(|surveyed| !moves(surveyed.range)) {
+        let mut bytes = 0;
+        for (position, surveyed) in moving.iter().enumerate() {
+            let length = u64::from(surveyed.range.length);
+            let continues = position > 0 && surveyed.is_adjacent && bytes + length <= partition.run_bytes_max;
+            match runs.last_mut() {
+                Some(run) if continues => run.push(*surveyed),
+                _ => {
+                    runs.push(vec![*surveyed]);
+                    bytes = 0;
+                }
             }
+            bytes += length;
         }
-        bytes += length;
     }
-    pieces
+    runs
 }
 
 impl Job {
@@ -270,9 +296,9 @@ impl Job {
 }
 
 impl Slice {
-    fn fits(&self, topic_id: Uuid, partition: i32, run: &Run, rules: &Rules) -> bool {
-        let last = self.runs.last().and_then(|run| run.first());
-        let twice = last.is_some_and(|last| (last.topic_id, last.partition) == (topic_id, partition));
+    fn fits(&self, run: &Run, rules: &Rules) -> bool {
+        let partition_of = |run: &Run| run.first().map(|range| (range.topic_id, range.partition));
+        let twice = self.runs.last().and_then(partition_of) == partition_of(run);
         let more: u64 = run.iter().map(|range| self.gap(range).unwrap_or(0) + u64::from(range.length)).sum();
         !twice && self.bytes + more <= rules.bytes_max
     }

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{BrokerRegistered, Rejection};
-use crate::metadata::{Image, Member, MemberState};
+use crate::metadata::{Format, Image, Member, MemberState};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerJoined {
     pub broker: BrokerRegistered,
     pub listeners: BTreeMap<String, (String, u16)>,
     pub peer_address: String,
+    /// The latest format that the broker can read.
+    #[serde(default)]
+    pub format: Format,
 }
 
 impl BrokerJoined {
@@ -34,6 +37,7 @@ impl BrokerJoined {
             peer_address: self.peer_address.clone(),
             challenge: None,
             has_stopped: false,
+            format: self.format,
         };
         Arc::make_mut(image.cluster.get_or_insert_default()).members.insert(node_id, member);
         for topic_id in image.topics_by_id.keys().copied().collect::<Vec<_>>() {

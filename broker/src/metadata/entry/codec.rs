@@ -17,10 +17,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Entry, SegmentCommitted, SegmentsMerged, WalTrim};
+use super::{Entry, FormatRaised, IndexUnsealed, SegmentCommitted, SegmentsMerged, WalTrim};
 use crate::metadata::image::{SnapshotAt, WalPosition};
-use crate::metadata::segments::{ObjectId, read_ranges, write_ranges};
+use crate::metadata::index_page::{read_pages, read_sealed, write_pages, write_sealed};
+use crate::metadata::segments::{read_ranges, write_ranges};
 use crate::metadata::varint::{Reader, Unreadable, put_bytes, put_i64, put_u64, put_uuid};
+use crate::metadata::{Format, ObjectId};
 
 const FORMAT: u8 = 1;
 const VERSION: u8 = 1;
@@ -103,6 +105,11 @@ fn decode_entry(reader: &mut Reader) -> Result<Entry, Unreadable> {
         54 => Entry::OwnerChecked(from_json(&body)?),
         55 => Entry::PartitionPinned(from_json(&body)?),
         60 => Entry::ProducersHeld(from_json(&body)?),
+        70 => Entry::FormatRaised(read_format(&body)?),
+        71 => Entry::IndexSealed(from_json(&body)?),
+        72 => Entry::IndexUnsealed(read_unsealed(body)?),
+        73 => Entry::ObjectsInspected(from_json(&body)?),
+        74 => Entry::PrefixesErased(from_json(&body)?),
         _ => return Err(Unreadable("the kind of an entry is unknown")),
     })
 }
@@ -139,6 +146,11 @@ fn kind(entry: &Entry) -> u8 {
         Entry::OwnerChecked(_) => 54,
         Entry::PartitionPinned(_) => 55,
         Entry::ProducersHeld(_) => 60,
+        Entry::FormatRaised(_) => 70,
+        Entry::IndexSealed(_) => 71,
+        Entry::IndexUnsealed(_) => 72,
+        Entry::ObjectsInspected(_) => 73,
+        Entry::PrefixesErased(_) => 74,
     }
 }
 
@@ -173,6 +185,11 @@ fn body(entry: &Entry) -> Vec<u8> {
         Entry::OwnerChecked(entry) => to_json(entry),
         Entry::PartitionPinned(entry) => to_json(entry),
         Entry::ProducersHeld(entry) => to_json(entry),
+        Entry::FormatRaised(entry) => to_json(entry),
+        Entry::IndexSealed(entry) => to_json(entry),
+        Entry::IndexUnsealed(entry) => write_unsealed(entry),
+        Entry::ObjectsInspected(entry) => to_json(entry),
+        Entry::PrefixesErased(entry) => to_json(entry),
     }
 }
 
@@ -280,6 +297,28 @@ fn read_merged(body: Bytes) -> Result<SegmentsMerged, Unreadable> {
     Ok(SegmentsMerged { object, born, generation, size_bytes, ranges, replaced })
 }
 
+fn write_unsealed(entry: &IndexUnsealed) -> Vec<u8> {
+    let mut out = BytesMut::new();
+    write_pages(&mut out, entry.remaining.iter().chain([&entry.page]));
+    write_sealed(&mut out, &entry.ranges);
+    out.into()
+}
+
+fn read_unsealed(body: Bytes) -> Result<IndexUnsealed, Unreadable> {
+    let mut reader = Reader::new(body);
+    let mut remaining = read_pages(&mut reader)?;
+    let page = remaining.pop().ok_or(Unreadable("it names no index page"))?;
+    Ok(IndexUnsealed { page, ranges: read_sealed(&mut reader)?, remaining })
+}
+
+fn read_format(body: &[u8]) -> Result<FormatRaised, Unreadable> {
+    let entry: FormatRaised = from_json(body)?;
+    if entry.format > Format::LATEST {
+        return Err(Unreadable("it raises the store to an unknown format"));
+    }
+    Ok(entry)
+}
+
 fn text(bytes: Bytes) -> Result<String, Unreadable> {
     String::from_utf8(bytes.into()).map_err(|_| Unreadable("a name is not text"))
 }
@@ -343,7 +382,7 @@ mod tests {
             BrokerRegistered { node_id: 1, host: "h".into(), port: 9092, rack: None, alone: true }.into(),
             ProducerIdsTaken { from: 1, up_to: 2 }.into(),
             WalBound { node_id: 1, epoch: 2, wal_id: id, position, replaces: Some(id) }.into(),
-            ObjectTombstoned { object }.into(),
+            ObjectTombstoned { object, checked_at: 3 }.into(),
             ObjectDeleted { object }.into(),
             WalSealed { node_id: 1, epoch: 2, end: 3 }.into(),
             CompactionAdvanced { topic_id: id, partition: 1, offset: 7 }.into(),

@@ -14,15 +14,20 @@ mod cluster_created;
 pub(super) mod codec;
 mod compaction_advanced;
 mod configs_altered;
+mod format_raised;
 mod handoffs_absorbed;
+mod index_sealed;
+mod index_unsealed;
 mod leader_epoch_raised;
 mod log_start_advanced;
 mod object_deleted;
 mod object_tombstoned;
+mod objects_inspected;
 mod owner_checked;
 mod partition_pinned;
 mod partitions_added;
 mod partitions_transferred;
+mod prefixes_erased;
 mod producer_ids_taken;
 mod producers_held;
 mod quotas_altered;
@@ -44,15 +49,20 @@ pub use broker_state_changed::{BrokerStateChanged, StateChange};
 pub use cluster_created::ClusterCreated;
 pub use compaction_advanced::CompactionAdvanced;
 pub use configs_altered::{ConfigResource, ConfigsAltered};
+pub use format_raised::FormatRaised;
 pub use handoffs_absorbed::HandoffsAbsorbed;
+pub use index_sealed::IndexSealed;
+pub use index_unsealed::IndexUnsealed;
 pub use leader_epoch_raised::LeaderEpochRaised;
 pub use log_start_advanced::LogStartAdvanced;
 pub use object_deleted::ObjectDeleted;
 pub use object_tombstoned::ObjectTombstoned;
+pub use objects_inspected::ObjectsInspected;
 pub use owner_checked::OwnerChecked;
 pub use partition_pinned::PartitionPinned;
 pub use partitions_added::PartitionsAdded;
 pub use partitions_transferred::{Handoff, PartitionsTransferred};
+pub use prefixes_erased::PrefixesErased;
 pub use producer_ids_taken::ProducerIdsTaken;
 pub use producers_held::ProducersHeld;
 pub use quotas_altered::{ClientQuotas, EntityName, PerSecond, Quota, QuotaEntity, QuotasAltered};
@@ -71,9 +81,9 @@ use towpath_env::Problem;
 pub use towpath_wire::private::PARTITIONS_MAX;
 use uuid::Uuid;
 
+use super::ObjectId;
 use super::config::InvalidConfig;
 use super::image::Image;
-use super::segments::ObjectId;
 use super::topic_name::InvalidTopicName;
 
 /// One change of the metadata.
@@ -108,6 +118,11 @@ pub enum Entry {
     OwnerChecked(OwnerChecked),
     PartitionPinned(PartitionPinned),
     ProducersHeld(ProducersHeld),
+    FormatRaised(FormatRaised),
+    IndexSealed(IndexSealed),
+    IndexUnsealed(IndexUnsealed),
+    ObjectsInspected(ObjectsInspected),
+    PrefixesErased(PrefixesErased),
 }
 
 impl Entry {
@@ -152,6 +167,11 @@ impl Entry {
             Entry::OwnerChecked(entry) => entry.apply(image),
             Entry::ProducersHeld(entry) => entry.apply(image),
             Entry::PartitionPinned(entry) => entry.apply(image),
+            Entry::FormatRaised(entry) => entry.apply(image),
+            Entry::IndexSealed(entry) => entry.apply(image),
+            Entry::IndexUnsealed(entry) => entry.apply(image),
+            Entry::ObjectsInspected(entry) => entry.apply(image),
+            Entry::PrefixesErased(entry) => entry.apply(image),
         }
     }
 }
@@ -496,6 +516,10 @@ pub enum Rejection {
     /// A merge replaces nothing: all ranges concerned have changed.
     #[error("every range that object {0} would replace has changed; fix: delete the object")]
     NothingToReplace(ObjectId),
+    #[error("the ranges of index object {0} have changed")]
+    IndexChanged(ObjectId),
+    #[error("object {0} may have been sealed since its references were checked")]
+    MayBeSealed(ObjectId),
 }
 
 impl Rejection {

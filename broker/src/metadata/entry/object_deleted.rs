@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Rejection;
+use crate::metadata::ObjectId;
 use crate::metadata::image::Image;
-use crate::metadata::segments::ObjectId;
 
 /// Removes the tombstone of an object that was deleted. A late put or commit must not bring the object back:
 /// from now on only objects begun after the tombstone can be committed.

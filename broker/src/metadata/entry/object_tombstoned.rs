@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Rejection;
+use crate::metadata::ObjectId;
 use crate::metadata::image::Image;
-use crate::metadata::segments::ObjectId;
 
 /// Tombstones an unreferenced object: later commits of its id are rejected, so it can be deleted after the
 /// grace period.
@@ -14,6 +14,10 @@ use crate::metadata::segments::ObjectId;
 pub struct ObjectTombstoned {
     /// The object.
     pub object: ObjectId,
+    /// A version of the image in which no range referred to the object. If the table lacks the object, the
+    /// entry is void once any object that was committed later has left the table: it may be this one.
+    #[serde(default)]
+    pub checked_at: u64,
 }
 
 impl ObjectTombstoned {
@@ -23,9 +27,12 @@ impl ObjectTombstoned {
         {
             return Err(Rejection::ObjectInUse { object: self.object, live_ranges: held.live_ranges });
         }
-        if image.objects.contains_key(&self.object) {
-            Arc::make_mut(&mut image.objects).remove(&self.object);
+        let is_known =
+            image.objects.contains_key(&self.object) || image.tombstoned.contains_key(&self.object);
+        if !is_known && self.checked_at < image.sealed_through {
+            return Err(Rejection::MayBeSealed(self.object));
         }
+        image.objects.remove(self.object);
         let version = image.version;
         Arc::make_mut(&mut image.tombstoned).entry(self.object).or_insert(version);
         Ok(())

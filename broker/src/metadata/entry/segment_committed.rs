@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::Rejection;
 use crate::metadata::image::{Image, SnapshotAt, WalPosition};
-use crate::metadata::segments::{ObjectId, ObjectImage, SegmentRange};
+use crate::metadata::{ObjectId, ObjectImage, SegmentRange};
 
 /// Adds the ranges of one durable object to the index and advances the WAL boundary past them. Ranges of
 /// deleted topics and of expired offsets are skipped.
@@ -46,25 +46,18 @@ impl SegmentCommitted {
             trim.check(image)?;
         }
         self.check_ranges(image)?;
-        let mut live_ranges = 0;
-        let expired = |range: &SegmentRange| {
-            image
-                .partition(range.topic_id, range.partition)
-                .is_some_and(|held| range.last_offset < held.log_start)
-        };
-        let live = self.ranges.iter().filter(|range| !expired(range)).collect::<Vec<_>>();
-        let segments = Arc::make_mut(&mut image.segments);
-        for range in live {
-            let topic = segments.get_mut(&range.topic_id).map(Arc::make_mut);
-            let partition = usize::try_from(range.partition).ok();
-            if let Some(held) = topic.zip(partition).and_then(|(topic, index)| topic.get_mut(index)) {
-                Arc::make_mut(held).push(SegmentRange { object: self.object, ..*range });
-                live_ranges += 1;
+        let mut object = ObjectImage::segment(image, self.size_bytes, &self.ranges);
+        object.layer = image.version;
+        for range in &self.ranges {
+            let partition = image.partition(range.topic_id, range.partition);
+            if partition.is_some_and(|partition| range.last_offset >= partition.log_start)
+                && let Some(segments) = image.segments_mut((range.topic_id, range.partition))
+            {
+                segments.push(SegmentRange { object: self.object, ..*range });
+                object.reference(range);
             }
         }
-        let (size_bytes, layer) = (self.size_bytes, image.version);
-        let held = ObjectImage { size_bytes, live_ranges, generation: 0, layer };
-        Arc::make_mut(&mut image.objects).insert(self.object, held);
+        image.objects.insert(self.object, object);
         if let Some(trim) = &self.wal {
             trim.apply(image);
         }

@@ -1,10 +1,8 @@
 //! Replaces ranges of small objects with ranges of a merged or compacted one.
 
-use std::sync::Arc;
-
 use super::Rejection;
 use crate::metadata::image::Image;
-use crate::metadata::segments::{ObjectId, ObjectImage, SegmentRange};
+use crate::metadata::{ObjectId, ObjectImage, SegmentRange};
 
 /// Replaces runs of ranges with ranges of one new, durable object that cover the same offsets (with fewer
 /// records after compaction). A range is skipped if its run has changed in the index, by expiry or another
@@ -31,23 +29,20 @@ impl SegmentsMerged {
         if !self.ranges.iter().any(|range| self.run(image, range).is_some()) {
             return Err(Rejection::NothingToReplace(self.object));
         }
-        let mut live_ranges = 0;
+        let mut object = ObjectImage::segment(image, self.size_bytes, &self.ranges);
         for range in &self.ranges {
-            let Some(run) = self.run(image, range) else { continue };
-            let segments = Arc::make_mut(&mut image.segments);
-            let topic = segments.get_mut(&range.topic_id).map(Arc::make_mut);
-            let index = usize::try_from(range.partition).ok();
-            if let Some(held) = topic.zip(index).and_then(|(topic, index)| topic.get_mut(index)) {
-                let gone = Arc::make_mut(held).replace(run, SegmentRange { object: self.object, ..*range });
-                live_ranges += 1;
-                image.unreference(gone.into_iter().map(|range| range.object));
+            if let Some(run) = self.run(image, range)
+                && let Some(segments) = image.segments_mut((range.topic_id, range.partition))
+            {
+                let replaced = segments.replace(run, SegmentRange { object: self.object, ..*range });
+                image.objects.release(&replaced);
+                object.reference(range);
             }
         }
         let sources = self.replaced.iter().filter_map(|object| image.objects.get(object));
-        let layer = sources.map(|source| source.layer).max().unwrap_or(image.version);
-        let (size_bytes, generation) = (self.size_bytes, self.generation);
-        let held = ObjectImage { size_bytes, live_ranges, generation, layer };
-        Arc::make_mut(&mut image.objects).insert(self.object, held);
+        object.layer = sources.map(|source| source.layer).max().unwrap_or(image.version);
+        object.generation = self.generation;
+        image.objects.insert(self.object, object);
         Ok(())
     }
 

@@ -25,9 +25,7 @@ impl TopicDeleted {
             image.remember_deleted(&topic);
         }
         if let Some(segments) = Arc::make_mut(&mut image.segments).remove(&self.topic_id) {
-            let objects =
-                segments.iter().flat_map(|partition| partition.ranges().iter().map(|range| range.object));
-            image.unreference(objects.collect::<Vec<_>>());
+            segments.iter().for_each(|partition| image.release(partition));
         }
         Ok(())
     }

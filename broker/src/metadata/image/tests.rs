@@ -11,6 +11,21 @@ pub(crate) fn topic(name: &str, number: u128, partitions: i32) -> TopicCreated {
     TopicCreated { name: name.to_owned(), id: Uuid::from_u128(number), partitions, configs, internal }
 }
 
+/// Creates the log of a store as a broker does that knows only [`Format::V1`].
+pub(crate) async fn create_released_store(store: Arc<dyn object_store::ObjectStore>, env: &towpath_env::Env) {
+    let created = ClusterCreated { cluster_id: "released".to_owned(), store_id: env.uuid() };
+    let slot = codec::encode_slot(&[codec::encode_group(&[created.into()])]);
+    let log = towpath_shared_log::SharedLog::open(store, "metadata", env.clone()).await.unwrap();
+    log.append_at(0, slot).await.unwrap();
+}
+
+/// The checkpoint of an image, which must decode to the same image.
+pub(crate) fn checkpoint_of(image: &Image) -> Bytes {
+    let encoded = crate::metadata::checkpoint::encode(image);
+    assert!(crate::metadata::checkpoint::decode(image.version, encoded.clone()).unwrap() == *image);
+    encoded
+}
+
 /// Allows a user to read the topic `orders`.
 pub(crate) fn read_orders(user: &str) -> Acl {
     Acl {
@@ -120,7 +135,7 @@ pub(crate) fn busy_image() -> Image {
         .into(),
         ProducerIdsTaken { from: PRODUCER_ID_FIRST, up_to: PRODUCER_ID_FIRST + 1_000 }.into(),
         bound(Uuid::from_u128(8), None).into(),
-        ObjectTombstoned { object: tombstoned }.into(),
+        ObjectTombstoned { object: tombstoned, checked_at: 0 }.into(),
         ScramCredentialSet {
             name: "alice".to_owned(),
             mechanism: Hash::Sha512,
@@ -179,7 +194,7 @@ fn commits_follow_one_another_and_never_overlap() {
     let gone = Uuid::from_u128(44);
     let good = commit(77, &[(orders, 0, 510, 519), (gone, 0, 0, 9), (orders, 9, 0, 9)]);
     apply(&mut image, good.clone()).unwrap();
-    assert_eq!(image.objects[&good.object].live_ranges, 1);
+    assert_eq!(image.objects.get(&good.object).unwrap().live_ranges, 1);
     assert!(matches!(apply(&mut image, good), Err(Rejection::ObjectExists(_))));
     let mut backward = commit(77, &[(orders, 0, 520, 529)]);
     backward.wal.as_mut().unwrap().trimmed_to = 4;
@@ -192,16 +207,16 @@ fn an_object_is_deleted_only_when_unreferenced_and_never_committed_again() {
     let mut image = busy_image();
     let orders = Uuid::from_u128(1);
     let object = image.segments(orders, 0).unwrap().ranges()[0].object;
-    assert_eq!(image.objects[&object].live_ranges, 2);
-    let refused = apply(&mut image, ObjectTombstoned { object });
+    assert_eq!(image.objects.get(&object).unwrap().live_ranges, 2);
+    let refused = apply(&mut image, ObjectTombstoned { object, checked_at: 0 });
     assert!(matches!(refused, Err(Rejection::ObjectInUse { live_ranges: 2, .. })));
     apply(&mut image, LogStartAdvanced { node_id: 1, epoch: 0, topic_id: orders, partition: 0, offset: 100 })
         .unwrap();
     apply(&mut image, LogStartAdvanced { node_id: 1, epoch: 0, topic_id: orders, partition: 1, offset: 50 })
         .unwrap();
-    assert_eq!(image.objects[&object].live_ranges, 0);
+    assert_eq!(image.objects.get(&object).unwrap().live_ranges, 0);
     assert!(matches!(apply(&mut image, ObjectDeleted { object }), Err(Rejection::ObjectNotTombstoned(_))));
-    apply(&mut image, ObjectTombstoned { object }).unwrap();
+    apply(&mut image, ObjectTombstoned { object, checked_at: 0 }).unwrap();
     let mut late = commit(77, &[(orders, 0, 900, 909)]);
     (late.object, late.born) = (object, image.version);
     assert!(matches!(apply(&mut image, late.clone()), Err(Rejection::ObjectTombstoned(_))));
@@ -220,7 +235,7 @@ fn an_object_is_deleted_only_when_unreferenced_and_never_committed_again() {
 fn a_merge_replaces_complete_runs_and_skips_changed_ones() {
     let mut image = busy_image();
     let orders = Uuid::from_u128(1);
-    let replaced = image.objects.keys().copied().collect::<Vec<_>>();
+    let replaced = image.objects.iter().map(|(object, _)| *object).collect::<Vec<_>>();
     let object = ObjectId(Uuid::from_u128(500));
     let template = image.segments(orders, 0).unwrap().ranges()[0];
     let merged = |partition, base_offset, last_offset| SegmentRange {
@@ -242,9 +257,9 @@ fn a_merge_replaces_complete_runs_and_skips_changed_ones() {
     assert_eq!(refused, Err(Rejection::NothingToReplace(object)));
     apply(&mut image, merge(vec![merged(0, 0, 499), merged(1, 5, 49)])).unwrap();
     assert_eq!(image.segments(orders, 0).unwrap().ranges(), [merged(0, 0, 499)]);
-    assert_eq!(image.objects[&object].live_ranges, 1);
+    assert_eq!(image.objects.get(&object).unwrap().live_ranges, 1);
     let old = image.segments(orders, 1).unwrap().ranges()[0].object;
-    assert_eq!(image.objects[&old].live_ranges, 1);
+    assert_eq!(image.objects.get(&old).unwrap().live_ranges, 1);
 }
 
 #[test]

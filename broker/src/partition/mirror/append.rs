@@ -56,6 +56,8 @@ impl Partition {
             state.log.log_end
         };
         let (log_start, log_end) = check_start(&asked, log_end)?;
+        // A bundled broker as the source removes the records below its log start from a batch.
+        let log_start = log_start.max(asked.source_log_start.min(log_end));
         self.shared.admit(asked.records.len())?;
         let fresh = self
             .new_batches(batches, log_start..log_end, asked.from_offset, view.settings.cleanup.compact)

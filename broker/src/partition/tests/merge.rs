@@ -111,7 +111,7 @@ async fn a_damaged_source_is_left_as_it_is_and_the_others_are_merged() {
     assert_eq!(ranges(&world, 0), 4);
     assert_eq!(world.metadata.image().segments(TOPIC, 0).unwrap().ranges()[1].object, damaged);
     uploads(&world, 1).await;
-    assert_eq!(merger.merge_once().await, Merged::Objects(1));
+    assert_eq!(merger.merge_once().await, Merged::Objects(2), "one on each side of the damage");
     let failed = &world.partitions.shared.metrics.maintenance.merge_jobs;
     assert_eq!(failed.with_label_values(&["failed"]).get(), 1);
     assert_eq!(world.metadata.image().segments(TOPIC, 0).unwrap().ranges()[1].object, damaged);
@@ -156,17 +156,13 @@ async fn a_topic_deleted_while_it_is_merged_leaves_no_objects() {
 }
 
 #[tokio::test]
-async fn retention_by_size_and_by_time_deletes_whole_merged_ranges() {
-    let world = merging_world(&[("retention.ms", "-1"), ("retention.bytes", "3000")]).await;
-    uploads(&world, 6).await;
+async fn merging_postpones_retention_by_at_most_an_eighth() {
+    let world = merging_world(&[("retention.ms", "-1"), ("retention.bytes", "24000")]).await;
+    uploads(&world, 32).await;
     merge_all(&world).await;
-    assert_eq!(ranges(&world, 0), 3, "four as one, and two");
+    assert_eq!(ranges(&world, 0), 16, "three uploads would exceed an eighth");
     world.partitions.maintenance.retention().retain().await;
-    // Without the merged range two are left, less than the limit: it stays whole.
-    assert_eq!(world.partition().offsets().log_start, 0);
-    uploads(&world, 1).await;
-    world.partitions.maintenance.retention().retain().await;
-    assert_eq!((world.partition().offsets().log_start, ranges(&world, 0)), (4, 3));
+    assert!((24_000..27_000).contains(&world.partition().size_bytes()));
 
     let world = merging_world(&[("retention.ms", "60000")]).await;
     let append_at = async |at_ms: i64| {
@@ -182,13 +178,13 @@ async fn retention_by_size_and_by_time_deletes_whole_merged_ranges() {
     }
     merge_all(&world).await;
     world.partitions.maintenance.retention().retain().await;
-    assert_eq!(world.partition().offsets().log_start, 0, "as old as its youngest record");
+    assert_eq!(world.partition().offsets().log_start, 3, "old records were not joined with the young one");
     for at_ms in [now_ms - 90_000, now_ms - 80_000, now_ms - 70_000, now_ms - 65_000] {
         append_at(at_ms).await;
     }
     merge_all(&world).await;
     world.partitions.maintenance.retention().retain().await;
-    assert_eq!(world.partition().offsets().log_start, 0, "what lies after a young range waits for it");
+    assert_eq!(world.partition().offsets().log_start, 3, "what lies after a young range waits for it");
 }
 
 #[tokio::test]
@@ -216,7 +212,7 @@ async fn objects_left_between_put_and_commit_are_tombstoned_by_a_sweep_and_delet
     let deadline = world.env.elapsed() + Duration::from_secs(10);
     while left().await != (false, false, false) {
         assert!(world.env.elapsed() < deadline, "{:?}", left().await);
-        world.partitions.maintenance.collector().sweep().await.unwrap();
+        world.sweep().await;
         collector.collect().await;
         tokio::task::yield_now().await;
     }
@@ -238,6 +234,7 @@ async fn young_objects_are_no_orphans() {
     let world = World::new(&[]).await;
     let young = Path::from(format!("segments/{}", Uuid::from_u128(77)));
     world.store.put(&young, "being committed".into()).await.unwrap();
+    world.sweep().await;
     world.partitions.maintenance.collector().collect().await;
     assert_eq!(world.metadata.image().tombstoned.len(), 0);
     assert_eq!(keys(&world, "segments").await.len(), 1);
@@ -252,7 +249,7 @@ async fn a_snapshot_is_not_deleted_while_the_commit_that_names_it_can_still_win(
     world.store.put(&Path::from(key.as_str()), "state".into()).await.unwrap();
     // The sweep can't record that the commit is void.
     world.metadata.close().await;
-    world.partitions.maintenance.collector().sweep().await.unwrap();
+    world.partitions.maintenance.sweeper().sweep().await.unwrap_err();
     world.partitions.maintenance.collector().collect().await;
     assert_eq!(keys(&world, "snapshots").await, [key.as_str()]);
     // So it wins.
@@ -314,11 +311,11 @@ async fn a_failed_sweep_is_repeated_in_the_next_round() {
     let store = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), Faults::NONE);
     let world = World::on(store.clone(), env, &[], |_| {}).await;
     let sweeps = &world.partitions.shared.metrics.maintenance.sweeps;
-    let mut collector = world.partitions.maintenance.collector();
+    let mut sweeper = world.partitions.maintenance.sweeper();
     let mut counted = Vec::new();
     for refusals in [1_000, 1_000, 0, 0] {
         store.set_faults(Faults { refusals, ..Faults::NONE });
-        collector.sweep_when_due().await;
+        sweeper.sweep_when_due().await;
         counted.push(["failed", "done"].map(|result| sweeps.with_label_values(&[result]).get()));
     }
     assert_eq!(counted, [[1, 0], [2, 0], [2, 1], [2, 1]], "the second sweep comes a grace period later");

@@ -35,6 +35,8 @@ enum Step {
     },
     /// Neighbouring ranges become one.
     Merge,
+    /// Ranges are sealed and unsealed.
+    Index,
     /// Unreferenced objects are deleted.
     Collect,
     /// Power loss after so many steps of background work.
@@ -51,6 +53,7 @@ enum Step {
 enum Work {
     Upload,
     Merge,
+    Index,
     Collect,
 }
 
@@ -59,7 +62,7 @@ const RULES: Rules = Rules { layers_max: 2, bytes_max: 4_000, run_bytes: 8_000, 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let produce = (0..2, proptest::option::of(0_u8..3), 1_u8..4)
         .prop_map(|(index, producer, records)| Step::Produce { index, producer, records });
-    let work = prop_oneof![Just(Work::Upload), Just(Work::Merge), Just(Work::Collect)];
+    let work = prop_oneof![Just(Work::Upload), Just(Work::Merge), Just(Work::Index), Just(Work::Collect)];
     let step = prop_oneof![
         12 => produce,
         3 => (0..2, 0_u8..3).prop_map(|(index, producer)| Step::Repeat { index, producer }),
@@ -67,6 +70,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => any::<bool>().prop_map(Step::Hold),
         4 => Just(Step::Upload),
         2 => Just(Step::Merge),
+        3 => Just(Step::Index),
         1 => Just(Step::Collect),
         1 => (0..2, 0_u8..9).prop_map(|(index, share)| Step::Delete { index, share }),
         2 => any::<u64>().prop_map(|survivors| Step::Crash { survivors }),
@@ -148,6 +152,11 @@ impl Run {
                 self.settle().await;
                 self.compare().await;
             }
+            Step::Index => {
+                self.work(Work::Index).await;
+                self.settle().await;
+                self.compare().await;
+            }
             Step::Collect => {
                 self.work(Work::Collect).await;
                 self.settle().await;
@@ -177,7 +186,12 @@ impl Run {
         match work {
             Work::Upload => maintenance.uploader().upload_once().await,
             Work::Merge => drop(maintenance.merger(RULES).merge_once().await),
-            Work::Collect => maintenance.collector().collect().await,
+            // Without merging, every range is settled.
+            Work::Index => maintenance.indexer(Rules { layers_max: 0, ..RULES }).round().await.unwrap(),
+            Work::Collect => {
+                self.world.sweep().await;
+                maintenance.collector().collect().await;
+            }
         }
     }
 
@@ -185,16 +199,18 @@ impl Run {
     async fn account(&self) {
         // What was committed under way may first have to be tombstoned.
         for _ in 0..2 {
+            self.world.maintain().await;
             self.work(Work::Collect).await;
         }
         let image = self.world.metadata.image();
-        let snapshot = image.wal(1).and_then(|wal| wal.snapshot.as_ref()?.key().map(str::to_owned));
-        assert_eq!(super::merge::keys(&self.world, "snapshots").await, Vec::from_iter(snapshot));
-        let mut referred: Vec<_> = image.objects.keys().map(|object| format!("segments/{object}")).collect();
-        referred.sort();
-        let mut held = super::merge::keys(&self.world, "segments").await;
-        held.sort();
-        assert_eq!(held, referred);
+        let snapshot = image.wal(1).and_then(|wal| wal.snapshot.as_ref());
+        let mut needed = snapshot.map(snapshot_keys).unwrap_or_default();
+        needed.sort();
+        assert_eq!(super::merge::keys(&self.world, "snapshots").await, needed);
+        let audit = self.world.audit().await;
+        assert_eq!((audit.findings, audit.dead_bytes), (Vec::new(), 0));
+        assert!(image.objects.values().all(|object| object.live_ranges > 0));
+        crate::metadata::tests::checkpoint_of(&image);
         assert_eq!(image.tombstoned.len(), 0);
     }
 
@@ -281,6 +297,8 @@ async fn run(steps: Vec<Step>, snapshot_inline_bytes_max: usize) {
         config.wal_group_bytes_max = 2 * 1024;
         config.tail_cache_bytes_max = 1_000;
         config.block_cache_bytes_max = 4_000;
+        config.index_page_ranges_max = 3;
+        config.dead_bytes_age_max = std::time::Duration::ZERO;
         config.delete_grace = std::time::Duration::ZERO;
     };
     let world = World::with(&[], small).await;

@@ -8,13 +8,15 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 
 use super::format::ObjectIndex;
-use crate::metadata::ObjectId;
+use crate::metadata::{ObjectId, SealedRange};
 
 /// A cached block.
 #[derive(Clone)]
 pub(super) enum Block {
     Page(Bytes),
     Index(Arc<ObjectIndex>),
+    /// The content of an index object.
+    Ranges(Arc<[SealedRange]>),
 }
 
 /// A page by its position, or an object's index.

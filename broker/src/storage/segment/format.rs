@@ -68,7 +68,7 @@ fn sum(checksum: u32, batch: &[u8]) -> u32 {
 }
 
 /// [`sum`] over all batches of a page, up to the first invalid one.
-fn sum_all(checksum: u32, page: &[u8]) -> u32 {
+pub(super) fn sum_all(checksum: u32, page: &[u8]) -> u32 {
     views(page).map_while(Result::ok).fold(checksum, |checksum, batch| sum(checksum, batch.bytes()))
 }
 
@@ -76,6 +76,7 @@ fn sum_all(checksum: u32, page: &[u8]) -> u32 {
 pub(crate) type ObjectIndex = HashMap<(Uuid, i32), Arc<Pages>>;
 
 /// A segment object ready to be put.
+#[derive(Clone)]
 pub(crate) struct Segment {
     /// Its id.
     pub object: ObjectId,

@@ -1,7 +1,7 @@
 //! Prefetches pages from a remote store for consumers that read a partition sequentially.
 //!
-//! A fetch reads its partitions one after the other, so without this a consumer would wait for one GET
-//! request at a time. Prefetched chunks have their own budget, and enter the block cache only when a consumer
+//! A consumer sends one fetch at a time, so without this each of its fetches would wait for a round trip to
+//! the store. Prefetched chunks have their own budget, and enter the block cache only when a consumer
 //! reaches them. So they neither evict pages that are being read, nor are they evicted before they are read.
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::chunk::{byte_range, page_chunks};
 use super::format::PageInfo;
+use super::parallel::is_small;
 use super::store::{SegmentError, SegmentStore};
 use crate::metadata::{ObjectId, SegmentRange};
 use crate::storage::StorageConfig;
@@ -28,7 +29,7 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READERS_MAX: usize = 1 << 16;
 /// How many ranges ahead of a consumer are prefetched. Each needs a request, and another one for its object's
 /// index.
-const RANGES_AHEAD_MAX: usize = 8;
+pub(crate) const RANGES_AHEAD_MAX: usize = 8;
 /// With many readers, chunks shrink so that each reader's chunk stays in the block cache, but not below a
 /// typical fetch.
 const CHUNK_BYTES_MIN: u64 = 1 << 20;
@@ -95,8 +96,13 @@ impl Prefetches {
 
     /// How much one request reads.
     pub(super) fn chunk_bytes(&self) -> u64 {
-        let readers = self.state.lock().readers.len().max(1) as u64;
-        (self.block_cache_bytes / 2 / readers).max(CHUNK_BYTES_MIN).min(self.read_ahead_bytes)
+        let readers = self.state.lock().readers.len();
+        self.cache_share(readers).max(CHUNK_BYTES_MIN).min(self.read_ahead_bytes)
+    }
+
+    /// How much each of so many readers can keep in the block cache.
+    pub(super) fn cache_share(&self, readers: usize) -> u64 {
+        self.block_cache_bytes / 2 / readers.max(1) as u64
     }
 
     /// Whether a chunk contains the page. A consumer is approaching that chunk, however slowly, so it does
@@ -169,8 +175,12 @@ impl SegmentStore {
         let chunk_bytes = self.prefetches.chunk_bytes();
         let window = share.max(chunk_bytes);
         // Indexes are requested beyond the window, so that the window does not stall at the start of each
-        // object.
-        let ranges: Vec<SegmentRange> = ahead.iter().take(RANGES_AHEAD_MAX).copied().collect();
+        // object. Small ranges are left to the next fetch, which reads many of them with one request.
+        let ranges: Vec<SegmentRange> =
+            ahead.iter().take(RANGES_AHEAD_MAX).filter(|range| !is_small(range)).copied().collect();
+        if ranges.is_empty() {
+            return;
+        }
         let segments = self.clone();
         tokio::spawn(async move {
             // All indexes are requested at once, but the nearest pages do not wait for the later indexes.

@@ -11,6 +11,7 @@ use super::chunk::byte_range;
 use super::file_pages::{FilePages, Files};
 use super::format::PageInfo;
 use super::pages::Pages;
+use super::parallel::is_small;
 use super::store::{SegmentError, SegmentStore, damaged};
 use crate::metadata::{ObjectId, SegmentRange};
 use crate::partition::ReadLimits;
@@ -26,6 +27,29 @@ pub struct SegmentRead {
     pub limited: bool,
 }
 
+impl SegmentRead {
+    /// Adds the batches of `run` that end at or after `from`, lie below `end` and fit `limits`, which it
+    /// reduces. Nothing may be added once the read is `limited`.
+    pub(crate) fn add(
+        &mut self,
+        object: ObjectId,
+        run: &Bytes,
+        from: i64,
+        end: i64,
+        limits: &mut ReadLimits,
+    ) -> Result<(), SegmentError> {
+        let (start, stop) = take(run, from, end, limits.bytes_max, limits.at_least_one)
+            .ok_or_else(|| damaged(object, "a page does not contain valid batches".to_owned()))?;
+        if stop > start {
+            self.batches.push(run.slice(start..stop));
+            limits.bytes_max = limits.bytes_max.saturating_sub(stop - start);
+            limits.at_least_one = false;
+        }
+        self.limited = stop < run.len();
+        Ok(())
+    }
+}
+
 /// Size of all batches, in memory and in files.
 pub(crate) fn size_bytes(batches: &[Bytes], in_files: &[FilePages]) -> usize {
     let in_files = in_files.iter().map(FilePages::size_bytes).sum::<usize>();
@@ -39,8 +63,15 @@ impl SegmentStore {
         range: &SegmentRange,
         from: i64,
         end: i64,
-        limits: ReadLimits,
+        mut limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
+        if is_small(range)
+            && let Some(page) = self.cached_range(range)
+        {
+            let mut read = SegmentRead::default();
+            read.add(range.object, &page, from, end, &mut limits)?;
+            return Ok(read);
+        }
         let pages = self.pages(range).await?;
         self.read_pages(range, &pages, from, end, limits).await
     }
@@ -54,10 +85,10 @@ impl SegmentStore {
         end: i64,
         limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
-        let pages = self.pages(range).await?;
         let Some(files) = self.files.as_ref().filter(|files| !files.is_suspect(range.object)) else {
-            return self.read_pages(range, &pages, from, end, limits).await;
+            return self.read(range, from, end, limits).await;
         };
+        let pages = self.pages(range).await?;
         let first = pages.partition_point(|page| page.last_offset < from);
         let complete = complete_pages(&pages[first..], from, end, limits.bytes_max);
         let next = first + complete.max(1);
@@ -83,29 +114,20 @@ impl SegmentStore {
         Ok(Some(FilePages::new(object, file, path, Arc::clone(pages), complete, open_file)))
     }
 
-    async fn read_pages(
+    pub(super) async fn read_pages(
         &self,
         range: &SegmentRange,
         pages: &[PageInfo],
         from: i64,
         end: i64,
-        limits: ReadLimits,
+        mut limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
         let mut read = SegmentRead::default();
-        let mut bytes_left = limits.bytes_max;
         let first = pages.partition_point(|page| page.last_offset < from);
         for index in first..pages.len() {
             let content = self.page(range, pages, index).await?;
-            let at_least_one = limits.at_least_one && read.batches.is_empty();
-            let taken = take(&content, from, end, bytes_left, at_least_one);
-            let (start, stop) = taken
-                .ok_or_else(|| damaged(range.object, "a page does not contain valid batches".to_owned()))?;
-            if stop > start {
-                read.batches.push(content.slice(start..stop));
-                bytes_left = bytes_left.saturating_sub(stop - start);
-            }
-            if stop < content.len() {
-                read.limited = true;
+            read.add(range.object, &content, from, end, &mut limits)?;
+            if read.limited {
                 break;
             }
         }

@@ -23,6 +23,7 @@ use super::content::content;
 use super::file_pages::Files;
 use super::format::{ObjectIndex, PageInfo, Segment, TRAILER_BYTES, Trailer, disagreement};
 use super::pages::Pages;
+use super::parallel::Spans;
 use super::prefetch::Prefetches;
 use crate::metadata::{ObjectId, SegmentRange};
 use crate::storage::{StorageConfig, StorageMetrics};
@@ -67,7 +68,11 @@ pub struct SegmentStore {
     store: Arc<dyn ObjectStore>,
     pub(super) env: Env,
     pub(super) cache: BlockCache,
+    /// Apart from `cache`, because every fetch of a replay needs the same index page, and its records would
+    /// evict that page.
+    pub(super) index_pages: BlockCache,
     pub(super) prefetches: Prefetches,
+    pub(super) spans: Spans,
     lanes: Vec<tokio::sync::Mutex<()>>,
     /// As `lanes`, for the indexes of objects.
     index_lanes: Vec<tokio::sync::Mutex<()>>,
@@ -92,7 +97,12 @@ impl SegmentStore {
             store,
             env,
             cache: BlockCache::new(config.block_cache_bytes_max, metrics.block_cache_bytes.clone()),
+            index_pages: BlockCache::new(
+                config.block_cache_bytes_max,
+                metrics.maintenance.index_cache_bytes.clone(),
+            ),
             prefetches: Prefetches::new(config, metrics.prefetched_bytes.clone()),
+            spans: Spans::new(),
             index_lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
             disk_pace: DiskPace::default(),
             lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
@@ -269,13 +279,13 @@ impl SegmentStore {
         self.env.bulk().run(check).await
     }
 
-    fn cached_page(&self, key: &BlockKey) -> Option<Bytes> {
+    pub(super) fn cached_page(&self, key: &BlockKey) -> Option<Bytes> {
         let found = self.cache.get(key);
         let result = if found.is_some() { "hit" } else { "miss" };
         self.metrics.block_cache_lookups.with_label_values(&[result]).inc();
         match found? {
             Block::Page(bytes) => Some(bytes),
-            Block::Index(_) => None,
+            Block::Index(_) | Block::Ranges(_) => None,
         }
     }
 

@@ -7,7 +7,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
 use towpath_env::Problem;
 use towpath_plans::Side;
-use towpath_plans::model::{format_count, format_size};
+use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{
     BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker, WalStatus,
@@ -121,7 +121,31 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         }
         _ => None,
     });
-    offline.into_iter().chain(brokers).chain(wal_findings(status)).collect()
+    offline.into_iter().chain(brokers).chain(wal_findings(status)).chain(job_findings(status)).collect()
+}
+
+/// The findings about background jobs that fail or are behind.
+fn job_findings(status: &BrokersStatus) -> Vec<Problem> {
+    let mut findings = Vec::new();
+    for broker in status.serving() {
+        for job in &broker.failing_jobs {
+            let time = format_rounded(job.failing_ms);
+            findings.push(Problem::new(
+                format!("the job {} of broker {} has been failing for {time}", job.name, broker.id),
+                format!("check the log of broker {} for the cause", broker.id),
+            ));
+        }
+    }
+    if let Some(store) = &status.store
+        && store.dead_bytes_age_ms.is_some_and(|age_ms| age_ms > store.dead_bytes_age_max_ms)
+    {
+        let limit = format_rounded(store.dead_bytes_age_max_ms);
+        findings.push(Problem::new(
+            format!("deleted records have stayed in the store for more than {limit}"),
+            "upgrade any older broker, and check the brokers' logs for failed merges and deletions",
+        ));
+    }
+    findings
 }
 
 /// The findings about the object WALs of the serving brokers.

@@ -10,6 +10,7 @@ use towpath_env::Env;
 use towpath_shared_log::open_store;
 use url::Url;
 
+use super::status::dead_bytes_text;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::show;
@@ -50,15 +51,16 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let store = store.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
     let grace = Duration::from_millis(arguments.grace_ms);
     let options = Options { checksums: arguments.checksums, grace };
-    let audited = audit(store, Env::real(), options).await.map_err(|error| {
+    let env = Env::real();
+    let audited = audit(store, env.clone(), options).await.map_err(|error| {
         let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
         Failure::new(kind, error.problem(), exit::FAILED)
     })?;
-    output.result(&text_of(&audited, output.has_colours()), &audited)?;
+    output.result(&text_of(&audited, env.now_ms(), output.has_colours()), &audited)?;
     Ok(if audited.findings.is_empty() { exit::DONE } else { exit::DIFFERENCES })
 }
 
-fn text_of(audit: &Audit, colours: bool) -> String {
+fn text_of(audit: &Audit, now_ms: i64, colours: bool) -> String {
     let checked =
         if audit.checksums { "every byte" } else { "trailers and footers; --checksums reads every byte" };
     let verdict = match audit.findings.len() {
@@ -77,6 +79,8 @@ fn text_of(audit: &Audit, colours: bool) -> String {
         show::counted(audit.partitions, "partition"),
         audit.metadata_version,
     );
+    let age_ms = audit.dead_since_ms.map(|since_ms| now_ms.saturating_sub(since_ms).max(0) as u64);
+    let _ = writeln!(text, "\n{}", dead_bytes_text(audit.dead_bytes, age_ms));
     for node_id in &audit.open_disk_wals {
         let _ = write!(
             text,

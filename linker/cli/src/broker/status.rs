@@ -6,7 +6,7 @@ use comfy_table::Cell;
 use towpath_api::exit;
 use towpath_linker_base::cluster::brokers;
 use towpath_linker_base::error::Side;
-use towpath_plans::model::format_size;
+use towpath_plans::model::{format_rounded, format_size};
 use towpath_wire::private::{BrokerState, BrokersStatus};
 
 use super::connection::Connection;
@@ -43,6 +43,12 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     let mut paragraphs = vec![sanitized(&verdict), broker_table(status, colours)];
     paragraphs.extend(wal_table(status, colours));
     paragraphs.extend(brokers::zone_traffic(status));
+    if let Some(store) = &status.store {
+        paragraphs.push(dead_bytes_text(store.dead_bytes, store.dead_bytes_age_ms));
+        if store.has_previous_format {
+            paragraphs.push("the store keeps its previous format until every broker is upgraded".to_owned());
+        }
+    }
     if !status.pins.is_empty() {
         paragraphs.push(sanitized(&format!("pinned: {}", brokers::listed(&status.pins))));
     }
@@ -51,6 +57,14 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     }
     paragraphs.extend(brokers::findings(status).iter().map(|finding| sanitized(&format!("{finding:#}"))));
     paragraphs.join("\n\n")
+}
+
+pub(super) fn dead_bytes_text(bytes: u64, age_ms: Option<u64>) -> String {
+    if bytes == 0 {
+        return "dead bytes: none".to_owned();
+    }
+    let age = age_ms.map(|ms| format!(", the oldest for {}", format_rounded(ms))).unwrap_or_default();
+    format!("dead bytes: {} of deleted records await removal from the store{age}", format_size(bytes))
 }
 
 fn broker_table(status: &BrokersStatus, colours: bool) -> String {

@@ -34,6 +34,22 @@ pub struct BrokersStatus {
     pub pins: Vec<PartitionOnBroker>,
     /// The latest transfers, newest first.
     pub transfers: Vec<TransferStatus>,
+    /// `None` from an older broker.
+    pub store: Option<StoreStatus>,
+}
+
+/// The object store that the brokers share.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoreStatus {
+    /// The size of the deleted, expired and compacted records that are still in the store.
+    pub dead_bytes: u64,
+    /// The age of the oldest dead bytes.
+    pub dead_bytes_age_ms: Option<u64>,
+    /// The age by which the brokers should have removed dead bytes.
+    pub dead_bytes_age_max_ms: u64,
+    /// The store keeps its previous format until every broker can read the current one.
+    pub has_previous_format: bool,
 }
 
 /// One broker.
@@ -55,6 +71,17 @@ pub struct BrokerStatus {
     pub record_bytes: Option<RecordBytes>,
     /// `None` with the disk WAL.
     pub wal: Option<WalStatus>,
+    /// Also empty if the broker is unreachable or older.
+    pub failing_jobs: Vec<FailingJob>,
+}
+
+/// A background job that has failed at every attempt for some minutes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailingJob {
+    pub name: String,
+    /// The time from the first of these failures to the latest.
+    pub failing_ms: u64,
 }
 
 /// The latency and the cost of a broker's object WAL.

@@ -1,21 +1,24 @@
 //! Fetches across zones (KIP-392): the owner redirects a consumer to the front of its zone, and the front
 //! reads from the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, select_all};
 use kafka_protocol::ResponseError;
 
+use super::catch_up::{PLANS_INFLIGHT, STORE_WAIT};
 use super::owner::{Location, Locations};
 use super::{Collector, Slot};
 use crate::api::dispatch::Call;
 use crate::api::fetch::{RequestedPartition, TopicKey};
 use crate::api::routing::Routing;
 use crate::metadata::{Image, PartitionId, TopicImage};
-use crate::partition::directions::{Advances, Directions};
+use crate::partition::directions::{Advances, Directions, Source};
 use crate::partition::{Isolation, ReadLimits, ReadResult};
+use crate::storage::{RangeRead, is_small};
 use crate::zones::message::{self, Locate, Request};
 use crate::zones::{placement, watch};
 
@@ -33,7 +36,7 @@ enum Progress {
     Due,
     /// The owner had no more batches at this count of its advances.
     Waiting(u64),
-    /// The response has no room for the next batch.
+    /// The response has no room or no time for the next batch.
     Full,
 }
 
@@ -131,15 +134,83 @@ impl Collector<'_> {
                     .zip(locations.into_iter().chain(missing).map(|location| (advances, location))),
             );
         }
+        let mut readable = VecDeque::new();
         for (at, (advances, location)) in located {
-            let progress = match self.slots[at].take_bounds(location) {
-                Some(directions) => self.follow(at, directions).await,
-                None => None,
-            };
-            if let Some(remote) = &mut self.slots[at].remote {
-                remote.progress = progress.unwrap_or(Progress::Waiting(advances));
-            }
+            let slot = &mut self.slots[at];
+            readable.extend(slot.take_bounds(location).map(|directions| (at, directions)));
+            slot.set_progress(Progress::Waiting(advances));
         }
+        self.follow_all(readable).await;
+    }
+
+    /// As on the owner, the deadline applies once a partition has batches from segments.
+    async fn follow_all(&mut self, mut readable: VecDeque<(usize, Directions)>) {
+        let env = &self.call.broker.env;
+        let deadline = env.elapsed() + STORE_WAIT;
+        let store = &self.call.broker.partitions.shared.segments;
+        for chunk in readable.make_contiguous().chunks_mut(PLANS_INFLIGHT) {
+            join_all(
+                chunk
+                    .iter_mut()
+                    .map(|(at, directions)| directions.resolve_pages(store, self.slots[*at].next)),
+            )
+            .await;
+        }
+        let mut cached = VecDeque::new();
+        let mut has_progress = false;
+        loop {
+            let is_late = has_progress && env.elapsed() >= deadline;
+            if cached.is_empty() && !is_late && !self.is_cut_short {
+                cached = self.cache_small_ranges(&readable, deadline).await;
+            }
+            let Some((at, mut directions)) = readable.pop_front() else { return };
+            let cached_sources = cached.pop_front().unwrap_or(0);
+            let is_behind = matches!(directions.sources.first(), Some(Source::Segment(_) | Source::Page(_)));
+            if is_behind && env.elapsed() >= deadline {
+                if has_progress && cached_sources == 0 {
+                    self.slots[at].set_progress(Progress::Full);
+                    continue;
+                }
+                directions.truncate(cached_sources.max(1));
+            }
+            if let Some(progress) = self.follow(at, directions).await {
+                self.slots[at].set_progress(progress);
+            }
+            has_progress |= is_behind && self.slots[at].bytes > 0;
+        }
+    }
+
+    /// Reads the small ranges of the next partitions together, as far as they fit into the response and stay
+    /// in the block cache. Returns how many of each partition's first sources are now cached.
+    async fn cache_small_ranges(
+        &self,
+        readable: &VecDeque<(usize, Directions)>,
+        deadline: Duration,
+    ) -> VecDeque<usize> {
+        let storage = &self.call.broker.partitions.shared;
+        let mut room =
+            self.limits.bytes_max.saturating_sub(self.bytes).min(storage.config.block_cache_bytes_max / 8);
+        let mut partitions = Vec::new();
+        for (_, directions) in readable {
+            if room == 0 {
+                break;
+            }
+            let small = directions.sources.iter().map_while(|source| match *source {
+                Source::Segment(range) if is_small(&range) => {
+                    Some(RangeRead { range, from: range.base_offset, bytes_max: room })
+                }
+                Source::Segment(_) | Source::Page(_) | Source::Slot { .. } => None,
+            });
+            let reads: Vec<_> = small.collect();
+            room = room.saturating_sub(reads.iter().map(RangeRead::held_bytes).sum());
+            partitions.push(reads);
+        }
+        let reads: Vec<_> = partitions.iter().map(Vec::as_slice).collect();
+        let results = storage.segments.read_parallel(&reads, deadline).await;
+        results
+            .iter()
+            .map(|results| results.iter().take_while(|found| matches!(found, Some(Ok(_)))).count())
+            .collect()
     }
 
     /// Returns `None` if nothing is left to read.
@@ -235,6 +306,12 @@ impl Collector<'_> {
 }
 
 impl Slot {
+    fn set_progress(&mut self, progress: Progress) {
+        if let Some(remote) = &mut self.remote {
+            remote.progress = progress;
+        }
+    }
+
     fn take_bounds(&mut self, location: Location) -> Option<Directions> {
         let Location { error_code, high_watermark, last_stable, log_start, diverging, directions } = location;
         if error_code != 0 || diverging.is_some() {

@@ -29,15 +29,19 @@ pub struct Summary {
     routes: i64,
     transfers: usize,
     takeovers: usize,
+    index_pages: usize,
 }
 
 /// One seed of each schedule. The test of replays runs the random one.
 #[test]
 fn no_fault_loses_or_duplicates_anything() {
     let simulator = Simulator::new();
+    let mut index_pages = 0;
     for seed in sample((0..SCHEDULES.len() as u64).filter(|seed| Schedule::of(*seed) != Schedule::Random)) {
-        assert_eq!(simulator.run(seed, None).err(), None, "seed {seed}");
+        let summary = simulator.run(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error:?}"));
+        index_pages += summary.index_pages;
     }
+    assert!(index_pages > 0, "no seed has sealed a range");
 }
 
 #[test]
@@ -94,12 +98,13 @@ pub fn run(seed: u64) -> Summary {
         records: (0..PARTITIONS).map(|index| count(To::Leader("events", index))).sum(),
         transactions: count(To::Group("v1")) + count(To::Group("v2")),
         routes: count(To::Leader("mirrored", 0)),
+        index_pages: image.index_pages().len(),
         transfers: transfers.len(),
         takeovers: transfers.iter().filter(|transfer| transfer.reason.starts_with("takeover")).count(),
     }
 }
 
-/// Uploads, merging, compaction and deletion all happen within one run.
+/// Uploads, merging, sealing, compaction and deletion all happen within one run.
 fn configure(world: &mut World, schedule: Schedule) {
     let (storage, network) = (&mut world.config.storage, &world.network);
     world.tick = ms(10);
@@ -107,6 +112,9 @@ fn configure(world: &mut World, schedule: Schedule) {
     // That schedule needs a metadata log that nothing else appends to.
     if schedule != Schedule::StaleMetadata {
         storage.segment_age_max = ms(500 + network.below(6_000));
+        storage.merge_run_bytes = 1_024;
+        storage.index_page_ranges_max = 8;
+        storage.dead_bytes_age_max = ms(4_000);
     }
     storage.snapshot_inline_bytes_max *= network.below(2) as usize;
     storage.tail_cache_bytes_max *= network.below(2) as usize;

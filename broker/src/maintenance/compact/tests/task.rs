@@ -85,7 +85,7 @@ async fn a_pass_whose_segments_changed_is_dropped_and_restarted() {
     produce(&world, &[1, 2]).await;
     world.upload().await;
     let found = candidate(&world.partition(), 0).await.unwrap().unwrap();
-    let pass = Pass::new(&found);
+    let pass = Pass::new(&found).await.unwrap();
     world.partition().delete_records(3).await.unwrap();
     let before = world.metadata.image();
     assert_eq!(pass.run().await, Err(Interrupted::Changed));

@@ -20,6 +20,7 @@ enum Step {
     },
     Upload,
     Compact,
+    Seal,
     /// Power loss after so many requests to the store.
     CrashInCompaction(u64),
     Restart,
@@ -34,6 +35,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         8 => produce,
         4 => Just(Step::Upload),
         2 => Just(Step::Compact),
+        2 => Just(Step::Seal),
         2 => (0_u64..24).prop_map(Step::CrashInCompaction),
         1 => Just(Step::Restart),
         1 => Just(Step::Crash),
@@ -56,7 +58,11 @@ impl Run {
     async fn new() -> Run {
         let env = towpath_env::Env::real();
         let store = FaultyStore::new(std::sync::Arc::new(InMemory::new()), env.clone(), Faults::NONE);
-        let world = World::on(store.clone(), env, &EAGER, small).await;
+        let small_pages = |config: &mut crate::storage::StorageConfig| {
+            small(config);
+            config.index_page_ranges_max = 3;
+        };
+        let world = World::on(store.clone(), env, &EAGER, small_pages).await;
         Run { world, store, all: Vec::new(), sent: HashMap::new() }
     }
 
@@ -64,6 +70,7 @@ impl Run {
         match step {
             Step::Produce { producer, records } => self.produce(producer, &records).await,
             Step::Upload => self.world.upload().await,
+            Step::Seal => self.world.maintain().await,
             Step::Compact => compact(&self.world).await,
             Step::CrashInCompaction(requests) => {
                 self.compact_for(requests).await;

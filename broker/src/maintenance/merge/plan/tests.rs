@@ -97,20 +97,18 @@ fn check(image: &Image, job: &Job, rules: &Rules) {
                 read.object == range.object && read.start <= range.position && end <= read.end
             });
             assert!(inside.count() >= 1, "{range:?} is not read");
-            assert_eq!(image.objects[&range.object].generation + 1, job.generation);
+            assert_eq!(image.objects.get(&range.object).unwrap().generation + 1, job.generation);
         }
     }
 }
 
-/// Layers of a generation that hold small ranges, those of one partition apart.
-fn small_layers(image: &Image, rules: &Rules, generation: u8, but: Option<(Uuid, i32)>) -> usize {
-    let small = |object: &ObjectId| {
-        let others = image.partitions_in_order().into_iter().filter(|(id, at, _)| but != Some((*id, *at)));
-        let mut all = others.flat_map(|(_, _, held)| held.ranges());
-        all.any(|range| range.object == *object && rules.is_small(range))
-    };
-    let of = image.objects.iter().filter(|(_, held)| held.generation == generation);
-    let layers: HashSet<u64> = of.filter(|(id, _)| small(id)).map(|(_, held)| held.layer).collect();
+/// Layers of a generation that hold open ranges, those of one partition apart.
+fn open_layers(image: &Image, rules: &Rules, generation: u8, but: Option<(Uuid, i32)>) -> usize {
+    let partitions = survey(image, rules, &Scope { compacting: but, ..Scope::default() });
+    let open = partitions.iter().flat_map(|partition| &partition.ranges).filter(|range| range.is_open());
+    let objects = open.map(|surveyed| image.objects.get(&surveyed.range.object).unwrap());
+    let layers: HashSet<u64> =
+        objects.filter(|held| held.generation == generation).map(|held| held.layer).collect();
     layers.len()
 }
 
@@ -133,7 +131,7 @@ proptest! {
         let before = contents(&image);
         let mut number = 0;
         let mut jobs = 0;
-        while let Some(job) = plan(&image, &rules, &Excluded::default()) {
+        while let Some(job) = plan(&image, &rules, &Scope::default()) {
             check(&image, &job, &rules);
             execute(&mut image, &job, &mut number);
             prop_assert_eq!(&contents(&image), &before);
@@ -142,7 +140,7 @@ proptest! {
         }
         // No generation below the last has enough layers for another merge.
         for generation in 0..rules.generations_max {
-            prop_assert!(small_layers(&image, &rules, generation, None) < rules.layers_max);
+            prop_assert!(open_layers(&image, &rules, generation, None) < rules.layers_max);
         }
     }
 
@@ -152,11 +150,11 @@ proptest! {
     ) {
         let rules = rules();
         let id = (TOPICS[1 - at / PARTITIONS], (at % PARTITIONS) as i32);
-        let excluded = Excluded { partition: Some(id), ..Excluded::default() };
+        let scope = Scope { compacting: Some(id), ..Scope::default() };
         let mut image = uploaded(&uploads);
         let (before, held) = (contents(&image), image.segments(id.0, id.1).cloned());
         let (mut number, mut jobs) = (0, 0);
-        while let Some(job) = plan(&image, &rules, &excluded) {
+        while let Some(job) = plan(&image, &rules, &scope) {
             check(&image, &job, &rules);
             prop_assert!(!job.partitions().contains(&id));
             execute(&mut image, &job, &mut number);
@@ -165,9 +163,9 @@ proptest! {
         }
         prop_assert_eq!(image.segments(id.0, id.1).cloned(), held);
         for generation in 0..rules.generations_max {
-            prop_assert!(small_layers(&image, &rules, generation, Some(id)) < rules.layers_max);
+            prop_assert!(open_layers(&image, &rules, generation, Some(id)) < rules.layers_max);
         }
-        while let Some(job) = plan(&image, &rules, &Excluded::default()) {
+        while let Some(job) = plan(&image, &rules, &Scope::default()) {
             execute(&mut image, &job, &mut number);
         }
         prop_assert_eq!(contents(&image), before, "and what was left is merged afterwards");
@@ -177,8 +175,8 @@ proptest! {
     fn unreadable_objects_are_never_planned(uploads in lengths(), bad in any::<prop::sample::Index>()) {
         let image = uploaded(&uploads);
         let bad = HashSet::from([ObjectId(Uuid::from_u128(1_000 + bad.index(uploads.len()) as u128))]);
-        let excluded = Excluded { objects: bad.clone(), ..Excluded::default() };
-        if let Some(job) = plan(&image, &rules(), &excluded) {
+        let scope = Scope { damaged: bad.clone(), ..Scope::default() };
+        if let Some(job) = plan(&image, &rules(), &scope) {
             prop_assert!(job.sources.iter().all(|source| !bad.contains(source)));
             let mut reads = job.slices.iter().flat_map(|slice| &slice.reads);
             prop_assert!(reads.all(|read| !bad.contains(&read.object)));
@@ -192,16 +190,16 @@ fn six_partitions_are_merged_three_uploads_at_once_with_one_read_per_object_and_
     let mut upload = [0; 10];
     upload[2..8].fill(5_400);
     let mut image = uploaded(&[upload; 6]);
-    let job = plan(&image, &rules(), &Excluded::default()).unwrap();
+    let job = plan(&image, &rules(), &Scope::default()).unwrap();
     assert_eq!((job.sources.len(), job.slices.len(), job.generation), (3, 2, 1));
     assert!(job.slices.iter().all(|slice| slice.reads.len() == 3 && slice.runs.len() == 3));
     let mut number = 0;
     execute(&mut image, &job, &mut number);
-    let sources = job.sources.iter().filter(|source| image.objects[*source].live_ranges > 0);
+    let sources = job.sources.iter().filter(|source| image.objects.get(source).unwrap().live_ranges > 0);
     assert_eq!(sources.count(), 0, "nothing refers to the sources any more");
-    let second = plan(&image, &rules(), &Excluded::default()).unwrap();
+    let second = plan(&image, &rules(), &Scope::default()).unwrap();
     execute(&mut image, &second, &mut number);
-    assert_eq!(plan(&image, &rules(), &Excluded::default()), None, "runs of the target size are left alone");
+    assert_eq!(plan(&image, &rules(), &Scope::default()), None, "runs of the target size are left alone");
 }
 
 #[test]
@@ -209,7 +207,7 @@ fn a_large_range_beside_small_ones_is_not_moved_and_tiny_ones_are() {
     let mut upload = [0; 10];
     (upload[1], upload[4], upload[7]) = (30_000, 10, 10);
     let image = uploaded(&[upload; 5]);
-    let job = plan(&image, &rules(), &Excluded::default()).unwrap();
+    let job = plan(&image, &rules(), &Scope::default()).unwrap();
     let moved: Vec<u32> =
         job.slices.iter().flat_map(|slice| slice.runs.iter().flatten()).map(|r| r.length).collect();
     assert_eq!(moved, [10; 10]);
@@ -220,6 +218,6 @@ fn merging_is_off_below_two_layers() {
     let mut upload = [0; 10];
     upload[0] = 10;
     let image = uploaded(&[upload; 30]);
-    assert!(plan(&image, &rules(), &Excluded::default()).is_some());
-    assert_eq!(plan(&image, &Rules { layers_max: 0, ..rules() }, &Excluded::default()), None);
+    assert!(plan(&image, &rules(), &Scope::default()).is_some());
+    assert_eq!(plan(&image, &Rules { layers_max: 0, ..rules() }, &Scope::default()), None);
 }

@@ -12,6 +12,7 @@ use super::super::queue::{Health, Shared};
 use super::super::{WalError, WalRecord};
 use super::file_system::is_full;
 use super::files::{ActiveFile, WalFiles, WriteFailure};
+use crate::jobs::Job;
 
 /// How long the writer waits before it retries on a full disk.
 const FULL_RETRY: Duration = Duration::from_millis(200);
@@ -56,7 +57,11 @@ impl Writer {
                 queue.trimmed_below = below;
                 drop(queue);
                 // A file that cannot be removed now is removed at the next trim.
-                if let Err(error) = self.files.trim(below) {
+                let trimmed = self.files.trim(below);
+                if let Some(jobs) = &self.shared.metrics.jobs {
+                    jobs.record(Job::WalCollection, &trimmed);
+                }
+                if let Err(error) = trimmed {
                     tracing::warn!(%error, below, "cannot remove trimmed WAL files; retrying at the next trim");
                 }
                 self.count_files();

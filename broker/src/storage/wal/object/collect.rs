@@ -8,11 +8,13 @@ use tokio::sync::watch;
 
 use super::slot::HEADER_BYTES;
 use super::slots::Slots;
+use crate::jobs::Job;
 use crate::metadata::WalPosition;
+use crate::storage::wal::StoreFailure;
 
 /// Fences are smaller than this; larger slots hold records.
 const FENCE_BYTES_MAX: u64 = 1024;
-/// How long after a failed deletion it is retried.
+/// How long after a failed listing or deletion it is retried.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// Slots to delete, as epoch and slot.
@@ -59,7 +61,14 @@ impl Collector {
 
     /// Runs until it is stopped, or the sender is dropped and everything due is deleted.
     pub async fn run(mut self) {
-        let obsolete = self.obsolete_at_start().await.unwrap_or_default();
+        let obsolete = loop {
+            let listed = self.obsolete_at_start().await;
+            self.report(&listed);
+            match listed {
+                Ok(obsolete) => break obsolete,
+                Err(_) => self.slots.env.sleep(RETRY).await,
+            }
+        };
         if !obsolete.is_empty() {
             self.later(self.grace, Due::Slots(obsolete));
         }
@@ -82,8 +91,14 @@ impl Collector {
 
     /// Deletes what earlier runs have left, without a grace period. Returns whether that has succeeded.
     pub async fn run_once(self) -> bool {
-        let Some(obsolete) = self.obsolete_at_start().await else { return false };
+        let Ok(obsolete) = self.obsolete_at_start().await else { return false };
         obsolete.is_empty() || self.slots.delete(&obsolete).await.is_ok()
+    }
+
+    fn report<T>(&self, outcome: &Result<T, StoreFailure>) {
+        if let Some(jobs) = &self.slots.metrics.jobs {
+            jobs.record(Job::WalCollection, outcome);
+        }
     }
 
     fn later(&mut self, wait: Duration, due: Due) {
@@ -96,6 +111,7 @@ impl Collector {
             Due::Slots(obsolete) => self.slots.delete(obsolete).await,
             Due::Before(position) => self.slots.delete(&self.before(*position)).await,
         };
+        self.report(&deleted);
         match (deleted, due) {
             (Ok(()), Due::Slots(_)) => {}
             (Ok(()), Due::Before(position)) => self.from = position,
@@ -121,12 +137,12 @@ impl Collector {
 
     /// What earlier runs of this broker left: slots before the WAL's first position, and those after a fence.
     /// One listing; only slots that may be fences are read.
-    async fn obsolete_at_start(&self) -> Option<Obsolete> {
+    async fn obsolete_at_start(&self) -> Result<Obsolete, StoreFailure> {
         let listed = match self.slots.list(None).await {
             Ok(listed) => listed,
             Err(failure) => {
-                tracing::warn!(error = %failure, "cannot list old slots of the WAL; retrying at the next start");
-                return None;
+                tracing::warn!(error = %failure, "cannot list old slots of the WAL; retrying later");
+                return Err(failure);
             }
         };
         let mut epochs: BTreeMap<i64, Vec<(u64, u64)>> = BTreeMap::new();
@@ -137,7 +153,7 @@ impl Collector {
         for (epoch, slots) in epochs.range(..=self.chain.own.0) {
             obsolete.extend(self.void(*epoch, slots).await.into_iter().map(|slot| (*epoch, slot)));
         }
-        Some(obsolete)
+        Ok(obsolete)
     }
 
     /// The obsolete slots of an epoch.
