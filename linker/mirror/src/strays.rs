@@ -174,8 +174,8 @@ impl Mirror {
                  reach the {to} at offset {from} or later"
             );
             let fix = format!(
-                "check the {to} from that offset for records that the {side} has removed; in a compacted topic, \
-                 produce the current values of their keys again"
+                "check the {to} from that offset for records that the {side} has removed, and for missing \
+                 records; in a compacted topic, produce the current values of their keys again"
             );
             let alarm = Alarm::new(AlarmKind::DirectWritesLost, cause, fix);
             alarms
@@ -303,6 +303,9 @@ impl<'a> DirectWriteLog<'a> {
                 problem,
                 fix: self.mirror.fix_in_status().text,
             });
+        }
+        if selected.has_gaps {
+            self.mapping.lock().note_compacted_writes(self.side);
         }
         remaining.start = selected.offsets.end;
         let first = selected.offsets.start;

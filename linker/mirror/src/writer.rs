@@ -380,8 +380,9 @@ fn halt_of(mirror: &Mirror, id: &TopicPartition, error_code: i16) -> (HaltKind, 
         }
         code::MIRROR_IDENTITY_CHANGED => (HaltKind::TopicRecreated, mirror.fix_in_status()),
         code::NOT_MIRROR_TOPIC => {
-            let fix = "the target topic is not a mirror topic (its migration was completed, or another client created it): \
-                       remove it from the plan, or delete it if no client needs its records and restart the service";
+            let fix = "if another service has moved the topic's producers, stop this service; if its migration was completed, \
+                       or another client created it, remove the topic from the plan, or delete it if no client needs its \
+                       records and restart the service";
             (HaltKind::Other, fix.into())
         }
         code::PRODUCER_ID_RESERVED => {

@@ -10,11 +10,14 @@ use towpath_plans::changes::{Change, Response, respond};
 use towpath_plans::gates::shell_word;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
+use towpath_wire::private::{LinkTopicState, LinkTopicsRequest, PartitionEnd, TopicsOp, Writes};
 
 use super::follow::{Follow, Selected, TopicProblem};
 use super::follow_configs::Described;
 use super::settings::wanted_back;
+
+/// For this many topic checks after a cutover, a broker with outdated metadata may report the earlier side.
+const CHECKS_UNTIL_KNOWN: u64 = 6;
 
 impl Follow {
     /// Records that the producers have moved, or are about to move.
@@ -91,6 +94,21 @@ impl Follow {
         Ok(left)
     }
 
+    /// A service on a copy of the store has the same tenure. After its producer rollback, it mirrors each record
+    /// that this service writes back, so the records would circulate.
+    fn halt_if_rolled_back(&self, moved: &ProducersMove, topics: &[LinkTopicState]) {
+        let known_ms = moved.since_ms + (CHECKS_UNTIL_KNOWN * self.mirror.limits.topic_check_ms) as i64;
+        if self.mirror.env.now_ms() < known_ms || !topics.iter().any(|it| it.writes == Some(Writes::Source)) {
+            return;
+        }
+        let reason = "the producers write to the source, but this service has no record of their rollback";
+        let fix = "stop this service, use the one that has rolled them back, and check the topics for duplicates; \
+                   if its store is lost, see docs/guides/disaster-recovery.md#the-services-store-is-lost";
+        for placed in self.mirror.partitions() {
+            self.mirror.halt_until_restart(&placed.replicator, reason.into(), fix.into());
+        }
+    }
+
     /// Reports to the target which records it may delete, and repeats the target's DeleteRecords requests on
     /// the source.
     async fn delete_at_source(
@@ -108,6 +126,7 @@ impl Follow {
         let request = LinkTopicsRequest { link, topics, op, check_forwarding: None };
         let state = self.mirror.target.link_topics(&request).await;
         let state = state.map_err(LinkerError::cluster(Side::Target, "query the deleted offsets"))?;
+        self.halt_if_rolled_back(moved, &state.topics);
         let deleted = state.topics.iter().flat_map(|topic| {
             let each = topic.deleted_before.iter().enumerate();
             each.map(|(index, before)| (TopicPartition::new(topic.topic.as_str(), index as i32), *before))

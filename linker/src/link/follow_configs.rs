@@ -56,6 +56,7 @@ impl Follow {
     ) -> Result<ComparedTopics, LinkerError> {
         let names: Vec<&str> = selected.keys().map(|name| name.as_str()).collect();
         let mut described = self.describe_configs(&names).await?;
+        Box::pin(self.claim_upstream_of_mirror_topics(&described, selected, target)).await?;
         let moved = self.cutover();
         let mut agreed = self.agreed.get();
         let mut intents = Intents::new();

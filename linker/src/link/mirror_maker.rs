@@ -135,8 +135,8 @@ impl MirrorMakers {
                         ACTIVE_MS / 60_000
                     ),
                     "exclude the topics from that replication flow at once, and do not copy its records with `towpath strays copy`; \
-                     then cancel the link if there is one, delete the topics on the target, and link again; duplicates that have reached the \
-                     source remain there",
+                     then follow docs/guides/linking.md#copying-a-topic-again without that command; duplicates that \
+                     have reached the source remain there",
                 ));
             }
         }

@@ -69,13 +69,13 @@ async fn link(estate: &Estate) {
     done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
 
-async fn cut_over(kind: Target) -> Estate {
+pub(crate) async fn cut_over(kind: Target) -> Estate {
     let estate = linked(kind).await;
     move_producers(&estate, MoveKind::Cutover).await;
     estate
 }
 
-async fn move_producers(estate: &Estate, kind: MoveKind) {
+pub(crate) async fn move_producers(estate: &Estate, kind: MoveKind) {
     let direct = Direct { accept: true, ..Direct::default() };
     done(estate.service.move_producers(kind, FAMILY, direct, &request()).await.unwrap().ended().await);
 }

@@ -36,13 +36,16 @@ pub(super) struct Selection {
 }
 
 /// The direct writes of one fetch, without their bytes.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct SelectedWrites {
     /// The offsets that the fetch has covered. Earlier offsets of the selection were deleted.
     pub(super) offsets: Range<i64>,
     pub(super) batches: Vec<BatchOutline>,
     /// The offset of an unmapped batch of the mirror, which the broker must have appended twice.
     pub(super) repeated_batch: Option<i64>,
+    /// Whether the log cleaner has removed records at unmapped offsets.
+    #[serde(default)]
+    pub(super) has_gaps: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,10 +99,7 @@ impl Selection {
     ) -> Result<(SelectedWrites, Vec<OutgoingBatch>), BatchError> {
         let end = self.offsets.end;
         let Some(read) = read else {
-            return Ok((
-                SelectedWrites { offsets: end..end, batches: Vec::new(), repeated_batch: None },
-                Vec::new(),
-            ));
+            return Ok((SelectedWrites { offsets: end..end, ..SelectedWrites::default() }, Vec::new()));
         };
         let offsets = read.from..read.next_offset().min(end);
         let repeated_batch = self.mirror.and_then(|mirror| {
@@ -110,9 +110,13 @@ impl Selection {
             });
             mirrored.map(|batch| batch.base_offset()).find(|offset| self.is_unmapped(*offset))
         });
+        let has_gaps = self.has_gaps(&read);
         let ReadPurpose::Copy(limit) = self.purpose else {
             let all = BatchOutline::of(&self.outgoing_batches(read, SizeLimit::default())?, 0);
-            return Ok((SelectedWrites { offsets, batches: vec![all], repeated_batch }, Vec::new()));
+            return Ok((
+                SelectedWrites { offsets, batches: vec![all], repeated_batch, has_gaps },
+                Vec::new(),
+            ));
         };
         let outgoing_batches = self.outgoing_batches(read, limit)?;
         let mut batches = Vec::new();
@@ -127,7 +131,20 @@ impl Selection {
                 mergeable = &mergeable[count..];
             }
         }
-        Ok((SelectedWrites { offsets, batches, repeated_batch }, copies))
+        Ok((SelectedWrites { offsets, batches, repeated_batch, has_gaps }, copies))
+    }
+
+    fn has_gaps(&self, read: &ReadBatches) -> bool {
+        let mut next = read.from;
+        for batch in views(&read.records).map_while(Result::ok) {
+            let is_whole = i64::from(batch.record_count()) == batch.next_offset() - batch.base_offset();
+            let gap = next..if is_whole { batch.base_offset() } else { batch.next_offset() };
+            if !gap.is_empty() && self.unmapped.iter().any(|it| it.start < gap.end && gap.start < it.end) {
+                return true;
+            }
+            next = batch.next_offset();
+        }
+        false
     }
 
     fn is_unmapped(&self, offset: i64) -> bool {

@@ -73,7 +73,7 @@ pub(crate) async fn check_whole_topics(link: &Link) -> Result<(), LinkerError> {
 
 pub(crate) fn cut_topics_fix(family: &str) -> String {
     format!(
-        "roll back what has moved, run `towpath cancel {family}`, delete the named topics on the target, and link \
-         again; or, if nothing needs these records, list the topics under `omit_history_of` and link the plan again"
+        "copy the named topics of {family} again, as in docs/guides/linking.md#copying-a-topic-again; or, if \
+         nothing needs these records, list the topics under `omit_history_of` and link the plan again"
     )
 }

@@ -11,17 +11,19 @@ use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata};
 use towpath_wire::private::MIRROR_APPEND;
 
 use super::{ClaimsByTopic, Outcome, RESPONSE_MAX, TopicClaims, read_claims, release_command};
-use crate::link::follow::{Follow, Selected, TopicProblem};
+use crate::link::follow::{Follow, MIRROR_LINK, MIRROR_SOURCE_CLUSTER, Selected, TopicProblem};
+use crate::link::follow_configs::Described;
+use crate::link::settings::value;
 
 /// The claims on these topics of the source. Mirroring needs no group coordinator on the source, so a failure is
-/// `None`, and is left to the service's periodic read of the claims.
+/// `None`, and is left to the service's periodic read of the claims. The bundled broker has no claims.
 async fn claims_on_source(
     journal: &Journal,
     source: &Client,
     topics: &BTreeMap<&String, &TopicMetadata>,
 ) -> Option<ClaimsByTopic> {
     if topics.is_empty() || source.supports(MIRROR_APPEND, 0) {
-        return Some(ClaimsByTopic::new());
+        return None;
     }
     let names = Vec::from_iter(topics.keys().copied().cloned());
     let Ok(Ok(mut found)) = timeout(RESPONSE_MAX, read_claims(source, CLAIMS_GROUP, Some(names))).await
@@ -111,6 +113,30 @@ impl Follow {
             claims.set_upstream(topic, upstream_in(&found, topic, &target_id));
         }
         opponents_in(found, &target_id)
+    }
+
+    /// A mirror topic of the bundled broker names its upstream cluster in a config instead of a claim.
+    ///
+    /// # Errors
+    /// As [`Follow::claim_topics`].
+    pub(in crate::link) async fn claim_upstream_of_mirror_topics(
+        &self,
+        described: &BTreeMap<String, Described>,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+    ) -> Result<(), LinkerError> {
+        let Some(claims) = &self.claims else { return Ok(()) };
+        if !self.mirror.source.supports(MIRROR_APPEND, 0) {
+            return Ok(());
+        }
+        let mut has_changed = false;
+        for (topic, Described { source, .. }) in described {
+            let link = value(source, MIRROR_LINK).filter(|link| !link.is_empty());
+            let upstream = Vec::from_iter(link.and(value(source, MIRROR_SOURCE_CLUSTER)).map(str::to_owned));
+            has_changed |= upstream != claims.upstream_of(topic);
+            claims.set_upstream(topic, upstream);
+        }
+        if has_changed { self.claim_once(claims, selected, target).await } else { Ok(()) }
     }
 
     /// Runs before the link claims new topics, because its claim would halt the other link.

@@ -174,9 +174,14 @@ async fn offsets_stay_identical_unless_the_late_request_follows_the_padding() {
     }
 }
 
-/// The service crashes while its copy of the `late` direct writes is delayed, and the source deletes the first
-/// `deleted` of them. The store has no trace of that copy.
-async fn crash_during_copy(case: Case, deleted: i64, are_writes_saved: bool) -> Estate {
+enum Removed {
+    First(i64),
+    CompactedAt(i64),
+}
+
+/// The service crashes while its copy of the `late` direct writes is delayed, and the source removes some of them.
+/// The store has no trace of that copy.
+async fn crash_during_copy(case: Case, removed: Removed, are_writes_saved: bool) -> Estate {
     let estate = Estate::start(&[]).await;
     write(&estate.source, "x", "first").await;
     link(&estate, "").await;
@@ -207,7 +212,10 @@ async fn crash_during_copy(case: Case, deleted: i64, are_writes_saved: bool) -> 
     drop((service, mirror));
     files(&maps).difference(&saved).for_each(|file| std::fs::remove_file(file).unwrap());
     source.rules.lock().denies_fetches = false;
-    delete_before(&source, 1 + deleted).await;
+    match removed {
+        Removed::First(records) => delete_before(&source, 1 + records).await,
+        Removed::CompactedAt(offset) => source.rules.lock().compacted = vec![offset],
+    }
     write(&source, case.newer, "new").await;
     let service = serve(&folder, &source, &target).await;
     wait::until("the family to run", LIMIT, async || Ok(service.family(FAMILY).ok())).await.unwrap();
@@ -232,7 +240,8 @@ async fn assert_direct_writes_copied_once(estate: &Estate) {
 async fn an_unsaved_copy_of_deleted_direct_writes_displaces_and_repeats_no_record() {
     for (deleted, newer) in [(2, "cd"), (1, "c"), (1, "cd"), (1, "")] {
         for overtaken_by in [0, 1] {
-            let estate = crash_during_copy(Case { late: "ab", newer, overtaken_by }, deleted, false).await;
+            let case = Case { late: "ab", newer, overtaken_by };
+            let estate = crash_during_copy(case, Removed::First(deleted), false).await;
             assert_direct_writes_copied_once(&estate).await;
             estate.stop().await;
         }
@@ -243,7 +252,7 @@ async fn an_unsaved_copy_of_deleted_direct_writes_displaces_and_repeats_no_recor
 async fn an_unsaved_copy_that_no_batch_competes_with_raises_an_alarm() {
     for are_writes_saved in [true, false] {
         let case = Case { late: "a", newer: "", overtaken_by: 0 };
-        let estate = crash_during_copy(case, 1, are_writes_saved).await;
+        let estate = crash_during_copy(case, Removed::First(1), are_writes_saved).await;
         alarm(&estate, "a delayed copy may reach the target at offset 1 or later").await;
         assert_direct_writes_copied_once(&estate).await;
         estate.stop().await;
@@ -265,4 +274,14 @@ async fn a_delayed_copy_of_compacted_direct_writes_raises_an_alarm() {
     paused.release();
     alarm(&estate, "a delayed copy may reach the target at offset 1 or later").await;
     estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unsaved_copy_of_direct_writes_that_are_then_compacted_raises_an_alarm() {
+    for (offset, newer, are_writes_saved) in [(1, "a", false), (2, "b", true)] {
+        let case = Case { late: "ab", newer, overtaken_by: 0 };
+        let estate = crash_during_copy(case, Removed::CompactedAt(offset), are_writes_saved).await;
+        alarm(&estate, "a delayed copy may reach the target at offset 1 or later").await;
+        estate.stop().await;
+    }
 }

@@ -7,12 +7,16 @@ use towpath_linker::link::topic_claims::{commit_claims, read_claims};
 use towpath_linker::service::{Service, status};
 use towpath_plans::Side;
 use towpath_plans::topic_claims::{CLAIMS_GROUP, Claim};
+use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
+use towpath_tests::estate::serve_in;
 use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::wait;
 use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs, create_topic, offset_delete};
 
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request, serve, topic};
+use crate::only_copy::{cut_over, move_producers};
+use crate::starvation::{Target, raised};
 
 fn plan() -> String {
     format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n")
@@ -251,15 +255,20 @@ async fn a_running_link_halts_when_later_links_close_a_ring() {
     estate.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
-    let estate = estate(true, true).await;
-    link(&estate.service).await;
+async fn close_and_copy_store(estate: &Estate) -> TempDir {
     estate.service.close().await;
     let folder = tempfile::tempdir().unwrap();
     let originals = ["journal", "linker"].map(|name| estate.folder.path().join(name));
     let copied = std::process::Command::new("cp").arg("-R").args(originals).arg(folder.path()).status();
     assert!(copied.unwrap().success());
+    folder
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
+    let estate = estate(true, true).await;
+    link(&estate.service).await;
+    let folder = close_and_copy_store(&estate).await;
     let estate = estate.restarted().await.restarted().await;
 
     let copy = serve(&folder, &estate.source, &estate.target).await;
@@ -269,5 +278,39 @@ async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
     wait::until("the alarm", LIMIT, alarm).await.unwrap();
     assert_copied_once(&estate).await;
     copy.close().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_stops_writing_back_when_another_rolls_the_producers_back() {
+    let estate = cut_over(Target::Bundled).await;
+    let folder = close_and_copy_store(&estate).await;
+    let estate = estate.restarted().await;
+    let config = std::fs::read_to_string(estate.folder.path().join("service.yaml")).unwrap();
+    let config = config.replace(estate.folder.path().to_str().unwrap(), folder.path().to_str().unwrap());
+    let copy = serve_in(folder.path(), &serde_json::from_str(&config).unwrap()).await;
+    assert!(mirrors(&copy).await);
+    move_producers(&estate, MoveKind::Rollback).await;
+    raised(&copy, |alarm| alarm.cause.contains("no record of their rollback")).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.mirrored(Side::Source, 20).await;
+    copy.close().await;
+    assert_eq!(ends(&estate.source.client, TOPIC).await.unwrap(), [20]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ring_through_a_bundled_broker_is_rejected() {
+    let estate = estate(true, false).await;
+    let third = Cluster::start(&estate.folder.path().join("third"), true).await;
+    let (_folder, to_third) = rival(&estate.target, &third).await;
+    let (_folder, closing) = rival(&third, &estate.source).await;
+    link(&estate.service).await;
+    link(&to_third).await;
+    let error = rejection(&closing).await;
+    assert!(error.contains("would circulate"), "{error}");
+    to_third.close().await;
+    closing.close().await;
+    third.stop().await;
     estate.stop().await;
 }

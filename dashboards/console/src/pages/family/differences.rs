@@ -39,7 +39,7 @@ pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
             },
         );
         let note = format!(
-            "The diff keeps up to {} per partition. Keys and values are never shown. If the target is wrong, cancel the link, delete the topic on the target, link the plan again, and compare.",
+            "The diff keeps up to {} per partition. Keys and values are never shown. If the target is wrong, copy the topic again as in docs/guides/linking.md#copying-a-topic-again, and compare.",
             counted(family.plan.diff.samples_max, "sample")
         );
         parts.push(Card::new("Differing records").note(note).with(list).into());

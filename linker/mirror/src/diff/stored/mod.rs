@@ -274,8 +274,8 @@ impl Comparison {
             && stop != Stop::Finished
             && rest.from <= corrupt.from
         {
-            let fix = "inspect that batch on both clusters; if the target's is wrong, cancel the link, delete the topic on \
-                       the target, and link the plan again";
+            let fix = "inspect that batch on both clusters; if the target's is wrong, copy the topic again, as in \
+                       docs/guides/linking.md#copying-a-topic-again";
             let (side, problem) = (corrupt.side, corrupt.problem.clone());
             remainder.corrupt = Some(LinkerError::Answer { side, problem, fix: fix.into() });
             return;

@@ -140,12 +140,13 @@ impl OffsetMapping {
     /// Chooses how a restart finds the copies, unless some may still have to be found in the current way.
     pub fn set_copies_counted(&mut self, side: Side, are_counted: bool) {
         let was_counted = self.are_copies_counted(side);
-        let is_settled = self.copying(side).is_none() && (!was_counted || self.copy_state[side].has_counted);
+        let knows_all_copies = self.copy_state[side].has_counted && self.copy_state[side].owns_sequence;
+        let is_settled = self.copying(side).is_none() && (!was_counted || knows_all_copies);
         if is_settled && was_counted != are_counted {
             self.notes.sides[side].copies.are_counted = are_counted;
             let state = &mut self.copy_state[side];
             state.has_counted = true;
-            state.owns_sequence |= !was_counted;
+            state.owns_sequence = true;
             state.counted_copier = None;
             state.counted_since = 0;
             self.revision += 1;
@@ -209,12 +210,24 @@ impl OffsetMapping {
     pub fn abandon_copy(&mut self, side: Side) {
         let Some(copier) = self.copier(side.other()) else { return };
         if !self.copy_attempts(side).is_empty() || !self.copy_state[side].owns_sequence {
-            let first = self.strays(side).map_or(self.end()[side], |waiting| waiting.start);
-            let lands_from = self.earliest_copy(side, first);
-            self.copy_state[side].abandoned_from.get_or_insert(lands_from);
+            self.note_abandoned_copy(side);
         }
         self.copy_state[side].owns_sequence = true;
         self.set_copier_of(side, copier.renewed());
+    }
+
+    /// The log cleaner has removed uncopied direct writes. If an earlier service has sent them without a save, its
+    /// sequence numbers are counted for later records, which are then never copied.
+    pub fn note_compacted_writes(&mut self, side: Side) {
+        if self.are_copies_counted(side) && !self.copy_state[side].owns_sequence {
+            self.note_abandoned_copy(side);
+        }
+    }
+
+    fn note_abandoned_copy(&mut self, side: Side) {
+        let first = self.strays(side).map_or(self.end()[side], |waiting| waiting.start);
+        let lands_from = self.earliest_copy(side, first);
+        self.copy_state[side].abandoned_from.get_or_insert(lands_from);
     }
 
     /// The lowest offset at which the other side may get a copy that the map will never have. A broker accepts the
