@@ -76,7 +76,7 @@ async fn a_sound_store_is_clean_every_object_is_accounted_for_and_nothing_is_wri
         assert_eq!(objects(&audit, "segments"), 3);
         assert_eq!(objects(&audit, "segments that wait for their bar"), 4);
         assert!(audit.accounts.iter().any(|it| it.label().starts_with("unreferenced segments")));
-        assert_eq!(objects(&audit, "producer state"), u64::from(inline == 0));
+        assert_eq!(objects(&audit, "producer state"), if inline == 0 { 2 } else { 0 }, "a base and a delta");
         assert_eq!(objects(&audit, "WAL slots that wait for their deletion, and fences"), 1);
         assert_eq!(objects(&audit, "evidence"), 1);
         assert_eq!(objects(&audit, "secrets of the evidence"), 1);

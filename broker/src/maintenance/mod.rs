@@ -116,6 +116,12 @@ impl Maintenance {
     }
 
     async fn maintain_index(self) {
+        if self.shared.config.delete_grace > self.shared.config.dead_bytes_age_max / 2 {
+            tracing::warn!(
+                "deleted records can stay in the store beyond dead_bytes_age_max_ms; fix: set delete_grace_ms to \
+                 less than half of that time"
+            );
+        }
         let mut indexer = self.indexer(Rules::of(&self.shared.config));
         while self.next_round().await {
             let result = indexer.round().await;

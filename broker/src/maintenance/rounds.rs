@@ -51,7 +51,7 @@ pub(super) async fn run_all(steps: Vec<impl Future<Output = Result<(), JobError>
 impl Shared {
     pub(super) fn finish_round(&self, job: Job, result: Result<(), JobError>) {
         if let Err(error) = &result {
-            tracing::info!(?job, %error, "a background job failed; its next round repeats the work");
+            tracing::warn!(?job, %error, "a background job failed; its next round repeats the work");
         }
         self.report(job, result.is_ok());
     }

@@ -93,15 +93,18 @@ impl Uploader {
                     self.upload_once().await;
                     continue;
                 }
-                let notified = async {
-                    match due {
-                        Some(wait) => drop(tokio::time::timeout(wait, self.shared.upload.notified()).await),
-                        None => self.shared.upload.notified().await,
-                    }
-                };
+                // No partition waits for the records of a deleted topic, but an idle WAL must not keep them.
+                let has_leftovers = due.is_none() && self.has_untrimmed_records();
+                let wait = due.unwrap_or(self.shared.config.segment_age_max);
                 tokio::select! {
-                    () = notified => {}
+                    biased;
                     () = stopping.cancelled() => {}
+                    () = self.shared.upload.notified() => {}
+                    () = self.shared.env.sleep(wait), if due.is_some() || has_leftovers => {
+                        if has_leftovers {
+                            self.upload_rest().await;
+                        }
+                    }
                 }
             }
         };
@@ -214,7 +217,7 @@ impl Uploader {
 
     /// Uploads whatever the WAL holds beyond its boundary.
     pub(crate) async fn upload_rest(&self) {
-        if self.trimmed_to() != Some(self.shared.wal.next_sequence()) {
+        if self.has_untrimmed_records() {
             self.upload_once().await;
         }
     }
@@ -243,6 +246,10 @@ impl Uploader {
         if let Err(error) = self.shared.metadata.propose(Entry::WalSealed(entry)).await {
             tracing::warn!(%error, "could not record that the WAL is empty; the next start must use the same kind of WAL");
         }
+    }
+
+    fn has_untrimmed_records(&self) -> bool {
+        self.trimmed_to() != Some(self.shared.wal.next_sequence())
     }
 
     fn trimmed_to(&self) -> Option<u64> {

@@ -69,7 +69,8 @@ pub struct StorageConfig {
     /// The maximum number of bytes that are not yet uploaded to the object store. Producers are throttled
     /// above half of the limit, and receive a retriable error above the limit. Metric: `unuploaded_bytes`.
     pub unuploaded_bytes_max: usize,
-    /// The broker uploads a segment when this many bytes are waiting.
+    /// The broker uploads a segment when this many bytes are waiting. It divides a larger backlog into
+    /// objects of about this size.
     pub segment_bytes: usize,
     /// The broker uploads a segment when the oldest batch has waited this long.
     #[serde(rename = "segment_age_max_ms", with = "milliseconds")]
@@ -96,7 +97,7 @@ pub struct StorageConfig {
     /// reads are copied through memory. Metric: `fetch_files`.
     pub fetch_files_max: usize,
     /// The maximum size of a producer state snapshot that is stored in the metadata log. A larger snapshot is
-    /// a separate object, which costs two more requests per upload.
+    /// a separate object, and later uploads write only the changes since then.
     pub snapshot_inline_bytes_max: usize,
     /// The maximum memory that merging uses for segment data. Larger merges proceed in slices.
     pub merge_bytes_max: usize,

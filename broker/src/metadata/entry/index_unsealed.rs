@@ -45,7 +45,13 @@ impl IndexUnsealed {
         if is_dropped {
             image.dropped.remove_mut(&key);
             self.remaining.iter().for_each(|page| image.add_dropped(page));
-            self.ranges.iter().for_each(|sealed| image.objects.release(&[sealed.range]));
+            for SealedRange { range, .. } in &self.ranges {
+                image.objects.release(&[*range]);
+                // The range has been dead since its page was dropped.
+                image.objects.change(range.object, |row| {
+                    row.dead_since_ms = row.dead_since_ms.or(image.dropped_since_ms)
+                });
+            }
             if image.dropped.is_empty() {
                 image.dropped_since_ms = None;
             }

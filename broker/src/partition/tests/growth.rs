@@ -108,3 +108,15 @@ async fn expired_deleted_and_compacted_records_leave_the_store_within_a_day_desp
     assert_eq!(read_all(&world.partition(), 0).await, [(0, kept.clone())]);
     assert_eq!(read_all(&world.partitions.get(TOPIC, 1).unwrap(), 2).await, [(2, kept)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_broker_trims_the_records_of_a_deleted_topic_from_its_wal() {
+    let mut world = World::on(Arc::new(InMemory::new()), Env::seeded(1, NOW_MS), &[], |_| {}).await;
+    world.stop_uploads().await;
+    world.partition().append(batch(&["deleted"]), Origin::Client).unwrap().durable.await.unwrap();
+    let image = world.metadata.propose(TopicDeleted { topic_id: TOPIC }.into()).await.unwrap();
+    let trimmed_to = image.wal(1).unwrap().trimmed_to;
+    world.crash(|_| true).await;
+    world.env.sleep(2 * world.config.segment_age_max).await;
+    assert!(world.metadata.image().wal(1).unwrap().trimmed_to > trimmed_to);
+}
