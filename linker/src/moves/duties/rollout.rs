@@ -17,6 +17,7 @@ use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subs
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::{TargetGroup, positions_of};
+use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
 use towpath_plans::model::{GroupPlan, format_count};
@@ -309,11 +310,9 @@ impl RolloutWatch {
         let subscribed = source.topics();
         let has_lag = |at: &Position| {
             let placed = self.topics.placed(&TopicPartition::new(at.topic.clone(), at.partition));
-            let Some(ends) = placed.map(|placed| placed.replicator.positions()) else { return false };
-            let end =
-                if active == Some(Side::Target) { ends.target_log_end } else { ends.source_high_watermark };
-            // A transaction marker may be the only offset after the last record.
-            at.offset >= 0 && end > at.offset + 1 && (subscribed.is_empty() || subscribed.contains(&at.topic))
+            let side = active.unwrap_or(Side::Source);
+            placed.is_some_and(|placed| has_records_from(&placed.replicator, side, at.offset))
+                && (subscribed.is_empty() || subscribed.contains(&at.topic))
         };
         let member = |member_id: &str, instance_id: &Option<String>| Member {
             member_id: member_id.to_owned(),
@@ -539,4 +538,20 @@ fn possible_moves(record: &GroupMove) -> &'static [MoveKind] {
         (GroupState::OnTarget | GroupState::Preflight, _) => &[MoveKind::Rollback],
         _ => &[],
     }
+}
+
+/// Whether a consumer at this committed offset has anything to process. A consumer does not commit while
+/// producers only abort their transactions.
+fn has_records_from(replicator: &Replicator, side: Side, offset: i64) -> bool {
+    let positions = replicator.positions();
+    let rest = offset..positions.of(side).end;
+    // A transaction marker may be the only offset after the last record.
+    if offset < 0 || rest.end <= offset + 1 {
+        return false;
+    }
+    let Some(mapping) = replicator.mapping() else { return true };
+    let mapping = mapping.lock();
+    let is_read_by_mirror = side == positions.direction.origin() && offset >= mapping.start()[side];
+    let has_copies = mapping.crossings().iter().any(|crossing| crossing.offsets[side].end > offset);
+    !is_read_by_mirror || has_copies || mapping.unmapped(side, rest.clone()).first() != Some(&rest)
 }
