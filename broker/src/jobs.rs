@@ -136,6 +136,10 @@ impl JobHealth {
         durations.collect()
     }
 
+    pub fn keeps_failing(&self, job: Job) -> bool {
+        self.durations().into_iter().any(|(other, time)| other == job && !time.is_zero())
+    }
+
     pub fn failing(&self) -> Vec<FailingJob> {
         let failing = self.durations().into_iter().filter(|(_, time)| !time.is_zero());
         failing
@@ -169,6 +173,7 @@ mod tests {
         }
         health.succeeded(Job::Upload);
         assert_eq!(names(), ["merge", "sweep"]);
+        assert!(health.keeps_failing(Job::Merge) && !health.keeps_failing(Job::Upload));
         env.sleep(FORGOTTEN_AFTER).await;
         health.failed(Job::Merge);
         assert_eq!(names(), ["sweep"]);

@@ -57,14 +57,15 @@ storage:
 ";
 
 /// What the broker may warn of when requests to its store fail: each is tried again.
-pub const WARNINGS_OF_FAULTS: [&str; 12] = [
+pub const WARNINGS_OF_FAULTS: [&str; 13] = [
     "put failed; retrying",
     "could not commit a segment; retrying",
     "could not commit merged or compacted segments; retrying",
     "could not delete the previous snapshot",
     "cannot follow the metadata log; retrying",
-    "cannot write a checkpoint of the metadata; retrying later",
-    "cannot list old slots of the WAL; retrying at the next start",
+    "cannot write a checkpoint of the metadata; retrying in a minute",
+    "cannot trim the metadata log; retrying after the next checkpoint",
+    "cannot list old slots of the WAL; retrying later",
     "cannot delete slots of the WAL; retrying in a minute",
     "cannot renew the lease of the object WAL",
     "cannot check whether another broker has taken over; retrying",

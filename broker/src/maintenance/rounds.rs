@@ -50,10 +50,14 @@ pub(super) async fn run_all(steps: Vec<impl Future<Output = Result<(), JobError>
 
 impl Shared {
     pub(super) fn finish_round(&self, job: Job, result: Result<(), JobError>) {
-        if let Err(error) = &result {
-            tracing::warn!(?job, %error, "a background job failed; its next round repeats the work");
-        }
         self.report(job, result.is_ok());
+        let Err(error) = result else { return };
+        // A single failure is ordinary, for example while two brokers consider themselves the controller.
+        if self.metadata.jobs().keeps_failing(job) {
+            tracing::warn!(?job, %error, "a background job keeps failing");
+        } else {
+            tracing::info!(?job, %error, "a background job failed; its next round repeats the work");
+        }
     }
 
     /// Awaits work that retries without a limit, and so never returns an error. The job counts as failed each
