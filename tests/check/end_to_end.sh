@@ -114,6 +114,7 @@ run_tables() {
 }
 
 run_console() { check_needing chromium node npm python3-venv -- "the console in Chromium" tests/console/run; }
+run_differential() { check_needing java mvn python3 -- "the same responses as Apache Kafka" tests/differential/run; }
 run_connect() { check_needing java mvn micromamba python3-venv -- "real connectors and registries" tests/connect/run; }
 run_jobs() { check_needing java mvn python3-venv -- "Spark and Flink jobs between Kafka clusters" tests/jobs/run; }
 run_soak() { check_needing openssl python3-venv -- "a short soak of an estate" tests/soak/run --families 2 --minutes 3; }
