@@ -221,8 +221,9 @@ def acls_and_quotas(session: Session, name: str, random: Random) -> None:
     acl |= {f"{key}Filter": it for key, it in acl.items()}
     for version in session.versions["CreateAcls"]:
         session.send("CreateAcls", "no name", version, Creations=[acl | {"ResourceName": ""}])
-        session.send("CreateAcls", "good", version, Creations=[acl])
-        until("the ACL is visible", lambda: session.call("DescribeAcls", 1, **acl)["Resources"], 20)
+        created = session.send("CreateAcls", "good", version, Creations=[acl])
+        if values_of("ErrorCode", created) == [0]:
+            until("the ACL is visible", lambda: session.call("DescribeAcls", 1, **acl)["Resources"], 20)
         session.send("DescribeAcls", "good", version, **acl)
         session.send("DeleteAcls", "good", version, Filters=[acl])
         until("the ACL is gone", lambda: not session.call("DescribeAcls", 1, **acl)["Resources"], 20)
