@@ -4,10 +4,14 @@
 //! the bundled broker before the family starts, and renews the claim with each topic check. Only a `link`
 //! begins a later tenure, and only after the owner has released the family or fallen silent. A Kafka cluster
 //! records no claims on families. There, a link claims its [`topics`].
+//!
+//! Services on copies of one store have the same tenure, and each would write every record back. The broker
+//! therefore keeps the claim of the later process, whose journal is longer. The other one stops the family, or
+//! does not start it.
 
 mod topics;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +26,9 @@ use towpath_linker_base::state::Linked;
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::Side;
 use towpath_plans::model::format_rounded;
-use towpath_wire::private::{FamilyClaim, FamilyOwner, FamilyTenure, TOPIC_USE, TopicUseRequest};
+use towpath_wire::private::{
+    FamilyClaim, FamilyOwner, FamilyTenure, ServiceProcess, TOPIC_USE, TopicUseRequest,
+};
 
 use crate::family::Families;
 use crate::family::locks::FamilyLocks;
@@ -106,6 +112,22 @@ fn successor<'a>(own: &FamilyClaim, owners: &'a [FamilyOwner]) -> Option<&'a Fam
     claims.find(|claim| claim.is_for_same_family(own) && claim.tenure.excludes(own.tenure))
 }
 
+/// The error if a later process runs the family under the tenure of `own`.
+fn check_no_later_process(own: &FamilyClaim, owners: &[FamilyOwner]) -> Result<(), LinkerError> {
+    let later = owners
+        .iter()
+        .find(|it| it.is_running() && it.claim.is_for_same_family(own) && it.claim.supersedes(own));
+    let Some(FamilyOwner { claim, .. }) = later else { return Ok(()) };
+    Err(LinkerError::refused(
+        format!(
+            "family {} also runs on {}, which has this service's store or a copy of it",
+            own.family, claim.service
+        ),
+        "stop the service with the outdated store, and restart the other one; after a producer cutover, check the \
+         source for duplicates",
+    ))
+}
+
 fn taken_over(FamilyClaim { family, service, .. }: &FamilyClaim) -> LinkerError {
     LinkerError::refused(
         format!("family {family} was taken over by {service}"),
@@ -128,6 +150,8 @@ pub(crate) struct Claims {
     name: String,
     /// By family: the last tenure that another service has ended.
     lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
+    /// The families that a later process runs under this service's tenure.
+    duplicated: Mutex<BTreeSet<String>>,
     /// By target. A release reads the claims of all families, so the families that end together share one.
     releases: Coalesced<String, ()>,
 }
@@ -143,11 +167,16 @@ impl Claims {
             tasks: shared.tasks.clone(),
             name: own_name(&shared.config),
             lost_tenures: Mutex::default(),
+            duplicated: Mutex::default(),
             releases: Coalesced::default(),
         })
     }
 
     fn claim_of(&self, linked: &Linked, target: &Cluster) -> FamilyClaim {
+        let process = ServiceProcess {
+            journal_index: self.journal.end(),
+            instance: self.journal.instance().to_owned(),
+        };
         FamilyClaim {
             source_cluster_id: linked.source_cluster_id.clone(),
             family: linked.plan.family.clone(),
@@ -158,6 +187,7 @@ impl Claims {
             lease_ms: (RENEWALS_PER_LEASE * self.config.limits.topic_check_ms)
                 .max(RESPONSE_MAX.as_millis() as u64),
             is_released: false,
+            process: Some(process),
         }
     }
 
@@ -168,10 +198,16 @@ impl Claims {
     pub(crate) async fn claim(&self, linked: &Linked, target: &Cluster) -> Result<(), LinkerError> {
         let own = self.claim_of(linked, target);
         let owners = exchange(target, vec![own.clone()], Some(&own.family)).await?;
-        match successor(&own, &owners) {
-            Some(other) => Err(self.note_taken_over(&own, other)),
-            None => Ok(()),
+        if let Some(other) = successor(&own, &owners) {
+            return Err(self.note_taken_over(&own, other));
         }
+        let checked = check_no_later_process(&own, &owners);
+        if checked.is_ok() {
+            self.duplicated.lock().remove(&own.family);
+        } else {
+            self.duplicated.lock().insert(own.family);
+        }
+        checked
     }
 
     /// Protects a running family that has not noticed its successor yet. An unavailable target is not an
@@ -198,6 +234,12 @@ impl Claims {
 
     /// Whether the target has reported that another service owns the family now.
     pub(crate) fn is_taken_over(&self, family: &str) -> bool {
+        self.has_lost_tenure(family) || self.duplicated.lock().contains(family)
+    }
+
+    /// Whether only a new `link` can bring the family back. A service on a restored store keeps its tenure, and
+    /// starts the family when the lease of the lost process has ended.
+    pub(crate) fn has_lost_tenure(&self, family: &str) -> bool {
         let lost = self.lost_tenures.lock().get(family).copied();
         self.families.record_of(family).is_ok_and(|record| lost == Some(record.linked.tenure))
     }
@@ -287,7 +329,11 @@ impl Claims {
     }
 
     async fn renew_claims(self: &Arc<Self>, cluster: &str) -> Result<(), LinkerError> {
-        let Some((target, plans)) = self.linked_to(cluster).await? else { return Ok(()) };
+        let Some((target, mut plans)) = self.linked_to(cluster).await? else { return Ok(()) };
+        // A process that has stopped a family must not get the claim back, and keep others from running it.
+        plans.retain(|it| {
+            self.families.get(&it.plan.family).is_ok() || !self.duplicated.lock().contains(&it.plan.family)
+        });
         let claims: Vec<FamilyClaim> = plans.iter().map(|linked| self.claim_of(linked, &target)).collect();
         let mut by_family: BTreeMap<String, Vec<FamilyOwner>> = BTreeMap::new();
         for owner in exchange(&target, claims.clone(), None).await? {
@@ -303,9 +349,25 @@ impl Claims {
                 if self.families.get(&own.family).is_ok() {
                     self.tasks.spawn(async move { claims.stop_taken_over(&own.family, &why).await });
                 }
+            } else if let Err(error) = check_no_later_process(&own, &owners)
+                && self.families.get(&own.family).is_ok()
+            {
+                let claims = self.clone();
+                self.tasks.spawn(async move { claims.stop_duplicate(&own, error).await });
             }
         }
         Ok(())
+    }
+
+    /// Stops a family that a later process runs, unless the journal shows that process and stops the whole service.
+    async fn stop_duplicate(&self, own: &FamilyClaim, error: LinkerError) {
+        let checked = timeout(RESPONSE_MAX, self.journal.check_superseded()).await;
+        if !matches!(checked, Ok(Err(LinkerError::Superseded { .. }))) {
+            if self.duplicated.lock().insert(own.family.clone()) {
+                tracing::warn!("{}", error.one_line());
+            }
+            self.stop_taken_over(&own.family, &error.to_string()).await;
+        }
     }
 
     /// Stops a family that was taken over while this service was paused, or cut off from the target.

@@ -1,6 +1,7 @@
 //! Which linking service owns each family. Services with separate journals know of each other only through
 //! this table.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,8 @@ impl From<Vec<Owner>> for Owners {
     fn from(saved: Vec<Owner>) -> Owners {
         let mut owners = Owners::default();
         for owner in saved {
-            owners.claim(&owner.claim, 0);
+            // The process may have ended long ago, and must not stop one that runs on a restored store.
+            owners.claim(&FamilyClaim { process: None, ..owner.claim }, 0);
         }
         owners
     }
@@ -53,10 +55,10 @@ impl Owners {
     pub fn claim(&mut self, claim: &FamilyClaim, now_ms: u64) -> bool {
         let key = (claim.family.clone(), claim.source_cluster_id.clone());
         if let Some(owner) = self.by_family.get(&key) {
-            // A renewal that was in flight must not undo the release. A later one comes from a journal that
-            // was restored from a backup.
-            let is_just_released = owner.claim.is_released && now_ms < owner.expires_ms();
-            let renews = claim.tenure == owner.claim.tenure && !is_just_released;
+            // A renewal that was in flight must not undo the release, and an earlier process must not displace
+            // a running one. After the lease, either claim comes from a journal that was restored from a backup.
+            let is_outdated = owner.claim.is_released || owner.claim.supersedes(claim);
+            let renews = claim.tenure == owner.claim.tenure && (!is_outdated || now_ms >= owner.expires_ms());
             if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
                 return false;
             }
@@ -64,7 +66,7 @@ impl Owners {
         self.latest_ms = now_ms;
         self.client_ids.insert(claim.client_id.clone());
         let before = self.by_family.insert(key, Owner { claim: claim.clone(), renewed_ms: now_ms });
-        before.is_none_or(|before| before.claim != *claim)
+        before.is_none_or(|before| FamilyClaim { process: claim.process.clone(), ..before.claim } != *claim)
     }
 
     /// Whether this client ID may be that of a linking service.
@@ -101,8 +103,9 @@ impl Owners {
 /// Combines the reports of several brokers. They differ if a broker has missed a claim, or if two claims
 /// arrived at the same time.
 pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
-    reports.sort_by_cached_key(|FamilyOwner { claim, silent_ms }| {
-        let rank = std::cmp::Reverse((claim.tenure, claim.is_released));
+    reports.sort_by_cached_key(|report| {
+        let FamilyOwner { claim, silent_ms } = report;
+        let rank = Reverse((claim.tenure, claim.is_released, report.is_running(), claim.process.clone()));
         (claim.source_cluster_id.clone(), claim.family.clone(), rank, *silent_ms)
     });
     reports.dedup_by(|other, kept| other.claim.is_for_same_family(&kept.claim));
@@ -111,10 +114,33 @@ pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::private::FamilyTenure;
+    use towpath_wire::private::{FamilyTenure, ServiceProcess};
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn an_earlier_process_of_the_same_tenure_waits_for_the_lease() {
+        let claim = |journal_index: u64| FamilyClaim {
+            process: Some(ServiceProcess { journal_index, instance: journal_index.to_string() }),
+            lease_ms: 30,
+            ..FamilyClaim::default()
+        };
+        let mut owners = Owners::default();
+        let mut is_accepted = |claim: FamilyClaim, now_ms| {
+            owners.claim(&claim, now_ms);
+            owners.report(None, now_ms)[0].claim == claim
+        };
+        assert!(is_accepted(claim(5), 0));
+        assert!(is_accepted(claim(6), 1), "a standby takes over at once");
+        assert!(!is_accepted(claim(5), 30));
+        assert!(!is_accepted(FamilyClaim { is_released: true, ..claim(5) }, 30));
+        assert!(is_accepted(claim(5), 31), "a restored journal owns the family again");
+        assert!(is_accepted(FamilyClaim { process: None, ..claim(0) }, 32), "a downgrade");
+        assert!(is_accepted(claim(7), 33));
+        let loaded: Owners = serde_json::from_value(serde_json::to_value(&owners).unwrap()).unwrap();
+        assert!(!loaded.report(None, 0)[0].claim.supersedes(&claim(5)));
+    }
 
     #[test]
     fn brokers_agree_on_one_owner_that_only_a_later_generation_replaces() {

@@ -21,7 +21,7 @@ use towpath_plans::topic_claims::{
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartition};
 
-pub(crate) use self::opposing::{opposed_by, opposing_links};
+pub(crate) use self::opposing::{chained_topics, opposed_by, opposing_links};
 use super::follow::{Follow, Selected, TopicProblem};
 
 /// Kafka stores the metadata of this offset too, but the admin client and the lag monitors that use OffsetFetch

@@ -570,21 +570,20 @@ impl PlanChecker {
                     && maps.source_of(name, held.topics[name].topic_id).is_none()
             });
         }
-        for name in ordinary {
-            let (has, needs) =
-                (held.topics[&name].partitions.len(), on_source.topics[&name].partitions.len());
-            let content = content(&target.client, &name, &held.topics[&name]).await?;
+        for name in &ordinary {
+            let (has, needs) = (held.topics[name].partitions.len(), on_source.topics[name].partitions.len());
+            let content = content(&target.client, name, &held.topics[name]).await?;
             let is_migrated = self.journal.with(|recorded| {
-                recorded.mirroring(&name).any(|it| {
+                recorded.mirroring(name).any(|it| {
                     it.link.state == LinkState::Completed && it.linked.target_cluster_id == target.id
                 })
             });
             if content == Content::Records {
-                problems.push(taken(&name, "an ordinary topic with records"));
+                problems.push(taken(name, "an ordinary topic with records"));
             } else if (features.has_mirror_topics || has > needs)
                 && (content == Content::Emptied || is_migrated)
             {
-                problems.push(taken(&name, "an ordinary topic that has been in use"));
+                problems.push(taken(name, "an ordinary topic that has been in use"));
             } else if has != needs {
                 adoptions.push(format!(
                     "the link adopts the empty topic {name} on the target, and changes its partition count from {has} to {needs}; \
@@ -594,7 +593,9 @@ impl PlanChecker {
                 adoptions.push(format!("the link adopts the empty topic {name} on the target"));
             }
         }
-        all(problems).map(|()| ExistingTopics { adoptions, written_back })
+        all(problems)?;
+        all(topic_owners::possible_rings(file, &self.journal, listed, &ordinary).boxed().await?)?;
+        Ok(ExistingTopics { adoptions, written_back })
     }
 
     /// Kafka allows no two topics whose names differ only in '.' and '_': their metrics would share one name.

@@ -18,7 +18,8 @@ use crate::link::adopt::{Content, content};
 use crate::link::are_set_by_link;
 use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 use crate::link::topic_claims::{
-    ClaimsByTopic, opposed_by, opposing_links, owned_by, read_claims, rejects_claims, unmark_command,
+    ClaimsByTopic, chained_topics, opposed_by, opposing_links, owned_by, read_claims, rejects_claims,
+    unmark_command,
 };
 
 /// `existing` are the plan's topics that the target has.
@@ -134,6 +135,49 @@ pub(super) async fn opposed_topics(
         }
     }
     Ok(problems)
+}
+
+/// The problems of those `adopted` topics that other links mirror to the source from an unknown origin.
+///
+/// A mirror topic of the bundled broker names only the cluster before it, so a longer chain may begin at the
+/// plan's target. The link that closes such a ring always finds its topic on the target.
+///
+/// # Errors
+/// The source does not respond.
+pub(super) async fn possible_rings(
+    file: &PlanFile,
+    journal: &Journal,
+    listed: ListedClusters<'_>,
+    adopted: &[String],
+) -> Result<Vec<Problem>, LinkerError> {
+    let ListedClusters { source, on_source, .. } = listed;
+    if adopted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut chained = Vec::new();
+    if source.client.supports(MIRROR_APPEND, 0) {
+        let described = describe_topic_configs(&source.client, adopted).await;
+        for (name, configs) in
+            described.map_err(LinkerError::cluster(Side::Source, "describe topic configs"))?
+        {
+            let link = configs.ok().and_then(|mut configs| configs.remove(MIRROR_LINK)?.value);
+            if link.is_some_and(|link| !link.is_empty()) {
+                chained.push(name);
+            }
+        }
+    } else {
+        let topics = adopted.iter().filter_map(|name| on_source.topics.get_key_value(name)).collect();
+        chained = chained_topics(journal, &source.client, &topics).await;
+    }
+    let problem = |name: String| {
+        let message = format!(
+            "another link mirrors topic {name} to the source, and the target already has the topic; if that \
+             migration began on the target, the records would circulate"
+        );
+        let fix = "complete the earlier migration first; or, if no link reads the empty topic on the target, delete it";
+        file.problem_at(&format!("topics[{name}]"), message, fix)
+    };
+    Ok(chained.into_iter().map(problem).collect())
 }
 
 /// The warning if the target denies the service the claims on topics.

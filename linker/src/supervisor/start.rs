@@ -108,7 +108,7 @@ impl Supervisor {
                     self.families.set_starting(name, starting);
                 }
             }
-            if self.claims.is_taken_over(name) {
+            if self.claims.has_lost_tenure(name) {
                 return;
             }
             drop(guard);

@@ -223,6 +223,11 @@ impl Journal {
         &self.inner.instance
     }
 
+    /// The index after the last entry that this process is known to have written.
+    pub fn end(&self) -> u64 {
+        self.inner.confirmed.load(Ordering::Relaxed)
+    }
+
     /// This process, as the claims on topics name it.
     pub fn process(&self) -> Process {
         Process { journal_index: self.inner.opened_index, instance: self.inner.instance.clone() }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
-use towpath_plans::topic_claims::{CLAIMS_GROUP, Owner, TopicUse};
+use towpath_plans::topic_claims::{CLAIMS_GROUP, ClaimState, Owner, TopicUse};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata};
 use towpath_wire::private::MIRROR_APPEND;
 
@@ -55,6 +55,17 @@ pub(crate) async fn opposing_links(
     topics: &BTreeMap<&String, &TopicMetadata>,
 ) -> BTreeMap<String, Owner> {
     opponents_in(claims_on_source(journal, source, topics).await.unwrap_or_default(), target_id)
+}
+
+/// Those of these topics of a Kafka source that are at the end of two or more links.
+pub(crate) async fn chained_topics(
+    journal: &Journal,
+    source: &Client,
+    topics: &BTreeMap<&String, &TopicMetadata>,
+) -> Vec<String> {
+    let mut found = claims_on_source(journal, source, topics).await.unwrap_or_default();
+    found.retain(|_, claim| claim.state != ClaimState::Released && !claim.upstream.is_empty());
+    found.into_keys().collect()
 }
 
 /// The message and the fix for a topic that `owner` mirrors in the opposite direction.

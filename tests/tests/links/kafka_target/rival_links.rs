@@ -16,7 +16,7 @@ use towpath_wire::client::admin::{ConfigChange, ConfigResource, alter_configs, c
 
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request, serve, topic};
 use crate::only_copy::{cut_over, move_producers};
-use crate::starvation::{Target, raised};
+use crate::starvation::Target;
 
 fn plan() -> String {
     format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n")
@@ -282,35 +282,53 @@ async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_stops_writing_back_when_another_rolls_the_producers_back() {
+async fn only_the_later_of_two_services_on_copies_of_a_store_writes_back() {
     let estate = cut_over(Target::Bundled).await;
     let folder = close_and_copy_store(&estate).await;
     let estate = estate.restarted().await;
+    estate.service.close().await;
     let config = std::fs::read_to_string(estate.folder.path().join("service.yaml")).unwrap();
     let config = config.replace(estate.folder.path().to_str().unwrap(), folder.path().to_str().unwrap());
-    let copy = serve_in(folder.path(), &serde_json::from_str(&config).unwrap()).await;
+    let config = serde_json::from_str(&config).unwrap();
+    let has_yielded = async |service: &Arc<Service>| {
+        let why = async || Ok(service.starting().remove(FAMILY).filter(|why| why.contains("a copy of it")));
+        wait::until("the copy to yield", LIMIT, why).await.unwrap();
+    };
+
+    // A restored store takes the family over from a service that is down.
+    let copy = serve_in(folder.path(), &config).await;
     assert!(mirrors(&copy).await);
-    move_producers(&estate, MoveKind::Rollback).await;
-    raised(&copy, |alarm| alarm.cause.contains("no record of their rollback")).await;
-    produce(&estate.source.client, &partition(), 10).await.unwrap();
-    estate.mirrored(Side::Source, 20).await;
+    let estate = estate.restarted().await.restarted().await;
+    has_yielded(&copy).await;
     copy.close().await;
-    assert_eq!(ends(&estate.source.client, TOPIC).await.unwrap(), [20]);
+    drop(copy);
+    let copy = serve_in(folder.path(), &config).await;
+    has_yielded(&copy).await;
+
+    produce(&estate.target.client, &partition(), 10).await.unwrap();
+    estate.mirrored(Side::Target, 20).await;
+    move_producers(&estate, MoveKind::Rollback).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.mirrored(Side::Source, 30).await;
+    copy.close().await;
+    assert_eq!(ends(&estate.source.client, TOPIC).await.unwrap(), [30]);
     estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ring_through_a_bundled_broker_is_rejected() {
-    let estate = estate(true, false).await;
-    let third = Cluster::start(&estate.folder.path().join("third"), true).await;
-    let (_folder, to_third) = rival(&estate.target, &third).await;
-    let (_folder, closing) = rival(&third, &estate.source).await;
-    link(&estate.service).await;
-    link(&to_third).await;
-    let error = rejection(&closing).await;
-    assert!(error.contains("would circulate"), "{error}");
-    to_third.close().await;
-    closing.close().await;
-    third.stop().await;
-    estate.stop().await;
+async fn a_ring_through_bundled_brokers_is_rejected() {
+    for is_third_kafka in [true, false] {
+        let estate = estate(true, false).await;
+        let third = Cluster::start(&estate.folder.path().join("third"), is_third_kafka).await;
+        let (_folder, to_third) = rival(&estate.target, &third).await;
+        let (_folder, closing) = rival(&third, &estate.source).await;
+        link(&estate.service).await;
+        link(&to_third).await;
+        let error = rejection(&closing).await;
+        assert!(error.contains("would circulate"), "{error}");
+        to_third.close().await;
+        closing.close().await;
+        third.stop().await;
+        estate.stop().await;
+    }
 }

@@ -35,8 +35,8 @@ pub use mirror_append::{
     MirrorAppendTopic, MirrorAppendTopicResponse,
 };
 pub use topic_use::{
-    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, MIRROR_MAKER_PRODUCER, Reservation, TimedUse, TopicUse,
-    TopicUseRequest, TopicUseResponse,
+    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, MIRROR_MAKER_PRODUCER, Reservation, ServiceProcess,
+    TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
 };
 
 /// API key of [`MirrorAppendRequest`], far above the keys that Kafka assigns.

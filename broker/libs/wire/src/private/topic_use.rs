@@ -46,6 +46,14 @@ impl FamilyTenure {
     }
 }
 
+/// One run of a linking service. A successor on the same store is further in the journal than its predecessor,
+/// and an outdated copy of the store is not as far.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ServiceProcess {
+    pub journal_index: u64,
+    pub instance: String,
+}
+
 /// A linking service's statement that it runs a family.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -62,11 +70,19 @@ pub struct FamilyClaim {
     /// The time without a renewal after which the service counts as lost.
     pub lease_ms: u64,
     pub is_released: bool,
+    /// Distinguishes services on copies of one store, which have the same tenure. `None` from an earlier version.
+    pub process: Option<ServiceProcess>,
 }
 
 impl FamilyClaim {
     pub fn is_for_same_family(&self, other: &FamilyClaim) -> bool {
         self.family == other.family && self.source_cluster_id == other.source_cluster_id
+    }
+
+    /// Whether this claim has the tenure of `other`, but comes from a later process.
+    pub fn supersedes(&self, other: &FamilyClaim) -> bool {
+        let (Some(own), Some(others)) = (&self.process, &other.process) else { return false };
+        self.tenure == other.tenure && own.instance != others.instance && own > others
     }
 }
 
