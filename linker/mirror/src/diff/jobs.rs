@@ -155,6 +155,27 @@ pub(super) fn latest(
     Ok(latest)
 }
 
+/// Which of some keys have a record within a range that is not compared, and follows the source offset `follows`.
+pub(super) fn overwriting(
+    session: &Session,
+    partition_range: &PartitionRange,
+    keys: &HashSet<[u8; 32]>,
+    follows: i64,
+    options: &ReadOptions,
+) -> Result<CompactedDiff, ReadError> {
+    let mut found = CompactedDiff::default();
+    session.read(std::slice::from_ref(partition_range), options, &mut |event| {
+        if let ReadEvent::Record(_, read) = event
+            && let Some(key) = read.key
+            && keys.contains(&CompactedDiff::key_name(key))
+        {
+            found.push_uncompared(key, follows);
+        }
+        Ok(())
+    })?;
+    Ok(found)
+}
+
 fn unsorted_error(error: Unsorted) -> ReadError {
     ReadError::Failed(LinkerError::Bug(format!("the diff's reader: {error}")))
 }

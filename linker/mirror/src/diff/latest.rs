@@ -10,10 +10,11 @@ use std::sync::Arc;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::diff::{CompactedDiff, Difference};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::OffsetSpec;
+use towpath_wire::client::admin::{OffsetSpec, list_offset};
 
 use super::comparison::Comparison;
 use super::inspector::SideError;
+use super::numbering::Numbering;
 use super::reader::{PartitionRange, Reader};
 use super::session::{ReadOptions, Session};
 use super::{bounds, jobs};
@@ -107,7 +108,30 @@ impl<'a> LatestRecords<'a> {
                 break;
             }
         }
+        if !found.is_empty() && self.comparison.numbering.is_written_back() {
+            found = latest.join(self.read_not_written_back(target_from, keys).await?).differences();
+            found.retain(&is_wanted);
+        }
         Ok(found)
+    }
+
+    /// Reads the target from the source offset `from` to its own end, because the cleaner of a Kafka target does
+    /// not wait for the write-back.
+    async fn read_not_written_back(&self, from: i64, keys: &Keys) -> Result<CompactedDiff, SideError> {
+        let Comparison { spec, numbering, .. } = self.comparison;
+        let end = list_offset(&spec.target.client, self.id, OffsetSpec::ReadCommittedLatest).await;
+        let end = end.map_err(|error| {
+            (Side::Target, LinkerError::cluster(Side::Target, "list offsets")(error).into())
+        })?;
+        let range = PartitionRange {
+            id: self.id.clone(),
+            from: numbering.of(self.id).on_target(from),
+            to: end.offset,
+        };
+        let options = ReadOptions { numbering: Numbering::Identical, ..self.options.clone() };
+        let keys = keys.clone();
+        let job = move |session: &mut Session| jobs::overwriting(session, &range, &keys, from, &options);
+        self.target.run(&self.options.stop, job).await.map_err(|error| (Side::Target, error))
     }
 
     async fn read(

@@ -71,6 +71,10 @@ impl Numbering {
         }
     }
 
+    pub(super) fn is_written_back(&self) -> bool {
+        matches!(self, Numbering::Live(mirror) if mirror.origin() == Side::Target)
+    }
+
     /// The source offset before which only committed records are compared: the link does not write aborted
     /// records back.
     pub(super) fn committed_before(&self, id: &TopicPartition) -> i64 {

@@ -142,6 +142,23 @@ async fn each_record_is_written_back_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_diff_accepts_that_the_target_compacts_ahead_of_the_write_back() {
+    let estate = linked("").await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    write(&estate.target, "abc", "old").await;
+    estate.mirrored(Side::Target, 4).await;
+    assert_done(&estate.service.pause(FAMILY, &request()).await.unwrap().ended().await);
+    write(&estate.target, "a", "new").await;
+    estate.target.rules.lock().compacted = [1].into();
+    let diff = estate.service.diff(FAMILY, true, &request()).await.unwrap().ended().await;
+    assert_eq!(diff.error.unwrap().message, "some records could not be compared yet");
+    assert_done(&estate.service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+    estate.mirrored(Side::Target, 5).await;
+    estate.assert_equal().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_direct_write_is_copied_once() {
     for case in CASES {
         let estate = linked("").await;
