@@ -57,11 +57,10 @@ storage:
 ";
 
 /// What the broker may warn of when requests to its store fail: each is tried again.
-pub const WARNINGS_OF_FAULTS: [&str; 13] = [
+pub const WARNINGS_OF_FAULTS: [&str; 12] = [
     "put failed; retrying",
     "could not commit a segment; retrying",
     "could not commit merged or compacted segments; retrying",
-    "could not delete the previous snapshot",
     "cannot follow the metadata log; retrying",
     "cannot write a checkpoint of the metadata; retrying in a minute",
     "cannot trim the metadata log; retrying after the next checkpoint",

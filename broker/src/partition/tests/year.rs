@@ -57,6 +57,14 @@ fn abort(world: &World, topic_id: Uuid, producer_id: i64) {
     );
 }
 
+/// Writes what a coordinator writes if a new group commits each day, and its offsets expire after a week.
+fn replace_group(world: &World, topic_id: Uuid, day: i64) {
+    let mut builder = BatchBuilder::new(0);
+    builder.append(world.env.now_ms(), Some(&day.to_be_bytes()), Some(b"offset"), &[]);
+    builder.append(world.env.now_ms(), Some(&(day - 7).to_be_bytes()), None, &[]);
+    world.partitions.get(topic_id, 0).unwrap().append(builder.build().unwrap(), Origin::Coordinator).unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 #[allow(clippy::print_stderr)]
 async fn metadata_and_requests_stay_level_and_the_store_follows_the_live_bytes() {
@@ -89,6 +97,7 @@ async fn metadata_and_requests_stay_level_and_the_store_follows_the_live_bytes()
         let (mut observed, requests_before) = (Quarter::default(), requests());
         for day in first_day..first_day + DAYS_PER_QUARTER {
             abort(&world, quarter, day);
+            replace_group(&world, compacted, day);
             for _ in 0..ROUNDS_PER_DAY {
                 for topic_id in [TOPIC, week, quarter, by_size, compacted, temporary] {
                     append(&world, topic_id, 0, &[&value]);
@@ -111,6 +120,8 @@ async fn metadata_and_requests_stay_level_and_the_store_follows_the_live_bytes()
         }
         observed.requests = requests() - requests_before;
         quarters.push(observed);
+        let records = read_all(&world.partitions.get(compacted, 0).unwrap(), 0).await.len();
+        assert!(records <= 24, "{records} records for seven live groups");
     }
 
     eprintln!("{quarters:#?}");
