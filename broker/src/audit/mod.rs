@@ -100,6 +100,8 @@ pub enum FindingKind {
     Snapshot,
     /// The metadata log has entries past its end: one before them is missing.
     LogHole,
+    /// A batch is stored as its producer sent it, but consumers cannot decode its records.
+    Undecodable,
 }
 
 /// One thing that is wrong.

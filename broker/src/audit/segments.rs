@@ -7,11 +7,12 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::ObjectStore;
 use prometheus::Registry;
 use towpath_env::Env;
-use towpath_wire::batch::views;
+use towpath_wire::batch::{BatchError, BatchView, views};
 
 use super::account::Listing;
 use super::{AuditError, Finding, FindingKind, Subject, Suspect};
 use crate::metadata::{Image, ObjectId, ObjectImage, SegmentRange};
+use crate::partition::DECOMPRESSED_BYTES_MAX;
 use crate::storage::{
     PageInfo, SegmentError, SegmentStore, StorageConfig, StorageMetrics, byte_range, disagreement,
     page_chunks, split_chunk,
@@ -140,22 +141,60 @@ impl Checked<'_> {
         let mut suspects = Vec::new();
         for chunk in page_chunks(pages, CHUNK_BYTES_MAX) {
             match self.segments.read_bytes(self.object, byte_range(chunk)).await {
-                Ok(content) => suspects.extend(split_chunk(chunk, &content).filter_map(|(page, bytes)| {
-                    let what = match bytes {
-                        Some(bytes) => wrong(page, &bytes)?,
-                        None => format!("the page at byte {} is truncated", page.position),
-                    };
-                    let page = SegmentRange {
-                        base_offset: page.base_offset,
-                        last_offset: page.last_offset,
-                        ..*range
-                    };
-                    Some(self.suspect_range(&page, FindingKind::Checksum, what))
-                })),
+                Ok(content) => {
+                    for (page, bytes) in split_chunk(chunk, &content) {
+                        suspects.extend(self.page(range, page, bytes.as_deref()));
+                    }
+                }
                 Err(error) => suspects.push(self.failed(FindingKind::Footer, error)?),
             }
         }
         Ok(suspects)
+    }
+
+    fn page(&self, range: &SegmentRange, page: &PageInfo, bytes: Option<&[u8]>) -> Vec<Suspect> {
+        let part = |base_offset, last_offset| SegmentRange { base_offset, last_offset, ..*range };
+        let damage = match bytes {
+            Some(bytes) => wrong(page, bytes),
+            None => Some(format!("the page at byte {} is truncated", page.position)),
+        };
+        if let Some(what) = damage {
+            return vec![self.suspect_range(
+                &part(page.base_offset, page.last_offset),
+                FindingKind::Checksum,
+                what,
+            )];
+        }
+        let log_start = self.image.partition(range.topic_id, range.partition).map_or(0, |it| it.log_start);
+        let mut suspects = Vec::new();
+        for batch in views(bytes.unwrap_or_default()).flatten().filter(|it| it.last_offset() >= log_start) {
+            if let Some(cause) = undecodable(&batch) {
+                let what = format!(
+                    "a producer has written a batch that {cause}; move the consumers that stop there to offset {}",
+                    batch.next_offset()
+                );
+                let offsets = part(batch.base_offset(), batch.last_offset());
+                suspects.push(self.suspect_range(&offsets, FindingKind::Undecodable, what));
+            }
+        }
+        suspects
+    }
+}
+
+/// Brokers before 0.6 stored produced batches without decoding them.
+fn undecodable(batch: &BatchView) -> Option<&'static str> {
+    let mut next_offset = batch.base_offset();
+    let mut is_ordered = true;
+    let decoded = batch.for_each_record(DECOMPRESSED_BYTES_MAX, |record| {
+        is_ordered &= (next_offset..batch.next_offset()).contains(&record.offset);
+        next_offset = record.offset.saturating_add(1);
+    });
+    match decoded {
+        Ok(()) if is_ordered => None,
+        Ok(()) => Some("has records with wrong offsets"),
+        Err(BatchError::Budget { .. }) => Some("is too large for the broker to decompress"),
+        Err(BatchError::Decompress { .. }) => Some("cannot be decompressed"),
+        Err(_) => Some("has malformed records, or a wrong record count"),
     }
 }
 

@@ -121,6 +121,7 @@ impl Replacement {
             partition: first.partition,
             base_offset: first.base_offset,
             last_offset: last.last_offset,
+            written_ms: run.iter().map(|range| range.max_timestamp_ms).fold(-1, i64::max),
         })
     }
 }

@@ -3,7 +3,10 @@
 //!
 //! A broker may decide this only while no other has taken over its partitions: [`Shared::is_superseded`].
 
+mod unvalidated;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
@@ -19,6 +22,8 @@ use crate::storage::{FencedBy, SegmentError};
 
 /// The index pages of one partition that a round reads; the next round continues.
 const PAGES_PER_ROUND: usize = 64;
+/// For how long a round begins to decode ranges. After that, each partition decodes at most one.
+const DECODING_PER_ROUND: Duration = Duration::from_secs(60);
 
 /// Advances the log start offsets of all partitions and expires their idle producers.
 pub(crate) struct Retention {
@@ -35,11 +40,12 @@ impl Retention {
     pub(crate) async fn retain(&self) {
         self.shared.segments.expire_prefetches();
         let now_ms = self.shared.env.now_ms();
+        let decodes_until = self.shared.env.elapsed() + DECODING_PER_ROUND;
         let mut checks = stream::iter(self.registry.all().to_vec())
             .map(|partition| async move {
                 partition.expire_producers(now_ms);
                 let view = partition.view()?;
-                let log_start = partition.retained_from(&view, now_ms).await.transpose()?;
+                let log_start = partition.retained_from(&view, now_ms, decodes_until).await.transpose()?;
                 Some((partition, view, log_start))
             })
             .buffered(REQUESTS_IN_FLIGHT);
@@ -115,11 +121,16 @@ impl Shared {
 impl Partition {
     /// The new log start, if retention or the source has advanced it past the one in the metadata. A mirror
     /// follows its source, unless its link has handed the retention over.
-    async fn retained_from(&self, view: &View, now_ms: i64) -> Result<Option<i64>, SegmentError> {
+    async fn retained_from(
+        &self,
+        view: &View,
+        now_ms: i64,
+        decodes_until: Duration,
+    ) -> Result<Option<i64>, SegmentError> {
         let Some(partition) = view.topic.partitions.get(self.name.index as usize) else { return Ok(None) };
         let mut from = self.offsets().log_start;
         if view.settings.cleanup.delete && view.mirror().is_none_or(|mirror| mirror.has_own_retention) {
-            from = self.first_retained(from, &view.settings, now_ms).await?;
+            from = self.first_retained(from, &view.settings, now_ms, decodes_until).await?;
             if view.topic.is_written_back() {
                 from = from.min(*self.written_back.borrow());
             }
@@ -128,18 +139,18 @@ impl Partition {
     }
 
     /// The offset after the last range that is too old, or without which the log is still large enough.
-    /// Records without a timestamp, as from message format v0, expire with the next range that has one.
     async fn first_retained(
         &self,
         log_start: i64,
         settings: &TopicSettings,
         now_ms: i64,
+        decodes_until: Duration,
     ) -> Result<i64, SegmentError> {
-        let expired = 0..settings.retention_ms.map_or(0, |ms| now_ms.saturating_sub(ms));
-        let is_due = |timestamp_ms: i64, bytes_left: u64| {
-            expired.contains(&timestamp_ms)
-                || settings.retention_bytes.is_some_and(|bytes_max| bytes_left >= bytes_max)
-        };
+        let oldest_ms = settings.retention_ms.map_or(i64::MIN, |ms| now_ms.saturating_sub(ms));
+        let is_too_large = |bytes_left: u64| settings.retention_bytes.is_some_and(|max| bytes_left >= max);
+        // One retention after the upgrade, all unvalidated records are old enough.
+        let doubts_index =
+            self.shared.metadata.image().unvalidated_until_ms().is_some_and(|until_ms| until_ms >= oldest_ms);
         let segments = self.segments();
         let mut bytes = self.size_with(&segments);
         let mut from = log_start;
@@ -148,11 +159,11 @@ impl Partition {
             if let Span::Page(page) = span
                 && page.base_offset >= log_start
             {
-                let has_due_range = is_due(page.first_timestamp_ms, bytes - u64::from(page.first_length));
-                if !has_due_range && page.first_timestamp_ms < 0 {
-                    bytes -= page.totals.bytes;
+                if page.totals.bytes == 0 {
                     continue;
                 }
+                let has_due_range =
+                    page.first_timestamp_ms < oldest_ms || is_too_large(bytes - u64::from(page.first_length));
                 if !has_due_range || pages_read == PAGES_PER_ROUND {
                     break;
                 }
@@ -163,11 +174,28 @@ impl Partition {
                 if range.last_offset < log_start {
                     continue;
                 }
-                if is_due(range.max_timestamp_ms, bytes) {
-                    from = range.last_offset + 1;
-                } else if range.max_timestamp_ms >= 0 {
-                    return Ok(from);
+                if !is_too_large(bytes) {
+                    if range.length == 0 {
+                        // Compaction has emptied the range. It expires with the next one.
+                        continue;
+                    }
+                    if range.max_timestamp_ms >= oldest_ms {
+                        return Ok(from);
+                    }
+                    if doubts_index {
+                        let has_advanced = from > log_start;
+                        if has_advanced && self.shared.env.elapsed() > decodes_until {
+                            return Ok(from);
+                        }
+                        match self.decoded_max_timestamp(&range).await {
+                            Ok(timestamp_ms) if timestamp_ms < oldest_ms => {}
+                            Err(error) if !has_advanced => return Err(error),
+                            // The next round begins with this range, and reports its error.
+                            Ok(_) | Err(_) => return Ok(from),
+                        }
+                    }
                 }
+                from = range.last_offset + 1;
             }
         }
         Ok(from)

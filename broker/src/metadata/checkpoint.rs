@@ -58,6 +58,8 @@ struct State {
     sealed_through: u64,
     #[serde(default)]
     dropped_since_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    upgraded_ms: Option<i64>,
     next_producer_id: i64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     client_quotas: Vec<(QuotaEntity, BTreeMap<Quota, PerSecond>)>,
@@ -82,6 +84,7 @@ pub(super) fn encode(image: &Image) -> Bytes {
         born_floor: image.born_floor,
         sealed_through: image.sealed_through,
         dropped_since_ms: image.dropped_since_ms,
+        upgraded_ms: image.upgraded_ms,
         next_producer_id: image.next_producer_id,
         client_quotas: image.client_quotas.iter().map(|(whom, held)| (whom.clone(), held.clone())).collect(),
         acls: image.acls.iter().cloned().collect(),
@@ -153,6 +156,7 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         format,
         sealed_through: state.sealed_through,
         dropped_since_ms: state.dropped_since_ms,
+        upgraded_ms: state.upgraded_ms,
         cluster: state.cluster,
         next_producer_id: state.next_producer_id,
         client_quotas: Arc::new(state.client_quotas.into_iter().collect()),

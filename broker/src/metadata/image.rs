@@ -28,6 +28,8 @@ pub struct Image {
     /// Number of applied slots of the shared log, which is the index of the next one.
     pub version: u64,
     pub format: Format,
+    /// When the store left [`Format::V1`], if it was created in that format.
+    pub(super) upgraded_ms: Option<i64>,
     /// Topics by name.
     pub topics_by_name: Arc<BTreeMap<String, Arc<TopicImage>>>,
     /// Topics by id.
@@ -263,6 +265,7 @@ impl Default for Image {
             sealed_through: 0,
             dropped: RedBlackTreeMapSync::new_sync(),
             dropped_since_ms: None,
+            upgraded_ms: None,
             tombstoned: Arc::default(),
             born_floor: 0,
             next_producer_id: PRODUCER_ID_FIRST,

@@ -1,9 +1,14 @@
 //! The size of the metadata, with a synthetic index in the shape that merging and sealing leave.
 
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use object_store::memory::InMemory;
 use towpath_env::Env;
+use towpath_shared_log::{SharedLog, open_store};
 
 use super::entry::{BrokerJoined, FormatRaised};
-use super::tests::{checkpoint_of, topic};
+use super::tests::{checkpoint_of, create_released_store, topic};
 use super::*;
 
 const PARTITIONS_PER_TOPIC: i32 = 100;
@@ -18,7 +23,13 @@ fn synthetic(topics: usize, partition_bytes: u64, ranges_per_level: usize) -> Im
     let env = Env::seeded(1, 1_800_000_000_000);
     let around = |mean: u64| mean * 3 / 4 + env.random_u64() % (mean / 2);
     let mut image = Image::default();
-    image.apply(&Entry::FormatRaised(FormatRaised { format: Format::LATEST, readers: Vec::new() })).unwrap();
+    image
+        .apply(&Entry::FormatRaised(FormatRaised {
+            format: Format::LATEST,
+            readers: Vec::new(),
+            upgraded_ms: None,
+        }))
+        .unwrap();
     for node_id in 0..10 {
         let broker = BrokerRegistered { node_id, host: String::new(), port: 0, rack: None, alone: false };
         let joined = BrokerJoined {
@@ -124,4 +135,21 @@ fn a_petabyte_in_a_hundred_thousand_partitions() {
         eprintln!("{ranges_per_level} ranges per level: a checkpoint of {checkpoint_bytes} bytes, {memory}");
         assert!(ranges_per_level == 4 || checkpoint_bytes < 64_000_000);
     }
+}
+
+/// The store has ten brokers with the IDs 0 to 9, and no segments.
+#[tokio::test]
+#[ignore = "takes a minute; with TOWPATH_TEST_STORE=URL, it leaves a store on which to time a broker's start"]
+async fn the_metadata_of_a_petabyte_opens_from_a_store() {
+    let store: Arc<dyn ObjectStore> = match std::env::var("TOWPATH_TEST_STORE") {
+        Ok(url) => open_store(&url).await.unwrap(),
+        Err(_) => Arc::new(InMemory::new()),
+    };
+    let env = Env::real();
+    create_released_store(store.clone(), &env).await;
+    let image =
+        Image { cluster_id: "petabyte".to_owned(), version: 1, ..synthetic(1_000, 10_000_000_000, 2) };
+    let log = SharedLog::open(store.clone(), "metadata", env.clone()).await.unwrap();
+    log.checkpoint(image.version, checkpoint::encode(&image)).await.unwrap();
+    assert!(*Metadata::open(store, env, 0).await.unwrap().image() == image);
 }

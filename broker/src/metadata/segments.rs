@@ -24,7 +24,8 @@ pub struct SegmentRange {
     pub base_offset: i64,
     /// Last offset covered (inclusive).
     pub last_offset: i64,
-    /// Largest record timestamp inside, UTC ms; -1: none.
+    /// The largest timestamp inside (UTC ms), where the time of their upload counts for records without one. It
+    /// is -1 for an empty range. See also [`super::Image::unvalidated_until_ms`].
     pub max_timestamp_ms: i64,
     /// Position in the object.
     pub position: u64,

@@ -31,7 +31,7 @@ impl Partition {
     }
 
     /// The first step of [`Partition::append`].
-    pub fn validate(&self, records: BytesMut, origin: Origin) -> Result<Validated, AppendError> {
+    pub fn validate(&self, mut records: BytesMut, origin: Origin) -> Result<Validated, AppendError> {
         let view = self.view().ok_or_else(|| self.refused(Refusal::Deleted))?;
         if let (Origin::Transaction { .. }, Some(mirror)) = (origin, view.mirror()) {
             return Err(self.refused(Refusal::LinkedTransaction { link: mirror.link.clone() }));
@@ -40,7 +40,8 @@ impl Partition {
             return Err(self.refused(Refusal::Mirrored { link: mirror.link.clone() }));
         }
         let now_ms = self.shared.env.now_ms();
-        let sizes = check(&records, &view.settings, origin, now_ms).map_err(|reason| self.refused(reason))?;
+        let sizes =
+            check(&mut records, &view.settings, origin, now_ms).map_err(|reason| self.refused(reason))?;
         let by_broker =
             origin != Origin::Coordinator && view.settings.timestamp_type == TimestampType::LogAppendTime;
         let log_append_time_ms = by_broker.then_some(now_ms);

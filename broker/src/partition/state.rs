@@ -12,6 +12,7 @@ use super::log_state::LogState;
 use super::tail::Tail;
 use super::waiters::Waiters;
 use super::{Durable, Isolation, Offsets, Refusal};
+use crate::metadata::ObjectId;
 use crate::safeguard::Safeguard;
 use crate::storage::WalError;
 
@@ -32,6 +33,10 @@ pub(crate) struct State {
     pub(super) first_sequences: FirstSequences,
     /// How many aborted transactions compaction has forgotten: a read that began before must restart.
     pub aborted_forgotten: u64,
+    /// The offset up to which the log is compacted, and since when later records have been waiting (UTC ms).
+    pub dirty_since: Option<(i64, i64)>,
+    /// The object whose range retention has decoded last, and the largest timestamp in that range.
+    pub decoded_range: Option<(ObjectId, i64)>,
     pub deleted: bool,
     /// See [`super::Partition::is_frozen`].
     pub is_frozen: bool,
@@ -54,6 +59,8 @@ impl State {
             waiters: Waiters::default(),
             first_sequences: FirstSequences::default(),
             aborted_forgotten: 0,
+            dirty_since: None,
+            decoded_range: None,
             deleted: false,
             is_frozen: false,
             first_batches_until: None,

@@ -35,6 +35,7 @@ mod sealed;
 mod stops;
 mod takeover;
 mod uploads;
+mod validation;
 mod year;
 
 /// A broker's storage whose process can be restarted.

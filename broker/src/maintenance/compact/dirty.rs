@@ -64,6 +64,10 @@ pub(super) async fn candidate(
     let mut bound = uploaded;
     if settings.compaction_lag_min_ms > 0 {
         let youngest_ms = now_ms.saturating_sub(settings.compaction_lag_min_ms);
+        // The index can overstate the age of unvalidated records, so they count as written at the upgrade.
+        if image.unvalidated_until_ms().is_some_and(|until_ms| until_ms > youngest_ms) {
+            return Ok(None);
+        }
         bound = bound.min(first_too_young(store, segments, first_dirty, youngest_ms).await?);
     }
     if view.topic.is_written_back() {
@@ -90,12 +94,24 @@ pub(super) async fn candidate(
     if dirty_bytes > 0
         && let Some(oldest) = store.ranges_from(segments, first_dirty, 1).await?.first()
     {
-        found.is_overdue = is_overdue(partition, oldest, first_dirty, settings, now_ms).await?;
+        let waited_ms = now_ms - dirty_since_ms(partition, held.compacted_to, now_ms);
+        found.is_overdue = waited_ms > settings.compaction_lag_max_ms
+            || is_overdue(partition, oldest, first_dirty, settings, now_ms).await?;
         let is_worth_it = dirty_bytes >= dirty_bytes_min.min(settings.segment_bytes)
+            || waited_ms >= settings.segment_ms
             || (0..=now_ms.saturating_sub(settings.segment_ms)).contains(&oldest.max_timestamp_ms);
         found.is_due = found.is_overdue || is_worth_it && found.dirty_ratio() > settings.dirty_ratio_min;
     }
     Ok(Some(found))
+}
+
+/// When this broker first found records to compact after `compacted_to`. By their own timestamps, records that
+/// are dated ahead would postpone the compaction.
+fn dirty_since_ms(partition: &Partition, compacted_to: i64, now_ms: i64) -> i64 {
+    let mut state = partition.state.lock();
+    state.dirty_since.take_if(|(offset, _)| *offset != compacted_to);
+    let (_, since_ms) = state.dirty_since.get_or_insert((compacted_to, now_ms));
+    *since_ms
 }
 
 /// Where the first dirty range begins that has a timestamp after `youngest_ms`.

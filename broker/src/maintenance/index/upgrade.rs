@@ -23,6 +23,7 @@ pub(super) struct Upgrade {
 impl Upgrade {
     pub async fn raise_format(&mut self, shared: &Shared) -> Result<(), JobError> {
         if let Some(entry) = self.plan(&shared.metadata.image(), shared.incarnation(), shared.env.elapsed()) {
+            let entry = FormatRaised { upgraded_ms: Some(shared.env.now_ms()), ..entry };
             shared.metadata.propose(Entry::FormatRaised(entry)).await?;
             tracing::info!(
                 format = Format::LATEST.0,
@@ -53,7 +54,7 @@ impl Upgrade {
             }
         }
         let since = *self.only_readers_since.get_or_insert(now);
-        (now >= since + wait).then_some(FormatRaised { format: Format::LATEST, readers })
+        (now >= since + wait).then_some(FormatRaised { format: Format::LATEST, readers, upgraded_ms: None })
     }
 }
 

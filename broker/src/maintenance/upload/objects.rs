@@ -75,8 +75,8 @@ impl Shared {
         for runs in plan(runs, &self.metadata.image(), &self.config) {
             let object = ObjectId(self.env.uuid());
             let mut segment = SegmentBuilder::new(object);
-            for Run { partition: (topic_id, index), batches } in runs {
-                segment.add(topic_id, index, batches);
+            for Run { partition, batches } in runs {
+                segment.add(partition, batches, self.env.now_ms());
             }
             let mut segment = segment.finish();
             let ranges = std::mem::take(&mut segment.ranges);

@@ -11,6 +11,9 @@ pub struct FormatRaised {
     /// The brokers that can read the format. The entry is void if any other broker is live, such as one that
     /// has just been restarted with an older version.
     pub readers: Vec<Incarnation>,
+    /// When a store of an earlier format was upgraded (UTC ms); `None` for a new store.
+    #[serde(default)]
+    pub upgraded_ms: Option<i64>,
 }
 
 impl FormatRaised {
@@ -21,7 +24,18 @@ impl FormatRaised {
                 return Err(Rejection::BrokerState(node_id));
             }
         }
+        if image.format == Format::V1 {
+            image.upgraded_ms = self.upgraded_ms;
+        }
         image.format = image.format.max(self.format);
         Ok(())
+    }
+}
+
+impl Image {
+    /// The time up to which brokers stored a batch's max timestamp without comparing it with the records.
+    /// The index can understate the timestamps of those records.
+    pub fn unvalidated_until_ms(&self) -> Option<i64> {
+        if self.format == Format::V1 { Some(i64::MAX) } else { self.upgraded_ms }
     }
 }

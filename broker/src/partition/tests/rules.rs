@@ -45,12 +45,21 @@ async fn a_batch_that_kafka_would_refuse_is_refused_with_kafkas_code() {
     assert_eq!(code(append(&world, holes)), ResponseError::InvalidRecord.code());
     let control = altered(|batch| batch[22] |= 0x20);
     assert_eq!(code(append(&world, control)), ResponseError::InvalidRecord.code());
-    let by_broker = altered(|batch| batch[22] |= 0x08);
-    assert_eq!(code(append(&world, by_broker)), ResponseError::InvalidTimestamp.code());
     let mut transactional = BatchBuilder::new(0).producer(1, 0, 0).transactional();
     transactional.append(NOW_MS, None, None, &[]);
     assert_eq!(code(append(&world, transactional.build().unwrap())), ResponseError::InvalidTxnState.code());
     assert_eq!(world.partition().offsets().log_end, 0, "nothing of it was appended");
+}
+
+#[tokio::test]
+async fn a_producer_cannot_set_log_append_time() {
+    let by_broker = || altered(|batch| batch[22] |= 0x08);
+    let world = World::new(&[("message.timestamp.type", "LogAppendTime")]).await;
+    assert_eq!(code(append(&world, by_broker())), ResponseError::InvalidTimestamp.code());
+    let world = World::new(&[]).await;
+    append(&world, by_broker()).unwrap().durable.await.unwrap();
+    let read = world.partition().read(0, ALL, Isolation::ReadUncommitted).await.unwrap();
+    assert_eq!(read.batches[0][16..], batch(&["a", "b"])[16..]);
 }
 
 #[tokio::test]
@@ -267,19 +276,6 @@ async fn retention_deletes_whole_segments_and_their_objects_after_the_grace_peri
     assert_eq!(read_all(&world.partition(), 1).await, [(1, "new".to_owned())]);
     let image = world.metadata.image();
     assert_eq!((image.objects.len(), image.tombstoned.len()), (1, 0));
-}
-
-#[tokio::test]
-async fn records_without_a_timestamp_expire_with_the_records_that_follow_them() {
-    let world = World::new(&[("retention.ms", "1000")]).await;
-    let mut timeless = BatchBuilder::new(0);
-    timeless.append(-1, Some(b"k"), Some(b"format v0"), &[]);
-    for (records, log_start) in [(timeless.build().unwrap(), 0), (batch(&["old"]), 2)] {
-        append(&world, records).unwrap().durable.await.unwrap();
-        world.upload().await;
-        world.partitions.maintenance.retention().retain().await;
-        assert_eq!(world.partition().offsets().log_start, log_start);
-    }
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use towpath_wire::batch::{Batch, CRC_COVERS_FROM, views};
 use uuid::Uuid;
 
 use super::pages::Pages;
-use crate::metadata::{ObjectId, SegmentRange};
+use crate::metadata::{ObjectId, PartitionId, SegmentRange};
 
 /// Pages grow to this size, or to one batch where that is larger.
 pub(super) const PAGE_BYTES: usize = 256 * 1024;
@@ -103,6 +103,8 @@ pub(crate) struct Cover {
     pub base_offset: i64,
     /// Last offset covered.
     pub last_offset: i64,
+    /// The time that counts for records without a timestamp, as a segment's modification time does in Kafka.
+    pub written_ms: i64,
 }
 
 /// Builds a segment object without copying the batches. Partitions must be added in the order of topic id and
@@ -131,15 +133,17 @@ impl SegmentBuilder {
     }
 
     /// Adds the batches of one partition, in order; the range covers exactly their offsets.
-    pub fn add(&mut self, topic_id: Uuid, partition: i32, batches: impl IntoIterator<Item = Batch>) {
-        let (start, pages) = (self.position, self.pages_of(batches));
-        let (Some(first), Some(last)) = (pages.first(), pages.last()) else { return };
-        let (base_offset, last_offset) = (first.base_offset, last.last_offset);
-        self.finish_range(Cover { topic_id, partition, base_offset, last_offset }, start, pages);
+    pub fn add(&mut self, (topic_id, partition): PartitionId, batches: Vec<Batch>, written_ms: i64) {
+        let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
+        let (base_offset, last_offset) = (first.base_offset(), last.last_offset());
+        self.add_batches(Cover { topic_id, partition, base_offset, last_offset, written_ms }, batches);
     }
 
     /// Adds the remaining batches of a compacted run, in order; there may be none.
-    pub fn add_batches(&mut self, cover: Cover, batches: impl IntoIterator<Item = Batch>) {
+    pub fn add_batches(&mut self, mut cover: Cover, batches: Vec<Batch>) {
+        if batches.iter().all(|batch| batch.max_timestamp_ms() >= 0) {
+            cover.written_ms = -1;
+        }
         let (start, pages) = (self.position, self.pages_of(batches));
         self.finish_range(cover, start, pages);
     }
@@ -196,7 +200,7 @@ impl SegmentBuilder {
     }
 
     fn finish_range(&mut self, cover: Cover, start: u64, pages: Vec<PageInfo>) {
-        let Cover { topic_id, partition, base_offset, last_offset } = cover;
+        let Cover { topic_id, partition, base_offset, last_offset, written_ms } = cover;
         let before = self.ranges.last().map(|last| (last.topic_id, last.partition));
         debug_assert!(before < Some((topic_id, partition)), "partitions out of order");
         self.ranges.push(SegmentRange {
@@ -205,7 +209,7 @@ impl SegmentBuilder {
             object: self.object,
             base_offset,
             last_offset,
-            max_timestamp_ms: pages.iter().map(|page| page.max_timestamp_ms).fold(-1, i64::max),
+            max_timestamp_ms: pages.iter().map(|page| page.max_timestamp_ms).fold(written_ms, i64::max),
             position: start,
             length: (self.position - start) as u32,
             checksum: checksum_of(&pages),
@@ -325,7 +329,7 @@ mod tests {
     fn a_page_with_a_changed_bit_a_missing_byte_or_a_repeated_batch_is_invalid() {
         let batches = [batch(&["a", "b"]), batch(&["c"])].map(|bytes| Batch::new(bytes.freeze()).unwrap());
         let mut segment = SegmentBuilder::new(ObjectId(Uuid::nil()));
-        segment.add(Uuid::nil(), 0, batches.clone());
+        segment.add((Uuid::nil(), 0), batches.to_vec(), 0);
         let Segment { chunks, size_bytes, .. } = segment.finish();
         let object = chunks.concat();
         assert_eq!(object.len() as u64, size_bytes);

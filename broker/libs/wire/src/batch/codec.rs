@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::io::{self, Read, Write};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::DCtx;
 
@@ -47,56 +47,95 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// No snappy element yields more than 64 bytes, and none is shorter than a byte.
 const SNAPPY_RATIO_MAX: usize = 64;
 
+/// What a thread keeps of a buffer or a context. This covers the window of zstd's default level.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
 /// Decompresses into at most `bytes_max` bytes.
 pub fn decompress(codec: Codec, data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
+    let mut out = Vec::new();
+    decompress_into(codec, data, &mut out, bytes_max)?;
+    Ok(out.into())
+}
+
+/// As [`decompress`], for a reader that keeps nothing. The thread's buffer is reused.
+pub(super) fn with_decompressed<T>(
+    codec: Codec,
+    data: &[u8],
+    bytes_max: usize,
+    read: impl FnOnce(&[u8]) -> Result<T, BatchError>,
+) -> Result<T, BatchError> {
+    thread_local! {
+        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    if codec == Codec::None || data.is_empty() {
+        return read(data);
+    }
+    let mut buffer = BUFFER.take();
+    decompress_into(codec, data, &mut buffer, bytes_max)?;
+    let result = read(&buffer);
+    if buffer.capacity() <= KEPT_BYTES_MAX {
+        buffer.clear();
+        BUFFER.set(buffer);
+    }
+    result
+}
+
+fn decompress_into(codec: Codec, data: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
     match codec {
-        Codec::None => Ok(Bytes::copy_from_slice(data)),
-        Codec::Gzip => drain(codec, flate2::read::MultiGzDecoder::new(data), data.len(), bytes_max),
-        Codec::Snappy => decompress_snappy(data, bytes_max),
-        Codec::Lz4 => {
-            let decoder = lz4::Decoder::new(data).map_err(|error| malformed(codec, error))?;
-            drain(codec, decoder, data.len(), bytes_max)
+        Codec::None => {
+            out.extend_from_slice(data);
+            Ok(())
         }
-        Codec::Zstd => decompress_zstd(data, bytes_max),
+        Codec::Gzip => drain(codec, flate2::bufread::MultiGzDecoder::new(data), data.len(), out, bytes_max),
+        Codec::Snappy => decompress_snappy(data, out, bytes_max),
+        Codec::Lz4 => {
+            let mut decoder = lz4::Decoder::new(data).map_err(|error| malformed(codec, error))?;
+            drain(codec, &mut decoder, data.len(), out, bytes_max)?;
+            // The decoder takes the end of its input for the end of the frame.
+            decoder.finish().1.map_err(|_| malformed(codec, "the frame is unfinished"))
+        }
+        Codec::Zstd => decompress_zstd(data, out, bytes_max),
     }
 }
 
 /// Reuses the thread's context, because creating one is costly compared with decompressing a small batch.
-fn decompress_zstd(data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
-    /// This covers the window of zstd's default level.
-    const KEPT_BYTES_MAX: usize = 4 << 20;
+fn decompress_zstd(data: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
     thread_local! {
         static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
     }
     let mut context = CONTEXT.take().unwrap_or_default();
     let decoder = zstd::stream::read::Decoder::with_context(data, &mut context);
     // After an error, the context is in the middle of a frame, so it is dropped.
-    let records = drain(Codec::Zstd, decoder, data.len(), bytes_max)?;
+    drain(Codec::Zstd, decoder, data.len(), out, bytes_max)?;
     if context.sizeof() <= KEPT_BYTES_MAX {
         CONTEXT.set(Some(context));
     }
-    Ok(records)
+    Ok(())
 }
 
 fn malformed(codec: Codec, reason: impl ToString) -> BatchError {
     BatchError::Decompress { codec, reason: reason.to_string() }
 }
 
-fn drain(codec: Codec, from: impl Read, size: usize, bytes_max: usize) -> Result<Bytes, BatchError> {
-    let mut out = Vec::with_capacity(size.saturating_mul(3).min(bytes_max));
+fn drain(
+    codec: Codec,
+    from: impl Read,
+    size: usize,
+    out: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<(), BatchError> {
+    out.reserve(size.saturating_mul(3).min(bytes_max));
     let limit = (bytes_max as u64).saturating_add(1);
-    from.take(limit).read_to_end(&mut out).map_err(|error| malformed(codec, error))?;
+    from.take(limit).read_to_end(out).map_err(|error| malformed(codec, error))?;
     if out.len() > bytes_max {
         return Err(BatchError::Budget { bytes_max });
     }
-    Ok(Bytes::from(out))
+    Ok(())
 }
 
-fn decompress_snappy(data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError> {
-    let mut out = BytesMut::new();
+fn decompress_snappy(data: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
     if !data.starts_with(XERIAL_MAGIC) {
-        snappy_block(data, &mut out, bytes_max)?;
-        return Ok(out.freeze());
+        return snappy_block(data, out, bytes_max);
     }
     let mut rest = data.get(XERIAL_HEADER_BYTES..).ok_or_else(|| malformed(Codec::Snappy, "no header"))?;
     while let Some((size, blocks)) = rest.split_first_chunk::<4>() {
@@ -104,16 +143,16 @@ fn decompress_snappy(data: &[u8], bytes_max: usize) -> Result<Bytes, BatchError>
         let Some((block, after)) = blocks.split_at_checked(size) else {
             return Err(malformed(Codec::Snappy, "a block is truncated"));
         };
-        snappy_block(block, &mut out, bytes_max)?;
+        snappy_block(block, out, bytes_max)?;
         rest = after;
     }
     match rest {
-        [] => Ok(out.freeze()),
+        [] => Ok(()),
         _ => Err(malformed(Codec::Snappy, "a block is truncated")),
     }
 }
 
-fn snappy_block(block: &[u8], out: &mut BytesMut, bytes_max: usize) -> Result<(), BatchError> {
+fn snappy_block(block: &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
     let size = snap::raw::decompress_len(block).map_err(|error| malformed(Codec::Snappy, error))?;
     if size > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
         return Err(malformed(Codec::Snappy, "the decompressed size is impossible for the compressed one"));

@@ -2,8 +2,8 @@
 //!
 //! Owns the layout of the 61-byte batch header, splitting a records field into batches, the CRC, the three
 //! fields that a broker patches in place, a read-only iterator over records, and removing records from a
-//! batch ([`OpenBatch`], for compaction: the remaining records are copied unchanged). A batch is never
-//! decoded and re-encoded: what a producer sent is stored, mirrored and fetched byte for byte. Only
+//! batch ([`OpenBatch`], for compaction: the remaining records are copied unchanged). A good batch is never
+//! re-encoded: what a producer sent is stored, mirrored and fetched byte for byte. Only
 //! [`BatchBuilder`] encodes, for new batches (internal topics, control markers, conversion from old formats).
 //! [`merge`] joins batches, and copies their keys, values and headers as they are encoded.
 //!
@@ -29,8 +29,8 @@ pub use error::BatchError;
 pub use header::{Batch, BatchView, CRC_COVERS_FROM, ControlKind, HEADER_BYTES, TimestampType};
 pub(crate) use patch::zstd_as_gzip;
 pub use patch::{
-    patch_as_produced, patch_base_offset, patch_leader_epoch, patch_log_append_time, patch_producer,
-    patch_producer_id, shift_sequence,
+    patch_as_produced, patch_base_offset, patch_create_time, patch_leader_epoch, patch_log_append_time,
+    patch_producer, patch_producer_id, shift_sequence,
 };
 pub use records::{RecordView, Records};
 pub use rewrite::{OpenBatch, RawRecord, RawRecords};

@@ -30,6 +30,19 @@ pub fn patch_leader_epoch(batch: &mut [u8], leader_epoch: i32) {
 /// When `batch` does not start with a complete batch: pass bytes that [`super::views`] has accepted.
 pub fn patch_log_append_time(batch: &mut [u8], timestamp_ms: i64) {
     batch[ATTRIBUTES + 1] |= LOG_APPEND_TIME as u8;
+    patch_max_timestamp(batch, timestamp_ms);
+}
+
+/// As [`patch_log_append_time`], with the timestamp type CreateTime.
+///
+/// # Panics
+/// As [`patch_log_append_time`].
+pub fn patch_create_time(batch: &mut [u8], max_timestamp_ms: i64) {
+    batch[ATTRIBUTES + 1] &= !(LOG_APPEND_TIME as u8);
+    patch_max_timestamp(batch, max_timestamp_ms);
+}
+
+fn patch_max_timestamp(batch: &mut [u8], timestamp_ms: i64) {
     batch[MAX_TIMESTAMP..MAX_TIMESTAMP + 8].copy_from_slice(&timestamp_ms.to_be_bytes());
     patch_crc(batch);
 }

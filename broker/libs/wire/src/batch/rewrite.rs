@@ -6,6 +6,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::codec::with_decompressed;
 use super::header::{
     ATTRIBUTES, BASE_TIMESTAMP, Batch, CODEC_MASK, CRC, DELETE_HORIZON, HEADER_BYTES, LENGTH,
     LENGTH_OVERHEAD, MAX_TIMESTAMP, RECORD_COUNT, TimestampType,
@@ -17,7 +18,6 @@ use crate::varint;
 #[derive(Clone, Debug)]
 pub struct OpenBatch {
     batch: Batch<Bytes>,
-    codec: Codec,
     records: Bytes,
 }
 
@@ -35,8 +35,6 @@ pub struct RawRecord<'a> {
     /// The encoded record, length included.
     encoded: &'a [u8],
     pub(super) attributes: u8,
-    /// The part from the offset delta on.
-    after_timestamp: &'a [u8],
     /// The encoded key, value and headers.
     pub(super) contents: &'a [u8],
 }
@@ -51,17 +49,72 @@ pub struct RawRecords<'a> {
     base_timestamp_ms: i64,
 }
 
+impl<B: AsRef<[u8]>> Batch<B> {
+    /// Decodes each record in order, without copying it. The CRC is not checked.
+    pub fn for_each_record(
+        &self,
+        bytes_max: usize,
+        mut visit: impl FnMut(RawRecord),
+    ) -> Result<(), BatchError> {
+        with_decompressed(self.codec()?, self.records_bytes(), bytes_max, |records| {
+            for record in self.records_in(records) {
+                visit(record?);
+            }
+            Ok(())
+        })
+    }
+
+    fn records_in<'a>(&self, decompressed: &'a [u8]) -> RawRecords<'a> {
+        RawRecords {
+            rest: decompressed,
+            index: 0,
+            // A negative count reads as 0, which makes the bytes that follow an error.
+            count: u32::try_from(self.record_count()).unwrap_or(0),
+            base_offset: self.base_offset(),
+            base_timestamp_ms: self.base_timestamp_ms(),
+        }
+    }
+
+    /// The batch with consecutive offsets for its records.
+    pub fn renumbered(&self, bytes_max: usize) -> Result<Bytes, BatchError> {
+        let mut records = BytesMut::new();
+        let mut offset_delta = 0;
+        self.for_each_record(bytes_max, |record| {
+            record.write(self.base_timestamp_ms(), offset_delta, &mut records);
+            offset_delta += 1;
+        })?;
+        Ok(sealed(self.with_records(records)?))
+    }
+
+    /// This batch's header, followed by other records in its codec.
+    fn with_records(&self, records: BytesMut) -> Result<BytesMut, BatchError> {
+        let data = match self.codec()? {
+            Codec::None => records.freeze(),
+            codec => Bytes::from(
+                compress(codec, &records)
+                    .map_err(|error| BatchError::Decompress { codec, reason: error.to_string() })?,
+            ),
+        };
+        if i32::try_from(HEADER_BYTES + data.len()).is_err() {
+            return Err(BatchError::Header { base_offset: self.base_offset(), reason: "it exceeds 2 GiB" });
+        }
+        let mut out = BytesMut::with_capacity(HEADER_BYTES + data.len());
+        out.put_slice(&self.bytes().as_ref()[..HEADER_BYTES]);
+        out.put_slice(&data);
+        Ok(out)
+    }
+}
+
 impl Batch<Bytes> {
     /// Checks the CRC and decompresses the records into at most `bytes_max` bytes.
     pub fn open(&self, bytes_max: usize) -> Result<OpenBatch, BatchError> {
         self.check_crc()?;
-        let codec = self.codec()?;
-        let records = match codec {
+        let records = match self.codec()? {
             Codec::None => self.bytes().slice(HEADER_BYTES..),
             _ if self.record_count() == 0 && self.size_bytes() == HEADER_BYTES => Bytes::new(),
             codec => decompress(codec, self.records_bytes(), bytes_max)?,
         };
-        Ok(OpenBatch { batch: self.clone(), codec, records })
+        Ok(OpenBatch { batch: self.clone(), records })
     }
 
     /// The batch without its records, kept for its offsets and its producer state.
@@ -72,21 +125,14 @@ impl Batch<Bytes> {
         out[ATTRIBUTES..ATTRIBUTES + 2].copy_from_slice(&attributes.to_be_bytes());
         out[BASE_TIMESTAMP..BASE_TIMESTAMP + 8].copy_from_slice(&no_timestamp.to_be_bytes());
         out[RECORD_COUNT..RECORD_COUNT + 4].copy_from_slice(&0_i32.to_be_bytes());
-        sealed(out, HEADER_BYTES - LENGTH_OVERHEAD)
+        sealed(out)
     }
 }
 
 impl OpenBatch {
     /// The records in order.
     pub fn records(&self) -> RawRecords<'_> {
-        RawRecords {
-            rest: &self.records,
-            index: 0,
-            // A negative count reads as 0, which makes the bytes that follow an error.
-            count: u32::try_from(self.batch.record_count()).unwrap_or(0),
-            base_offset: self.batch.base_offset(),
-            base_timestamp_ms: self.batch.base_timestamp_ms(),
-        }
+        self.batch.records_in(&self.records)
     }
 
     /// The batch with only the records that `keep` marks, and with a delete horizon if one is given (KIP-534:
@@ -105,24 +151,11 @@ impl OpenBatch {
             count += 1;
             max_timestamp_ms = max_timestamp_ms.max(record.timestamp_ms);
             match delete_horizon_ms {
-                Some(horizon_ms) => record.write_relative_to(horizon_ms, &mut kept),
+                Some(horizon_ms) => record.write(horizon_ms, record.offset - base_offset, &mut kept),
                 None => kept.put_slice(record.encoded),
             }
         }
-        let data = match self.codec {
-            Codec::None => kept.freeze(),
-            codec => Bytes::from(
-                compress(codec, &kept)
-                    .map_err(|error| BatchError::Decompress { codec, reason: error.to_string() })?,
-            ),
-        };
-        let length = HEADER_BYTES - LENGTH_OVERHEAD + data.len();
-        if i32::try_from(length).is_err() {
-            return Err(BatchError::Header { base_offset, reason: "it exceeds 2 GiB" });
-        }
-        let mut out = BytesMut::with_capacity(HEADER_BYTES + data.len());
-        out.put_slice(&self.batch.bytes()[..HEADER_BYTES]);
-        out.put_slice(&data);
+        let mut out = self.batch.with_records(kept)?;
         if let Some(horizon_ms) = delete_horizon_ms {
             let attributes = self.batch.attributes() | DELETE_HORIZON;
             out[ATTRIBUTES..ATTRIBUTES + 2].copy_from_slice(&attributes.to_be_bytes());
@@ -133,12 +166,13 @@ impl OpenBatch {
             out[MAX_TIMESTAMP..MAX_TIMESTAMP + 8].copy_from_slice(&max_timestamp_ms.to_be_bytes());
         }
         out[RECORD_COUNT..RECORD_COUNT + 4].copy_from_slice(&count.to_be_bytes());
-        Ok(sealed(out, length))
+        Ok(sealed(out))
     }
 }
 
 /// Sets length and CRC.
-fn sealed(mut out: BytesMut, length: usize) -> Bytes {
+fn sealed(mut out: BytesMut) -> Bytes {
+    let length = out.len() - LENGTH_OVERHEAD;
     out[LENGTH..LENGTH + 4].copy_from_slice(&(length as u32).to_be_bytes());
     let crc = crc32c::crc32c(&out[ATTRIBUTES..]);
     out[CRC..CRC + 4].copy_from_slice(&crc.to_be_bytes());
@@ -146,13 +180,14 @@ fn sealed(mut out: BytesMut, length: usize) -> Bytes {
 }
 
 impl RawRecord<'_> {
-    fn write_relative_to(&self, base_timestamp_ms: i64, out: &mut BytesMut) {
+    fn write(&self, base_timestamp_ms: i64, offset_delta: i64, out: &mut BytesMut) {
         let delta = self.timestamp_ms.wrapping_sub(base_timestamp_ms);
-        let size = 1 + varint::size(delta) + self.after_timestamp.len();
+        let size = 1 + varint::size(delta) + varint::size(offset_delta) + self.contents.len();
         varint::write(out, size as i64);
         out.put_u8(self.attributes);
         varint::write(out, delta);
-        out.put_slice(self.after_timestamp);
+        varint::write(out, offset_delta);
+        out.put_slice(self.contents);
     }
 }
 
@@ -166,7 +201,6 @@ impl<'a> RawRecords<'a> {
         let (attributes, fields) = body.split_first().ok_or("it is empty")?;
         body = fields;
         let timestamp_delta = number(&mut body).ok_or("bad timestamp")?;
-        let after_timestamp = body;
         let offset_delta = number(&mut body).ok_or("bad offset")?;
         if !(0..=i64::from(i32::MAX)).contains(&offset_delta) {
             return Err("its offset delta is out of range");
@@ -188,7 +222,6 @@ impl<'a> RawRecords<'a> {
             is_tombstone,
             encoded,
             attributes: *attributes,
-            after_timestamp,
             contents,
         })
     }

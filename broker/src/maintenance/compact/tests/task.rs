@@ -1,5 +1,8 @@
 //! When a pass is due, and what ends one.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use towpath_wire::batch::BatchBuilder;
@@ -161,6 +164,21 @@ async fn a_pass_is_due_by_ratio_and_by_age_within_the_topics_limits() {
         let (ratio, is_overdue, due) = is_due(&world, 0).await.unwrap();
         assert!(ratio > 0.0 && ratio < 0.5, "little waits: {ratio}");
         assert_eq!((is_overdue, due), (overdue, overdue), "{age_s} s old");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_are_dated_ahead_become_due_by_the_clock_of_the_broker() {
+    for (config, is_overdue) in [("segment.ms", false), ("max.compaction.lag.ms", true)] {
+        let store = Arc::new(object_store::memory::InMemory::new());
+        let env = towpath_env::Env::seeded(1, NOW_MS);
+        let world = World::on(store, env, &[("cleanup.policy", "compact"), (config, "60000")], |_| {}).await;
+        world.stop_uploads().await;
+        produce_aged(&world, &[1, 1], -3_000).await;
+        world.upload().await;
+        assert_eq!(is_due(&world, 1 << 20).await, Some((1.0, false, false)));
+        tokio::time::advance(Duration::from_secs(61)).await;
+        assert_eq!(is_due(&world, 1 << 20).await, Some((1.0, is_overdue, true)));
     }
 }
 
