@@ -8,10 +8,12 @@ use towpath_wire::versions::BROKER_VERSIONS;
 use crate::server::{ClientContext, Library};
 use crate::shared::Shared;
 
-/// The features and their levels, which cannot be changed (KIP-584).
-const FEATURES: &[(&str, i16)] = &[("group.version", 1), ("transaction.version", 2)];
+/// The features and their levels, which cannot be changed (KIP-584). Tools such as Kafbat UI infer the release
+/// from `metadata.version`. Level 25 is Kafka 4.0, the first release with the other two features.
+const FEATURES: &[(&str, i16)] =
+    &[("group.version", 1), ("metadata.version", 25), ("transaction.version", 2)];
 /// Clients ignore finalized features without an epoch. Raise it when [`FEATURES`] changes.
-const FEATURES_EPOCH: i64 = 1;
+const FEATURES_EPOCH: i64 = 2;
 
 /// Answers one ApiVersions request with the supported versions.
 pub async fn handle(

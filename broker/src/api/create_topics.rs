@@ -14,6 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::api_error::ApiError;
 use super::describe_configs::{Described, describe_topic};
 use super::incremental_alter_configs::{check_own_configs, warn_of_unapplied};
+use super::replication_factor;
 use super::topics::check_assignment;
 use crate::metadata::config::MIRROR_LINK;
 use crate::metadata::entry::{ConfigResource, TopicCreated};
@@ -123,6 +124,13 @@ async fn create(
         configs.insert(config.name.to_string(), value.to_string());
     }
     check_own_configs(access, configs.keys().map(String::as_str))?;
+    let factor = match asked.assignments.first() {
+        Some(assigned) => assigned.broker_ids.len(),
+        None => usize::try_from(asked.replication_factor).unwrap_or(1),
+    };
+    if factor > 1 {
+        configs.extend(replication_factor::as_config(factor));
+    }
     let entry = entry(broker, &asked.name, partitions, configs);
     let current = broker.metadata.image();
     match (entry.configs.get(MIRROR_LINK), current.topic(&entry.name)) {
@@ -188,7 +196,10 @@ fn partition_count(broker: &Shared, asked: &CreatableTopic) -> Result<i32, ApiEr
     if !asked.assignments.is_empty() {
         return assigned_count(broker, asked);
     }
-    check_replication_factor(broker, asked.replication_factor)?;
+    // A mirror topic gets its source's factor, however few brokers this cluster has.
+    if !asked.configs.iter().any(|config| config.name.as_str() == MIRROR_LINK) {
+        check_replication_factor(broker, asked.replication_factor)?;
+    }
     match asked.num_partitions {
         DEFAULT => Ok(broker.config.partitions_default),
         count if count >= 1 => Ok(count),
@@ -200,7 +211,7 @@ fn partition_count(broker: &Shared, asked: &CreatableTopic) -> Result<i32, ApiEr
 }
 
 /// Connect, Streams and most scripts request 3 replicas. Any number is accepted: the object store keeps the
-/// copies, and clients see one replica.
+/// copies.
 fn check_replication_factor(broker: &Shared, factor: i16) -> Result<(), ApiError> {
     let brokers = broker.metadata.image().up_brokers().count().max(1);
     let plural = if brokers == 1 { "" } else { "s" };
@@ -253,7 +264,7 @@ fn described(broker: &Shared, access: &Access, topic: &TopicImage, version: i16)
     }
     result
         .with_num_partitions(topic.partitions.len() as i32)
-        .with_replication_factor(1)
+        .with_replication_factor(replication_factor::of(topic) as i16)
         .with_configs(Some(configs.collect()))
 }
 

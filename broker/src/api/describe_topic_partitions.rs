@@ -6,6 +6,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
+use super::replication_factor;
 use super::routing::Routing;
 use super::topics::topic_name;
 use crate::metadata::{Image, PartitionImage};
@@ -82,9 +83,10 @@ fn page(
             response.topics.push(topic.with_error_code(error.code()));
             continue;
         };
+        let factor = replication_factor::of(found);
         let shown: Vec<_> = (first..found.partitions.len())
             .take(remaining)
-            .map(|index| describe(routing, index, &found.partitions[index]))
+            .map(|index| describe(routing, index, &found.partitions[index], factor))
             .collect();
         let next = first + shown.len();
         remaining -= shown.len();
@@ -108,8 +110,9 @@ fn describe(
     routing: &Routing,
     index: usize,
     partition: &PartitionImage,
+    factor: usize,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let replicas = routing.replicas(partition);
+    let replicas = routing.listed_replicas(partition, factor);
     DescribeTopicPartitionsResponsePartition::default()
         .with_partition_index(index as i32)
         .with_leader_id(replicas.leader)

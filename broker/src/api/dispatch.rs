@@ -187,6 +187,9 @@ impl Dispatch {
             Ok(bytes) => bytes,
             Err(error) => return Started::Ordered(ready(refuse(&call, &error)).boxed()),
         };
+        if let Some(old) = old_versions::OldVersion::of(&call.head) {
+            return old.begin(self, call, &frame);
+        }
         let broker = Arc::clone(&self.broker);
         if let Err(error) = check_needs(&call) {
             // Private requests are decoded without the guard, to as much as they are long.
@@ -375,9 +378,6 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
     }
     let Ok(api) = ApiKey::try_from(head.api_key) else { return Ok(refuse_version(call)) };
     let b = body;
-    if version_0::handles(api, v) {
-        return version_0::answer(call, api, b).await;
-    }
     Ok(match api {
         ApiKey::AddOffsetsToTxn => {
             reply_or_close(call, add_offsets_to_txn::handle(broker, ctx, v, read(b, v)?).await)

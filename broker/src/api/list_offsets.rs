@@ -23,6 +23,18 @@ mod special {
     pub const LATEST: i64 = -1;
     pub const EARLIEST: i64 = -2;
     pub const MAX_TIMESTAMP: i64 = -3;
+    pub const EARLIEST_LOCAL: i64 = -4;
+    pub const LATEST_TIERED: i64 = -5;
+
+    pub fn is_supported(timestamp: i64, version: i16) -> bool {
+        match timestamp {
+            EARLIEST.. => true,
+            MAX_TIMESTAMP => version >= 7,
+            EARLIEST_LOCAL => version >= 8,
+            LATEST_TIERED => version >= 9,
+            _ => false,
+        }
+    }
 }
 
 /// The replica id of tools that want to see a leader's log as it is
@@ -69,6 +81,9 @@ pub async fn handle(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let found = match allowed {
+                Ok(()) if !special::is_supported(asked.timestamp, version) => {
+                    Err(ResponseError::UnsupportedVersion.code())
+                }
                 Ok(()) => find(broker, &image, &topic.name, asked, end, counts_forwarded).await,
                 Err(error) => Err(error.code()),
             };
@@ -132,12 +147,11 @@ async fn find(
             let forwarded = counts_forwarded.then(|| latest_forwarded(&partition, end)).flatten();
             return Ok(Some(forwarded.unwrap_or_else(|| latest(&partition, end))));
         }
-        special::EARLIEST => return Ok(Some(earliest(&partition))),
+        // To clients, the log is that of a topic without tiered storage.
+        special::EARLIEST | special::EARLIEST_LOCAL => return Ok(Some(earliest(&partition))),
+        special::LATEST_TIERED => return Ok(None),
         special::MAX_TIMESTAMP => partition.max_timestamp().await,
-        timestamp if timestamp >= 0 => partition.offset_for_time(timestamp).await,
-        // The other special timestamps concern tiered storage and need versions that this broker does not
-        // support.
-        _ => return Err(ResponseError::UnsupportedVersion.code()),
+        timestamp => partition.offset_for_time(timestamp).await,
     };
     let found = found.map_err(|error| log_error(&error))?;
     // A record that this reader may not see yet does not count as found.

@@ -8,9 +8,9 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::create_topics;
 use super::routing::{Node, Routing};
 use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
+use super::{create_topics, replication_factor};
 use crate::metadata::{Image, TopicImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
@@ -138,8 +138,9 @@ impl View<'_> {
     }
 
     fn known(&self, topic: &TopicImage) -> MetadataResponseTopic {
+        let factor = replication_factor::of(topic);
         let partitions = topic.partitions.iter().enumerate().map(|(index, partition)| {
-            let replicas = self.routing.replicas(partition);
+            let replicas = self.routing.listed_replicas(partition, factor);
             MetadataResponsePartition::default()
                 .with_error_code(replicas.error_code)
                 .with_partition_index(index as i32)

@@ -24,7 +24,6 @@ use towpath_wire::private::{
 use towpath_wire::versions::is_private;
 
 use super::dispatch::{Call, DecodeError, encoded, read, refuse};
-use super::version_0;
 use crate::server::{Answer, Response, head};
 
 /// Answers with `error` wherever the response has room for one.
@@ -74,8 +73,6 @@ fn of_a_link(call: &Call, body: Bytes, error: ResponseError) -> Result<Answer, D
 /// As Kafka's `getErrorResponse` of each request.
 fn of_kafka(call: &Call, api: ApiKey, b: Bytes, error: ResponseError) -> Result<Answer, DecodeError> {
     let v = call.head.api_version;
-    // Version 0 of these has the layout of version 1 where nothing is listed.
-    let v1 = v.max(1);
     let code = error.code();
     let message = || Some(StrBytes::from_string(error.to_string()));
     Ok(match api {
@@ -126,26 +123,20 @@ fn of_kafka(call: &Call, api: ApiKey, b: Bytes, error: ResponseError) -> Result<
             encoded(&call.head, v, &response)
         }
         ApiKey::CreateAcls => {
-            let count = match v {
-                0 => version_0::count(&b),
-                _ => read::<CreateAclsRequest>(b, v)?.creations.len(),
-            };
+            let count = read::<CreateAclsRequest>(b, v)?.creations.len();
             let result = AclCreationResult::default().with_error_code(code).with_error_message(message());
-            encoded(&call.head, v1, &CreateAclsResponse::default().with_results(vec![result; count]))
+            encoded(&call.head, v, &CreateAclsResponse::default().with_results(vec![result; count]))
         }
         ApiKey::DeleteAcls => {
-            let count = match v {
-                0 => version_0::count(&b),
-                _ => read::<DeleteAclsRequest>(b, v)?.filters.len(),
-            };
+            let count = read::<DeleteAclsRequest>(b, v)?.filters.len();
             let result =
                 DeleteAclsFilterResult::default().with_error_code(code).with_error_message(message());
-            encoded(&call.head, v1, &DeleteAclsResponse::default().with_filter_results(vec![result; count]))
+            encoded(&call.head, v, &DeleteAclsResponse::default().with_filter_results(vec![result; count]))
         }
         ApiKey::DescribeAcls => {
             let response =
                 DescribeAclsResponse::default().with_error_code(code).with_error_message(message());
-            encoded(&call.head, v1, &response)
+            encoded(&call.head, v, &response)
         }
         ApiKey::DescribeClientQuotas => {
             let response = DescribeClientQuotasResponse::default()
@@ -156,7 +147,7 @@ fn of_kafka(call: &Call, api: ApiKey, b: Bytes, error: ResponseError) -> Result<
         }
         // The error is left out before version 3; clients see no directories.
         ApiKey::DescribeLogDirs => {
-            encoded(&call.head, v1, &DescribeLogDirsResponse::default().with_error_code(code))
+            encoded(&call.head, v, &DescribeLogDirsResponse::default().with_error_code(code))
         }
         ApiKey::DescribeQuorum => {
             let response = DescribeQuorumResponse::default().with_error_code(code);

@@ -158,6 +158,26 @@ impl<'a> Routing<'a> {
         Replicas { error_code, leader, all, in_sync, offline }
     }
 
+    /// As [`Routing::replicas`], with at least `factor` replicas unless the partition is pinned. The additional
+    /// ones are the brokers that follow the owner. A cluster with too few brokers repeats the leader.
+    pub fn listed_replicas(&self, partition: &PartitionImage, factor: usize) -> Replicas {
+        let mut replicas = self.replicas(partition);
+        let is_pinned = partition.placement.as_ref().is_some_and(|placement| !placement.pinned.is_empty());
+        if is_pinned || replicas.all.len() >= factor {
+            return replicas;
+        }
+        let owner = self.owner(partition);
+        let following = self.image.brokers.range(owner..).chain(self.image.brokers.range(..owner));
+        let mut serving = following.map(|(id, _)| BrokerId(*id)).filter(|id| self.address(id.0).is_some());
+        while replicas.all.len() < factor {
+            let unlisted = serving.find(|id| !replicas.all.contains(id));
+            let Some(node) = unlisted.or(replicas.in_sync.first().copied()) else { break };
+            replicas.all.push(node);
+            replicas.in_sync.push(node);
+        }
+        replicas
+    }
+
     /// The leader that a response with this error names (KIP-951).
     pub fn redirect(&self, topic: &TopicImage, index: i32, error_code: i16) -> Option<Leader> {
         use ResponseError::{FencedLeaderEpoch, NotLeaderOrFollower};

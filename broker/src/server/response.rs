@@ -112,6 +112,14 @@ impl Response {
         *first = head.freeze();
     }
 
+    /// Replaces the body of a frame that is in memory, and has a response header of version 0.
+    pub fn map_body(mut self, replace: impl FnOnce(Bytes) -> Option<Bytes>) -> Option<Response> {
+        self.advance(PREFIX_BYTES);
+        let correlation_id = self.get_i32();
+        let body = replace(self.copy_to_bytes(self.remaining))?;
+        Some(Response { charges: self.charges, ..Response::frame(head(correlation_id, 0, 0), vec![body]) })
+    }
+
     /// Keeps `charge` until the response is written or dropped.
     pub fn holding(mut self, charge: Charge) -> Response {
         self.charges.push(charge);

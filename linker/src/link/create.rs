@@ -82,7 +82,15 @@ impl TopicCreator {
 
     async fn create_most_durable(&self, target: &Client, wanted: &WantedTopic) -> Result<(), ClientError> {
         let Some(durability) = &wanted.durability else {
-            return self.create_accepted_part(target, &wanted.topic, &TopicDefaults::default()).await;
+            let defaults = TopicDefaults::default();
+            return match self.create_accepted_part(target, &wanted.topic, &defaults).await {
+                // A bundled broker before 0.6 applies `strict_replication_factor` to mirror topics too.
+                Err(error) if error.code() == Some(ResponseError::InvalidReplicationFactor) => {
+                    let topic = NewTopic { replication_factor: -1, ..wanted.topic.clone() };
+                    self.create_accepted_part(target, &topic, &defaults).await
+                }
+                outcome => outcome,
+            };
         };
         let defaults = self.defaults(target, &wanted.topic.name).await?;
         let mut outcome = Ok(());

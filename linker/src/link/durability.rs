@@ -38,7 +38,7 @@ impl SourceDurability {
         SourceDurability { durability: durability(replicas(topic), configs), tiering }
     }
 
-    /// The bundled broker reports one replica, because its object store provides the redundancy.
+    /// The bundled broker may report one replica, because its object store provides the redundancy.
     pub fn in_object_store(mut self) -> SourceDurability {
         self.durability.replicas = self.durability.replicas.max(USUAL_REPLICAS);
         self.durability.min_in_sync = self.durability.min_in_sync.max(Some(USUAL_MIN_IN_SYNC));
@@ -96,7 +96,7 @@ impl SourceDurability {
 }
 
 /// The replication factor. A partition lists more replicas during its reassignment.
-fn replicas(topic: &TopicMetadata) -> usize {
+pub(super) fn replicas(topic: &TopicMetadata) -> usize {
     topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0)
 }
 

@@ -656,6 +656,8 @@ impl Follow {
                 .with_config(MIRROR_SOURCE_CLUSTER, &self.mirror.source_cluster_id)
                 .with_config(MIRROR_SOURCE_TOPIC, topic.topic_id.to_string())
                 .with_config(MIRROR_STATE, MIRRORING);
+            // The bundled broker only reports the factor, for the tools that manage the topic.
+            new.replication_factor = i16::try_from(super::durability::replicas(topic).max(1)).unwrap_or(-1);
         }
         for (key, value) in settings::wanted_on(self.mirror.features, &configs) {
             new = new.with_config(key, value);

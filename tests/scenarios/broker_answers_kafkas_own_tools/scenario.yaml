@@ -6,7 +6,7 @@ nodes:
   target: { broker: {} }
 steps:
   - tool: { on: target, tool: topics, version: "${version}", arguments: "--create --topic prices --partitions 3 --replication-factor 3 --config retention.ms=99999999999" }
-  - tool: { on: target, tool: topics, version: "${version}", arguments: "--describe --topic prices", says: ["PartitionCount: 3", "ReplicationFactor: 1", "retention.ms=99999999999"] }
+  - tool: { on: target, tool: topics, version: "${version}", arguments: "--describe --topic prices", says: ["PartitionCount: 3", "ReplicationFactor: 3", "retention.ms=99999999999"] }
   - tool: { on: target, tool: topics, version: "${version}", arguments: "--alter --topic prices --partitions 5" }
   - tool: { on: target, tool: topics, version: "${version}", arguments: "--create --topic prices", fails: true, says: ["already exists"] }
   - tool: { on: target, tool: configs, version: "${version}", arguments: "--alter --entity-type topics --entity-name prices --add-config max.message.bytes=2000000" }

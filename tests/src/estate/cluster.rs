@@ -544,6 +544,7 @@ impl Relay {
                     }
                 }
                 for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.replica_nodes.truncate(1);
                     partition.replica_nodes.extend((0..rules.followers).map(|index| BrokerId(100 + index)));
                     partition.isr_nodes.clone_from(&partition.replica_nodes);
                 }

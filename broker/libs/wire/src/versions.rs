@@ -1,9 +1,8 @@
 //! The API versions that the broker supports.
 //!
 //! Written by hand, because `kafka_protocol`'s `valid_versions()` lists what it can decode, not what a broker
-//! implements. A version is in the table when the broker handles it as Apache Kafka 3.9 would. What the
-//! broker does not implement (two-phase commit, share groups, tiered storage) is not advertised, so that
-//! clients fail early with their own clear error.
+//! implements. For each of its APIs, the broker serves the versions that Apache Kafka 3.9 or 4.1 serves to clients.
+//! Other APIs, such as those of share groups, are not advertised, so that clients fail early with their own error.
 
 use crate::private;
 
@@ -12,21 +11,14 @@ use crate::private;
 /// Sorted by key. Includes Towpath's private APIs; clients ignore keys that they do not know (KIP-35).
 pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     // Produce. From 0, because librdkafka takes a minimum above 0 for "cannot compress" (KAFKA-18659); 0..=2
-    // carry message formats v0 and v1. 13 is for topic ids.
-    (0, 0, 12),
-    // Fetch. Below 4 the records would need down-conversion. 18 (KIP-1166) is for replicas.
-    (1, 4, 17),
-    // ListOffsets. Burrow sends 0 to brokers of any version; 8 and above are for tiered storage (KIP-405,
-    // KIP-1005).
-    (2, 0, 7),
-    // Metadata. 13 lets a broker request a re-bootstrap (KIP-1102).
-    (3, 0, 12),
-    // OffsetCommit. 0 and 1 were for ZooKeeper-based consumers; 10 is by topic id.
-    (8, 2, 9),
-    // OffsetFetch. 0 read from ZooKeeper; 10 is by topic id.
-    (9, 1, 9),
-    // FindCoordinator. 6 is for share groups.
-    (10, 0, 5),
+    // carry message formats v0 and v1.
+    (0, 0, 13),
+    (1, 4, 18), // Fetch; below 4 the records would need down-conversion
+    (2, 0, 10), // ListOffsets
+    (3, 0, 13), // Metadata
+    (8, 0, 9),  // OffsetCommit
+    (9, 0, 9),  // OffsetFetch
+    (10, 0, 6), // FindCoordinator
     (11, 0, 9), // JoinGroup
     (12, 0, 4), // Heartbeat
     (13, 0, 5), // LeaveGroup
@@ -35,15 +27,15 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (16, 0, 5), // ListGroups
     (17, 0, 1), // SaslHandshake
     (18, 0, 4), // ApiVersions
-    (19, 2, 7), // CreateTopics
-    (20, 1, 6), // DeleteTopics
+    (19, 0, 7), // CreateTopics
+    (20, 0, 6), // DeleteTopics
     (21, 0, 2), // DeleteRecords
     (22, 0, 5), // InitProducerId; 6 is two-phase commit (KIP-939)
-    (23, 2, 4), // OffsetForLeaderEpoch
+    (23, 0, 4), // OffsetForLeaderEpoch
     (24, 0, 3), // AddPartitionsToTxn; 4 and above are between brokers
     (25, 0, 4), // AddOffsetsToTxn
     (26, 0, 5), // EndTxn
-    (27, 1, 1), // WriteTxnMarkers
+    (27, 1, 1), // WriteTxnMarkers; only brokers have sent 0
     (28, 0, 5), // TxnOffsetCommit
     (29, 0, 3), // DescribeAcls
     (30, 0, 3), // CreateAcls
@@ -64,7 +56,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (50, 0, 0), // DescribeUserScramCredentials
     (51, 0, 0), // AlterUserScramCredentials
     (55, 0, 2), // DescribeQuorum
-    (60, 0, 1), // DescribeCluster; 2 lists fenced brokers (KIP-1073)
+    (60, 0, 2), // DescribeCluster
     (61, 0, 0), // DescribeProducers
     (65, 0, 0), // DescribeTransactions
     (66, 0, 2), // ListTransactions
@@ -82,7 +74,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
 ];
 
 /// The APIs whose lowest versions `kafka_protocol` cannot decode: the broker does it itself.
-pub const BELOW_CRATE_MIN: [i16; 7] = [0, 2, 29, 30, 31, 32, 35];
+pub const BELOW_CRATE_MIN: [i16; 12] = [0, 2, 8, 9, 19, 20, 23, 29, 30, 31, 32, 35];
 
 /// The advertised versions of an API, or `None` when the broker does not support it.
 pub fn range(api_key: i16) -> Option<(i16, i16)> {

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, ProduceResponse};
+use kafka_protocol::messages::{ApiKey, ProduceResponse, TopicName};
 use tokio::sync::oneshot;
 use tokio_util::sync::DropGuard;
 use towpath_wire::batch::views;
+use uuid::Uuid;
 
 use super::{TopicAppends, await_all, blocked, relayed, wait_limit};
 use crate::api::dispatch::Call;
-use crate::request::produce::{PartitionData, ProduceData, TopicData};
+use crate::request::produce::{PartitionData, ProduceData, TopicData, TopicRef};
 use crate::security::acl::{Operation, Resource};
 use crate::shared::Shared;
 use crate::storage::Urgency;
@@ -25,10 +26,19 @@ pub(super) const RESPONSE_VERSION: i16 = 12;
 
 /// The parts of a request for the owners in other zones, with their records.
 #[derive(Default)]
-pub(super) struct Remote(BTreeMap<i32, (ProduceData, Bytes)>);
+pub(super) struct Remote {
+    by_owner: BTreeMap<i32, (ProduceData, Bytes)>,
+    requested_ids: RequestedIds,
+}
 
 /// The responses of the other owners.
-pub(super) struct Staged(Vec<oneshot::Receiver<Blob>>);
+pub(super) struct Staged {
+    responses: Vec<oneshot::Receiver<Blob>>,
+    requested_ids: RequestedIds,
+}
+
+/// The topics that the client has named by their IDs. Owners get names, because [`RESPONSE_VERSION`] has no IDs.
+type RequestedIds = BTreeMap<String, Uuid>;
 
 /// Removes the partitions of other zones from `request`.
 pub(super) fn split_off(call: &Call, request: &mut ProduceData, frame: &[u8]) -> Remote {
@@ -42,11 +52,16 @@ pub(super) fn split_off(call: &Call, request: &mut ProduceData, frame: &[u8]) ->
     let Some(zone) = call.fronted_zone(None, &image) else { return Remote::default() };
     let access = broker.authorizer.access(&call.client, "Produce");
     let mut by_owner = BTreeMap::<i32, (Vec<TopicData>, BytesMut)>::new();
+    let mut requested_ids = RequestedIds::new();
     request.topics.retain_mut(|TopicData { topic, partitions }| {
         // Records that the client may not write never reach the store.
         let found =
             topic.find(&image).filter(|found| access.allows(Operation::Write, Resource::topic(&found.name)));
         let Some(found) = found else { return true };
+        if let TopicRef::Id(id) = topic {
+            requested_ids.insert(found.name.clone(), *id);
+        }
+        let topic = TopicRef::Name(found.name.clone());
         partitions.retain(|data| {
             let Some(owner) = placement::remote_owner(&image, (found.id, data.index), zone) else {
                 return true;
@@ -58,7 +73,7 @@ pub(super) fn split_off(call: &Call, request: &mut ProduceData, frame: &[u8]) ->
                 start..records.len()
             });
             let data = PartitionData { index: data.index, records: range };
-            match topics.last_mut().filter(|last| last.topic == *topic) {
+            match topics.last_mut().filter(|last| last.topic == topic) {
                 Some(last) => last.partitions.push(data),
                 None => topics.push(TopicData { topic: topic.clone(), partitions: vec![data] }),
             }
@@ -70,35 +85,42 @@ pub(super) fn split_off(call: &Call, request: &mut ProduceData, frame: &[u8]) ->
         let data = ProduceData { transactional_id: request.transactional_id.clone(), topics, ..*request };
         (owner, (data, records.freeze()))
     });
-    Remote(parts.collect())
+    Remote { by_owner: parts.collect(), requested_ids }
 }
 
 impl Remote {
     pub fn record_count(&self) -> i64 {
-        let batches = self.0.values().flat_map(|(_, records)| views(records).map_while(Result::ok));
+        let batches = self.by_owner.values().flat_map(|(_, records)| views(records).map_while(Result::ok));
         batches.map(|batch| i64::from(batch.record_count())).sum()
     }
 
     /// Queues each part for its owner.
     pub fn stage(self, call: &Call, urgency: Option<Urgency>) -> Staged {
-        let sent = self.0.into_iter().map(|(owner, (data, records))| {
+        let sent = self.by_owner.into_iter().map(|(owner, (data, records))| {
             let urgency = data.transactional_id.as_ref().map(|_| Urgency::Transaction).or(urgency);
             let head = Head { sender: call.sender(), data, urgency };
             call.broker.zones.stage(owner, &head, records, &call.client.staging_failed)
         });
-        Staged(sent.collect())
+        Staged { responses: sent.collect(), requested_ids: self.requested_ids }
     }
 }
 
 impl Staged {
     /// Adds the owners' results to this broker's own. `None`: an outcome is unknown.
     pub async fn merge(self, mut response: ProduceResponse) -> Option<ProduceResponse> {
-        for receiver in self.0 {
+        for receiver in self.responses {
             let part: ProduceResponse =
                 receiver.await.ok()?.decode_response(ApiKey::Produce as i16, RESPONSE_VERSION)?;
             response.throttle_time_ms = response.throttle_time_ms.max(part.throttle_time_ms);
-            for topic in part.responses {
-                match response.responses.iter_mut().find(|known| known.name == topic.name) {
+            for mut topic in part.responses {
+                if let Some(id) = self.requested_ids.get(topic.name.as_str()) {
+                    topic = topic.with_name(TopicName::default()).with_topic_id(*id);
+                }
+                match response
+                    .responses
+                    .iter_mut()
+                    .find(|known| known.name == topic.name && known.topic_id == topic.topic_id)
+                {
                     Some(known) => known.partition_responses.extend(topic.partition_responses),
                     None => response.responses.push(topic),
                 }

@@ -163,7 +163,10 @@ impl Requests {
 }
 
 fn of_records(all: &mut Requests, topic: &dyn Fn() -> TopicName) {
-    all.add(|_| produce_request(topic(), 0, -1, Some(batch(1, 5).freeze())));
+    all.add(|version| match version {
+        13.. => ProduceRequest::default().with_acks(-1),
+        _ => produce_request(topic(), 0, -1, Some(batch(1, 5).freeze())),
+    });
     all.add(|version| match version {
         // By id, from there on.
         13.. => FetchRequest::default(),

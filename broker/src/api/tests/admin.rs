@@ -225,3 +225,22 @@ async fn a_monitor_gets_end_offsets_in_version_0() {
     assert!(response.is_empty());
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn a_topic_is_created_committed_to_and_deleted_in_version_0() {
+    let (broker, mut client, _directory) = broker_with_orders().await;
+    let client = &mut client;
+    let (group, topic, one, zero) =
+        (&b"\0\x01g"[..], &b"\0\0\0\x01\0\x01t"[..], &[0, 0, 0, 1][..], &[0; 4][..]);
+    let (offset, none) = (&7_i64.to_be_bytes()[..], &[0; 2][..]);
+    let partition = &[topic, one, zero].concat()[..];
+    for (api, request, response) in [
+        (ApiKey::CreateTopics, vec![topic, one, &[0, 1], zero, zero, one], vec![topic, none]),
+        (ApiKey::OffsetCommit, vec![group, partition, offset, none], vec![partition, none]),
+        (ApiKey::OffsetFetch, vec![group, partition], vec![partition, offset, none, none]),
+        (ApiKey::DeleteTopics, vec![topic, one], vec![topic, none]),
+    ] {
+        assert_eq!(ask_version_0(client, api, &request.concat()).await, response.concat(), "{api:?}");
+    }
+    broker.stop().await;
+}

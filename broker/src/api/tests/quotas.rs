@@ -197,7 +197,7 @@ async fn names_its_throttle_time<R: Request>(
     throttle_ms: impl Fn(&R::Response) -> i32,
 ) {
     let (min, max) = range(R::KEY).unwrap();
-    for version in min..=max {
+    for version in min.max(R::VERSIONS.min)..=max {
         let response = RawClient::connect(broker).await.call(version, &request).await.unwrap();
         let names_it = begins_with_throttle_time(R::KEY, version);
         assert_eq!(throttle_ms(&response) > 0, names_it, "API {} v{version}", R::KEY);

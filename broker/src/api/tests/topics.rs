@@ -88,7 +88,7 @@ async fn more_partitions_than_a_topic_may_have_are_refused_with_the_limit_and_wh
 
 /// Defaults of Connect request three replicas, and scripts for a larger cluster name its brokers.
 #[tokio::test]
-async fn more_replicas_than_brokers_count_as_one_unless_strict() {
+async fn more_replicas_than_brokers_read_back_unless_strict() {
     let directory = tempfile::tempdir().unwrap();
     for strict in [false, true] {
         let config = crate::BrokerConfig {
@@ -110,11 +110,11 @@ async fn more_replicas_than_brokers_count_as_one_unless_strict() {
             let refused = [ResponseError::InvalidReplicationFactor, ResponseError::InvalidReplicaAssignment];
             assert_eq!(codes, refused.map(|error| error.code()));
         } else {
-            assert_eq!((codes, response.topics[0].replication_factor), (vec![0, 0], 1));
+            assert_eq!((codes, response.topics[0].replication_factor), (vec![0, 0], 3));
             let metadata = client.call(9, &MetadataRequest::default().with_topics(None)).await.unwrap();
             for topic in &metadata.topics {
-                assert_eq!(topic.partitions[0].replica_nodes, [BrokerId(1)]);
-                assert_eq!(topic.partitions[0].isr_nodes, [BrokerId(1)]);
+                assert_eq!(topic.partitions[0].replica_nodes, [BrokerId(1); 3]);
+                assert_eq!(topic.partitions[0].isr_nodes, [BrokerId(1); 3]);
             }
         }
         broker.stop().await;

@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{BrokerId, FetchRequest};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, FetchRequest};
 use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_wire::batch::views;
@@ -18,6 +21,7 @@ use super::*;
 use crate::BrokerConfig;
 use crate::broker::tests::PATIENCE;
 use crate::inspect::Stored;
+use crate::metadata::entry::{Entry, PartitionsAdded};
 use crate::partition::{Marker, Origin, Outcome, Partition, ProducerEpoch};
 use crate::zones::message::{self, Request};
 use crate::zones::staging;
@@ -270,4 +274,40 @@ async fn any_broker_finds_a_key_in_a_wal_store_but_opens_no_other_store() {
     let slot = stored.list(true).await.unwrap().into_iter().find(|name| name.starts_with(&url)).unwrap();
     assert_eq!(search(&slot).await.values, 3);
     assert!(search(&slot.replace("/wal/", "/./wal/")).await.is_gone, "the metadata does not name this URL");
+}
+
+#[tokio::test]
+async fn a_front_responds_with_the_topic_id_that_the_producer_has_sent() {
+    let zoned = Zoned::start().await;
+    let topic_id = zoned.partition.name().topic_id;
+    let mut request = produce_request(name(""), 0, -1, Some(numbered(0)));
+    let topic = &mut request.topic_data[0];
+    topic.topic_id = topic_id;
+    topic.partition_data.push(topic.partition_data[0].clone().with_index(1));
+    let response = zoned.client(IN_B).await.send_version(To::Broker(2), request, 13).await.unwrap();
+    let [topic] = &response.responses[..] else { panic!("{response:?}") };
+    let results = Vec::from_iter(topic.partition_responses.iter().map(|it| (it.index, it.error_code)));
+    assert_eq!((topic.topic_id, results), (topic_id, vec![(1, 0), (0, 0)]));
+}
+
+#[tokio::test]
+async fn a_changed_replication_factor_pins_nothing_and_applies_to_added_partitions() {
+    let zoned = Zoned::start().await;
+    let partitions = [(0, [1, 2, 1]), (1, [2, 1, 2])].map(|(index, replicas)| {
+        let replicas = replicas.map(BrokerId).to_vec();
+        ReassignablePartition::default().with_partition_index(index).with_replicas(Some(replicas))
+    });
+    let topic = ReassignableTopic::default().with_name(name("orders")).with_partitions(partitions.to_vec());
+    let mut client = RawClient::connect(&zoned.owner).await;
+    client.call(0, &AlterPartitionReassignmentsRequest::default().with_topics(vec![topic])).await.unwrap();
+    let topic_id = zoned.partition.name().topic_id;
+    let added = Entry::PartitionsAdded(PartitionsAdded { topic_id, total: 3 });
+    let image = zoned.owner.shared.metadata.propose(added).await.unwrap();
+    assert!((0..3).all(|index| image.placement((topic_id, index)).unwrap().pinned.is_empty()));
+    let request = kafka_protocol::messages::MetadataRequest::default().with_topics(None);
+    let listed = client.call(9, &request).await.unwrap().topics.pop().unwrap().partitions;
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| (it.replica_nodes.len(), it.isr_nodes.len()))),
+        [(3, 3); 3]
+    );
 }

@@ -28,7 +28,7 @@ pub use group::{
 pub use settings::{Cleanup, TimestampType, TopicSettings, value_set};
 pub use topic::{
     MIRROR_LINK, MIRROR_RETENTION, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID,
-    MIRROR_STATE, MIRRORING, PROMOTED, TOPIC_CONFIGS, WRITTEN_BACK,
+    MIRROR_STATE, MIRRORING, PROMOTED, REPLICATION_FACTOR, TOPIC_CONFIGS, WRITTEN_BACK,
 };
 
 /// One key of a table.
@@ -231,7 +231,7 @@ pub fn broker_config(name: &str) -> Option<&'static ConfigDef> {
 
 /// Checks configs that a client sets on a topic.
 pub fn validate_topic(configs: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
-    validate("topic", TOPIC_CONFIGS, configs)
+    validate("topic", TOPIC_CONFIGS, configs.iter().filter(|(name, _)| *name != REPLICATION_FACTOR))
 }
 
 /// Checks configs that a client sets on a group.
@@ -286,10 +286,10 @@ fn find(table: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
     table.iter().find(|config| config.name == name)
 }
 
-fn validate(
+fn validate<'a>(
     resource: &'static str,
     table: &'static [ConfigDef],
-    configs: &BTreeMap<String, String>,
+    configs: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), InvalidConfig> {
     for (name, value) in configs {
         let Some(config) = find(table, name) else {

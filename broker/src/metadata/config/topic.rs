@@ -14,6 +14,8 @@ pub const MIRROR_STATE: &str = "towpath.mirror.state";
 pub const MIRROR_RETURNS: &str = "towpath.mirror.returns";
 /// Set while the mirror has records whose deletion on the source its link does not repeat.
 pub const MIRROR_RETENTION: &str = "towpath.mirror.retention";
+/// Stored among a topic's configs, which brokers of all versions keep, but never described to clients.
+pub const REPLICATION_FACTOR: &str = "towpath.replication.factor";
 /// [`MIRROR_STATE`] while the link is the only writer.
 pub const MIRRORING: &str = "mirroring";
 /// [`MIRROR_STATE`] of a topic whose clients write here, while its link writes everything back to the source.

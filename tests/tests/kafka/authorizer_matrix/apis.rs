@@ -42,7 +42,7 @@ pub fn about_topic(name: &str) -> Vec<Question> {
     let data = produce_request::TopicProduceData::default().with_name(topic());
     let request = ProduceRequest::default().with_acks(1).with_timeout_ms(10_000);
     let request = request.with_topic_data(list(data.with_partition_data(list(partition))));
-    all.push(Question::new(name, &request));
+    all.push(Question::of_version(12, name, &request));
 
     let partition = delete_records_request::DeleteRecordsPartition::default();
     let asked = delete_records_request::DeleteRecordsTopic::default().with_name(topic());

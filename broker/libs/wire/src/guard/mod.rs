@@ -11,6 +11,7 @@
 mod messages;
 pub mod sample;
 mod schema;
+pub mod translate;
 mod walk;
 
 use schema::{Api, Kind, Message};

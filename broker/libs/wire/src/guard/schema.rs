@@ -29,6 +29,8 @@ pub(super) struct Field {
     pub to: i16,
     /// Tagged fields come after the others, in any order, and only if they are set.
     pub tag: Option<u32>,
+    /// The number that versions without the field imply. For other kinds, the length.
+    pub default: i8,
 }
 
 /// The type of a field or of an array's elements.
@@ -100,7 +102,7 @@ pub(super) const fn nullable_array(element: &'static Kind) -> Kind {
 
 /// A field that all versions have.
 pub(super) const fn field(name: &'static str, kind: Kind) -> Field {
-    Field { name, kind, from: 0, to: i16::MAX, tag: None }
+    Field { name, kind, from: 0, to: i16::MAX, tag: None, default: 0 }
 }
 
 impl Field {
@@ -113,6 +115,11 @@ impl Field {
     /// Only up to this version.
     pub(super) const fn to(mut self, version: i16) -> Field {
         self.to = version;
+        self
+    }
+
+    pub(super) const fn default(mut self, value: i8) -> Field {
+        self.default = value;
         self
     }
 

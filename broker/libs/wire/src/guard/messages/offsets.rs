@@ -7,15 +7,15 @@ use super::super::schema::*;
 pub(super) static OFFSET_COMMIT: Api = api(
     8,
     message(
-        2,
+        0,
         9,
         8,
         structure::<m::offset_commit_request::OffsetCommitRequest>(&[
             field("group_id", TEXT),
-            field("generation_id_or_member_epoch", I32),
-            field("member_id", TEXT),
+            field("generation_id_or_member_epoch", I32).from(1).default(-1),
+            field("member_id", TEXT).from(1),
             field("group_instance_id", NULLABLE_TEXT).from(7),
-            field("retention_time_ms", I64).to(4),
+            field("retention_time_ms", I64).from(2).default(-1).to(4),
             field(
                 "topics",
                 array(&structure::<m::offset_commit_request::OffsetCommitRequestTopic>(&[
@@ -26,6 +26,7 @@ pub(super) static OFFSET_COMMIT: Api = api(
                             field("partition_index", I32),
                             field("committed_offset", I64),
                             field("committed_leader_epoch", I32).from(6),
+                            field("commit_timestamp", I64).from(1).to(1),
                             field("committed_metadata", NULLABLE_TEXT),
                         ])),
                     ),
@@ -60,7 +61,7 @@ pub(super) static OFFSET_COMMIT: Api = api(
 pub(super) static OFFSET_FETCH: Api = api(
     9,
     message(
-        1,
+        0,
         9,
         6,
         structure::<m::offset_fetch_request::OffsetFetchRequest>(&[

@@ -318,7 +318,7 @@ pub(super) static DELETE_RECORDS: Api = api(
 pub(super) static OFFSET_FOR_LEADER_EPOCH: Api = api(
     23,
     message(
-        2,
+        0,
         4,
         4,
         structure::<m::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest>(&[
@@ -331,7 +331,7 @@ pub(super) static OFFSET_FOR_LEADER_EPOCH: Api = api(
                         "partitions",
                         array(&structure::<m::offset_for_leader_epoch_request::OffsetForLeaderPartition>(&[
                             field("partition", I32),
-                            field("current_leader_epoch", I32),
+                            field("current_leader_epoch", I32).from(2).default(-1),
                             field("leader_epoch", I32),
                         ])),
                     ),
@@ -344,7 +344,7 @@ pub(super) static OFFSET_FOR_LEADER_EPOCH: Api = api(
         4,
         4,
         structure::<m::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse>(&[
-            field("throttle_time_ms", I32),
+            field("throttle_time_ms", I32).from(2),
             field(
                 "topics",
                 array(&structure::<m::offset_for_leader_epoch_response::OffsetForLeaderTopicResult>(&[
@@ -354,7 +354,7 @@ pub(super) static OFFSET_FOR_LEADER_EPOCH: Api = api(
                         array(&structure::<m::offset_for_leader_epoch_response::EpochEndOffset>(&[
                             field("error_code", I16),
                             field("partition", I32),
-                            field("leader_epoch", I32),
+                            field("leader_epoch", I32).from(1),
                             field("end_offset", I64),
                         ])),
                     ),

@@ -4,6 +4,9 @@ use kafka_protocol::messages as m;
 
 use super::super::schema::*;
 
+/// The pattern type of all ACLs in version 0 (KIP-290).
+const LITERAL: i8 = 3;
+
 pub(super) static SASL_HANDSHAKE: Api = api(
     17,
     message(
@@ -32,7 +35,7 @@ pub(super) static DESCRIBE_ACLS: Api = api(
         structure::<m::describe_acls_request::DescribeAclsRequest>(&[
             field("resource_type_filter", I8),
             field("resource_name_filter", NULLABLE_TEXT),
-            field("pattern_type_filter", I8).from(1),
+            field("pattern_type_filter", I8).from(1).default(LITERAL),
             field("principal_filter", NULLABLE_TEXT),
             field("host_filter", NULLABLE_TEXT),
             field("operation", I8),
@@ -52,7 +55,7 @@ pub(super) static DESCRIBE_ACLS: Api = api(
                 array(&structure::<m::describe_acls_response::DescribeAclsResource>(&[
                     field("resource_type", I8),
                     field("resource_name", TEXT),
-                    field("pattern_type", I8),
+                    field("pattern_type", I8).from(1),
                     field(
                         "acls",
                         array(&structure::<m::describe_acls_response::AclDescription>(&[
@@ -79,7 +82,7 @@ pub(super) static CREATE_ACLS: Api = api(
             array(&structure::<m::create_acls_request::AclCreation>(&[
                 field("resource_type", I8),
                 field("resource_name", TEXT),
-                field("resource_pattern_type", I8).from(1),
+                field("resource_pattern_type", I8).from(1).default(LITERAL),
                 field("principal", TEXT),
                 field("host", TEXT),
                 field("operation", I8),
@@ -115,7 +118,7 @@ pub(super) static DELETE_ACLS: Api = api(
             array(&structure::<m::delete_acls_request::DeleteAclsFilter>(&[
                 field("resource_type_filter", I8),
                 field("resource_name_filter", NULLABLE_TEXT),
-                field("pattern_type_filter", I8).from(1),
+                field("pattern_type_filter", I8).from(1).default(LITERAL),
                 field("principal_filter", NULLABLE_TEXT),
                 field("host_filter", NULLABLE_TEXT),
                 field("operation", I8),
@@ -141,7 +144,7 @@ pub(super) static DELETE_ACLS: Api = api(
                             field("error_message", NULLABLE_TEXT),
                             field("resource_type", I8),
                             field("resource_name", TEXT),
-                            field("pattern_type", I8),
+                            field("pattern_type", I8).from(1),
                             field("principal", TEXT),
                             field("host", TEXT),
                             field("operation", I8),

@@ -7,7 +7,7 @@ use super::super::schema::*;
 pub(super) static CREATE_TOPICS: Api = api(
     19,
     message(
-        2,
+        0,
         7,
         5,
         structure::<m::create_topics_request::CreateTopicsRequest>(&[
@@ -34,7 +34,7 @@ pub(super) static CREATE_TOPICS: Api = api(
                 ])),
             ),
             field("timeout_ms", I32),
-            field("validate_only", BOOL),
+            field("validate_only", BOOL).from(1),
         ]),
     ),
     message(
@@ -42,14 +42,14 @@ pub(super) static CREATE_TOPICS: Api = api(
         7,
         5,
         structure::<m::create_topics_response::CreateTopicsResponse>(&[
-            field("throttle_time_ms", I32),
+            field("throttle_time_ms", I32).from(2),
             field(
                 "topics",
                 array(&structure::<m::create_topics_response::CreatableTopicResult>(&[
                     field("name", TEXT),
                     field("topic_id", UUID).from(7),
                     field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
+                    field("error_message", NULLABLE_TEXT).from(1),
                     field("num_partitions", I32).from(5),
                     field("replication_factor", I16).from(5),
                     field(
@@ -73,7 +73,7 @@ pub(super) static CREATE_TOPICS: Api = api(
 pub(super) static DELETE_TOPICS: Api = api(
     20,
     message(
-        1,
+        0,
         6,
         4,
         structure::<m::delete_topics_request::DeleteTopicsRequest>(&[
@@ -94,7 +94,7 @@ pub(super) static DELETE_TOPICS: Api = api(
         6,
         4,
         structure::<m::delete_topics_response::DeleteTopicsResponse>(&[
-            field("throttle_time_ms", I32),
+            field("throttle_time_ms", I32).from(1),
             field(
                 "responses",
                 array(&structure::<m::delete_topics_response::DeletableTopicResult>(&[
