@@ -36,7 +36,7 @@ pub struct MaintenanceMetrics {
 
 impl MaintenanceMetrics {
     pub(super) fn register(names: &Names<'_>) -> Result<MaintenanceMetrics, prometheus::Error> {
-        Ok(MaintenanceMetrics {
+        let metrics = MaintenanceMetrics {
             merge_jobs: names.counters(
                 "merge_jobs_total",
                 "Number of segment merges, by result: done or failed",
@@ -87,7 +87,12 @@ impl MaintenanceMetrics {
                 "Number of store listings that searched for unreferenced objects, by result: done or failed",
                 &["result"],
             )?,
-        })
+        };
+        // A series exists only after its first use, and the first merge may be hours away.
+        for result in ["done", "failed"] {
+            metrics.merge_jobs.with_label_values(&[result]);
+        }
+        Ok(metrics)
     }
 
     /// Sets the numbers of objects and ranges by generation.
