@@ -170,7 +170,9 @@ impl Checked<'_> {
         for batch in views(bytes.unwrap_or_default()).flatten().filter(|it| it.last_offset() >= log_start) {
             if let Some(cause) = undecodable(&batch) {
                 let what = format!(
-                    "a producer has written a batch that {cause}; move the consumers that stop there to offset {}",
+                    "a producer has written a batch that {cause}. librdkafka can stop before that batch, so read up \
+                     to offset {} with max.partition.fetch.bytes=1, and only then continue at offset {}",
+                    batch.base_offset(),
                     batch.next_offset()
                 );
                 let offsets = part(batch.base_offset(), batch.last_offset());
