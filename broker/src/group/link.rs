@@ -66,7 +66,9 @@ impl Groups {
                         | GroupOp::Park => &[],
                     };
                     inner.apply_route_change(group, change, offsets, now, effects)?;
-                    if request.op == GroupOp::Withdraw {
+                    if request.op == GroupOp::Withdraw && group.can_return_in_one_join() {
+                        group.classic.withdraw_eager(now, effects);
+                    } else if request.op == GroupOp::Withdraw {
                         group.classic.withdraw(now, effects);
                     } else if request.op == GroupOp::Park && group.is_held() {
                         group.classic.park_members(now.mono_ms + PARK_TIMEOUT_MS);

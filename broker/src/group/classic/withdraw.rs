@@ -6,13 +6,15 @@
 //! they learn that they own nothing; then they commit, and join again. No member may skip this generation:
 //! kafka-python would resume at the offset that it had when it owned the partition last.
 //!
-//! Two kinds of groups are stopped differently:
+//! Three kinds of groups are stopped differently:
 //!
 //! - The Java client's auto-commit commits before a cooperative member joins, and not when it revokes. What
 //!   the member consumes while it waits for the others would be redelivered. So the generation stays, and
 //!   each join gets the empty assignment at once.
 //! - Members with a custom assignor may fail on an assignment without their user data. They stay in their
 //!   JoinGroup requests.
+//! - Eager members that the broker will forward also stay in their JoinGroup requests, which continue on the
+//!   source. To these members, the rollback is one ordinary rebalance.
 
 use std::collections::BTreeSet;
 
@@ -53,6 +55,19 @@ impl Member {
 impl ClassicGroup {
     /// Begins to stop the members, or extends the stop that is in progress.
     pub fn withdraw(&mut self, now: Now, effects: &mut Effects) {
+        let protocol_type = self.protocol_type.as_deref().unwrap_or_default();
+        let parks = self.members.values().any(|member| !can_idle(protocol_type, member));
+        self.begin_or_extend_withdrawal(now, parks, effects);
+    }
+
+    /// Like [`Self::withdraw`], but the members wait in their first join. They must be eager, because the
+    /// join counts as proof that they have revoked their partitions.
+    pub fn withdraw_eager(&mut self, now: Now, effects: &mut Effects) {
+        let parks = true;
+        self.begin_or_extend_withdrawal(now, parks, effects);
+    }
+
+    fn begin_or_extend_withdrawal(&mut self, now: Now, parks: bool, effects: &mut Effects) {
         let until_ms = now.mono_ms + WITHDRAWAL_MS;
         if let Some(withdrawal) = &mut self.withdrawal {
             withdrawal.until_ms = until_ms;
@@ -67,8 +82,6 @@ impl ClassicGroup {
         });
         let owners = owners.map(|member| member.id.clone()).collect();
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let protocol_type = self.protocol_type.as_deref().unwrap_or_default();
-        let parks = self.members.values().any(|member| !can_idle(protocol_type, member));
         let mut withdrawal =
             Withdrawal { until_ms, owners, unrevoked: None, awaiting_assignment: BTreeSet::new(), parks };
         // The user data of the Java client's cooperative assignor is a generation.
@@ -106,7 +119,7 @@ impl ClassicGroup {
             || unrevoked.is_some_and(|unrevoked| !unrevoked.iter().any(|id| self.members.contains_key(id)))
     }
 
-    /// Whether no generation may form, because the members would fail on its empty assignment.
+    /// Whether no generation may form, because the members wait in their joins for the change of route.
     pub(super) fn withdraws_by_parking(&self) -> bool {
         self.withdrawal.as_ref().is_some_and(|withdrawal| withdrawal.parks)
     }

@@ -2,7 +2,8 @@
 //!
 //! A move gives the members an empty assignment, after which they send nothing for a heartbeat interval. So
 //! the broker delays that SyncGroup response until the switch, and then returns REBALANCE_IN_PROGRESS
-//! instead: the member joins the new coordinator at once.
+//! instead: the member joins the new coordinator at once. In a rollback, most eager members send no such
+//! SyncGroup request ([`Group::can_return_in_one_join`]).
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use towpath_wire::private::{
 };
 
 use super::Forwarder;
-use super::roster::{DEFAULT_SESSION_MS, ForwardedMember};
+use super::roster::{DEFAULT_SESSION_MS, ForwardedMember, claims_nothing};
 use crate::forward::group::{SourceConnections, SourceFailure, SourceGroup};
 use crate::group::classic::{Effects, JoinInput, LeaveInput, Now};
 use crate::group::consumer::HeartbeatInput;
@@ -33,6 +33,17 @@ impl Group {
 
     pub(in crate::group) fn has_forwarded_members(&self) -> bool {
         !self.roster.members.is_empty()
+    }
+
+    /// Whether a rollback can keep the members in their first join, and continue that join on the source.
+    /// librdkafka would delay a second join by a second, unless it has revoked partitions in between.
+    ///
+    /// These two assignors are all of librdkafka's eager ones. With another assignor, a join may claim
+    /// partitions.
+    pub(in crate::group) fn can_return_in_one_join(&self) -> bool {
+        self.forwarding().is_some()
+            && matches!(self.classic.protocol(), Some("range" | "roundrobin"))
+            && self.classic.members().all(|member| claims_nothing(&member.protocols))
     }
 
     /// Applies a new route, before the coordinator releases its held members.

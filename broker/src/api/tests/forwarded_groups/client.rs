@@ -23,6 +23,7 @@ pub struct Consumer {
     pub id: StrBytes,
     pub generation: i32,
     pub join_version: i16,
+    pub joins_sent: usize,
     pub topic: &'static str,
     pub assignor: &'static str,
 }
@@ -53,6 +54,7 @@ impl Consumer {
             id: StrBytes::default(),
             generation: -1,
             join_version: 9,
+            joins_sent: 0,
             topic: TOPIC,
             assignor: "range",
         }
@@ -72,6 +74,7 @@ impl Consumer {
             .with_name(self.assignor.into())
             .with_metadata(subscription.freeze());
         loop {
+            self.joins_sent += 1;
             let request = JoinGroupRequest::default()
                 .with_group_id(group())
                 .with_member_id(self.id.clone())

@@ -35,6 +35,8 @@ async fn a_stopped_member_joins_the_other_coordinator_at_once_and_leaves_the_pre
     assert_eq!(syncing.await, Err(E::RebalanceInProgress));
     assert_eq!(member.commit(1).await, Err(E::RebalanceInProgress));
     sides.route(1, Draining, Target).await;
+    // With this assignor, the rollback below has a generation without partitions.
+    member.assignor = "sticky";
     assert_eq!((member.join().await, member.sync(&[0]).await), (Ok(true), Ok(vec![0])));
     until(async || sides.on_source().is_empty()).await;
 
@@ -52,6 +54,42 @@ async fn a_stopped_member_joins_the_other_coordinator_at_once_and_leaves_the_pre
     assert_eq!(member.sync(&[]).await, Err(E::RebalanceInProgress));
     assert_eq!(member.join().await, Ok(true));
     assert_eq!((sides.on_source().len(), sides.link(GroupOp::Describe).await.unparked_members), (1, 0));
+}
+
+#[tokio::test]
+async fn an_eager_member_joins_once_in_a_rollback_that_completes_or_is_undone() {
+    for (outcome, on_source, on_target) in [(Source, 1, 0), (Target, 0, 1)] {
+        let sides = Sides::start().await;
+        sides.route(1, Source, Target).await;
+        let mut member = sides.owner().await;
+        member.joins_sent = 0;
+        assert!(!sides.link(GroupOp::Withdraw).await.is_withdrawn);
+        assert_eq!(member.heartbeat().await, Err(E::RebalanceInProgress));
+        assert_eq!(member.commit(7).await, Ok(()));
+        let mut joining = Box::pin(member.join());
+        pending_until(&mut joining, async || sides.link(GroupOp::Withdraw).await.is_withdrawn).await;
+        let state = sides.route(2, Target, Draining).await;
+        assert_eq!((state.offsets[0].offset, state.unparked_members), (7, 0));
+        assert!(sides.on_source().is_empty());
+        sides.route(2, Draining, outcome).await;
+        assert_eq!(joining.await, Ok(true));
+        assert_eq!(member.sync(&[0]).await, Ok(vec![0]));
+        assert_eq!(member.joins_sent, 1);
+        assert_eq!(sides.on_source().len(), on_source);
+        assert_eq!(sides.link(GroupOp::Describe).await.members.len(), on_target);
+    }
+}
+
+#[tokio::test]
+async fn the_first_join_of_a_cooperative_member_does_not_count_as_its_stop() {
+    let sides = Sides::start().await;
+    sides.route(1, Source, Target).await;
+    let mut member = Consumer { assignor: "cooperative-sticky", ..Consumer::new(&sides.target, "new") };
+    member.join().await.unwrap();
+    member.sync(&[0]).await.unwrap();
+    sides.link(GroupOp::Withdraw).await;
+    assert_eq!(member.join().await, Ok(false));
+    assert!(!sides.link(GroupOp::Withdraw).await.is_withdrawn);
 }
 
 #[tokio::test]

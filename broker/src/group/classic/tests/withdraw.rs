@@ -13,14 +13,19 @@ fn member(id: &str, assignor: &'static str, owned: &[u8]) -> Who {
     Who { protocols: vec![assignor], metadata, ..dynamic(id) }
 }
 
-fn withdrawing_pair(assignor: &'static str) -> (Bench, [String; 2]) {
+fn stable_pair_with(assignor: &'static str) -> (Bench, [String; 2]) {
     let mut bench = Bench::new();
     let [a, b] = [(); 2].map(|()| bench.arrive(&member("", assignor, OWNS_NOTHING)).0);
     bench.pass(6_000);
     bench.sync(&b, 1, &[]);
     bench.sync(&a, 1, &[(&a, "part-a"), (&b, "part-b")]);
-    bench.group.withdraw(bench.now, &mut bench.fx);
     (bench, [a, b])
+}
+
+fn withdrawing_pair(assignor: &'static str) -> (Bench, [String; 2]) {
+    let (mut bench, ids) = stable_pair_with(assignor);
+    bench.group.withdraw(bench.now, &mut bench.fx);
+    (bench, ids)
 }
 
 #[test]
@@ -53,4 +58,16 @@ fn cooperative_members_with_custom_user_data_do_not_count_as_stopped_and_are_rem
     assert!(!bench.group.is_withdrawn());
     bench.group.hold(bench.now, &mut bench.fx);
     assert_eq!(bench.joined(joins[0]).unwrap().error, Some(Code::UnknownMemberId));
+}
+
+#[test]
+fn parked_eager_members_resume_in_their_first_join_if_the_link_stops_its_requests() {
+    let (mut bench, [a, b]) = stable_pair_with("range");
+    bench.group.withdraw_eager(bench.now, &mut bench.fx);
+    let join = bench.join(&member(&a, "range", OWNS_NOTHING));
+    assert!(!bench.group.is_withdrawn());
+    bench.join(&member(&b, "range", OWNS_NOTHING));
+    assert!(bench.group.is_withdrawn() && bench.joined(join).is_none());
+    bench.pass(6_000);
+    assert_eq!(bench.joined(join).unwrap().members.len(), 2);
 }
