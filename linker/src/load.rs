@@ -17,7 +17,7 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
 use towpath_plans::model::BrokerLoad;
 use towpath_plans::{Plan, Side};
-use towpath_wire::client::To;
+use towpath_wire::client::{ClusterMetadata, To};
 
 /// The partitions that each broker leads, by topic.
 type Led = BTreeMap<i32, BTreeMap<String, Vec<i32>>>;
@@ -32,7 +32,9 @@ pub async fn measure(
     time: Duration,
     env: &Env,
 ) -> Result<Vec<BrokerLoad>, LinkerError> {
-    let led = led(source, plan).await?;
+    let all =
+        source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
+    let led = led(source, &all, plan)?;
     let began = env.elapsed();
     let before = sizes(source, &led).await?;
     env.sleep(time).await;
@@ -48,9 +50,30 @@ pub async fn measure(
     Ok(after.iter().map(load).collect())
 }
 
-async fn led(source: &Cluster, plan: &Plan) -> Result<Led, LinkerError> {
-    let all =
-        source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
+/// The size of each of the plan's partitions, by topic and index. A denied request omits its partitions.
+pub(crate) async fn partition_sizes(
+    source: &Cluster,
+    all: &ClusterMetadata,
+    plan: &Plan,
+) -> Result<BTreeMap<(String, i32), u64>, LinkerError> {
+    let led = led(source, all, plan)?;
+    let mut requests = Vec::new();
+    for (&broker_id, topics) in &led {
+        requests.push(source.client.send(To::Broker(broker_id), request(topics)));
+    }
+    let responses = futures::future::try_join_all(requests).await;
+    let responses = responses.map_err(LinkerError::cluster(Side::Source, "describe the log directories"))?;
+    let mut sizes = BTreeMap::new();
+    for topic in responses.iter().flat_map(|response| &response.results).flat_map(|folder| &folder.topics) {
+        for partition in topic.partitions.iter().filter(|partition| !partition.is_future_key) {
+            let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
+            sizes.insert((topic.name.0.to_string(), partition.partition_index), bytes);
+        }
+    }
+    Ok(sizes)
+}
+
+fn led(source: &Cluster, all: &ClusterMetadata, plan: &Plan) -> Result<Led, LinkerError> {
     let mut led = Led::new();
     for (name, topic) in all.topics.iter().filter(|(name, topic)| plan.mirrors(name) && !topic.internal) {
         for partition in &topic.partitions {
@@ -68,16 +91,19 @@ async fn led(source: &Cluster, plan: &Plan) -> Result<Led, LinkerError> {
     }
 }
 
+fn request(topics: &BTreeMap<String, Vec<i32>>) -> DescribeLogDirsRequest {
+    let topic = |(name, partitions): (&String, &Vec<i32>)| {
+        let name = TopicName(StrBytes::from_string(name.clone()));
+        DescribableLogDirTopic::default().with_topic(name).with_partitions(partitions.clone())
+    };
+    DescribeLogDirsRequest::default().with_topics(Some(topics.iter().map(topic).collect()))
+}
+
 async fn sizes(source: &Cluster, led: &Led) -> Result<BTreeMap<i32, u64>, LinkerError> {
     let mut sizes = BTreeMap::new();
     for (&broker_id, topics) in led {
-        let topic = |(name, partitions): (&String, &Vec<i32>)| {
-            let name = TopicName(StrBytes::from_string(name.clone()));
-            DescribableLogDirTopic::default().with_topic(name).with_partitions(partitions.clone())
-        };
-        let request = DescribeLogDirsRequest::default().with_topics(Some(topics.iter().map(topic).collect()));
         let what = format!("describe the log directories of broker {broker_id}");
-        let answer = source.client.send(To::Broker(broker_id), request).await;
+        let answer = source.client.send(To::Broker(broker_id), request(topics)).await;
         let answer = answer.map_err(LinkerError::cluster(Side::Source, what.clone()))?;
         sizes.insert(broker_id, size(&answer).map_err(|code| refused(code, &what))?);
     }

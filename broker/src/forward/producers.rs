@@ -1,7 +1,7 @@
 //! Which clients have recently produced to linked topics through this broker. It shows the progress of their
 //! redeploy, and what they will need from this broker after the producer cutover.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::server::{ClientContext, Library};
 const LISTED_FOR_MS: i64 = 600_000;
 /// Per topic. A new client replaces the one that has been silent longest.
 const CLIENTS_MAX: usize = 256;
-/// Rates are averaged over at least this time, so that a single burst is not taken for a sustained rate.
-const RATE_MS_MIN: i64 = 10_000;
+/// Rates are averaged over windows of this length, so that a single burst is not taken for a sustained rate.
+const RATE_WINDOW_MS: i64 = 10_000;
 /// Per client. These are a sample if the client has more.
 const CONNECTIONS_MAX: usize = 32;
 /// The versions of Produce that KafkaJS sends. ruby-kafka writes the same batch header, but with version 3.
@@ -67,20 +67,20 @@ impl Writes {
         self.is_java = write.client.library() == Library::Java;
         if !self.connections.contains_key(&write.client.peer) {
             // A restarted producer may have other settings.
-            self.connections.retain(|_, known| now_ms - known.last_ms < RATE_MS_MIN);
+            self.connections.retain(|_, known| now_ms - known.last_ms < RATE_WINDOW_MS);
             if self.connections.len() >= CONNECTIONS_MAX {
                 return;
             }
         }
         let connection = self.connections.entry(write.client.peer);
         connection
-            .or_insert_with(|| Connection { since_ms: now_ms, ..Connection::default() })
+            .or_insert_with(|| Connection { window_start_ms: now_ms, ..Connection::default() })
             .add(partition, write, now_ms);
     }
 
-    /// The rate of the busiest connection that is still in use.
+    /// The peak rate of the busiest connection that is still in use.
     fn busiest(&self, now_ms: i64) -> Option<ProducerRate> {
-        let recent = self.connections.values().filter(|known| self.last_ms - known.last_ms < RATE_MS_MIN);
+        let recent = self.connections.values().filter(|known| self.last_ms - known.last_ms < RATE_WINDOW_MS);
         recent.filter_map(|connection| connection.busiest(now_ms)).max()
     }
 }
@@ -88,9 +88,12 @@ impl Writes {
 #[derive(Default)]
 struct Connection {
     last_ms: i64,
-    since_ms: i64,
-    /// By partition, since `since_ms`.
+    window_start_ms: i64,
+    /// By partition, in the current window.
     bytes: HashMap<i32, u64>,
+    /// The most bytes of one window, with their partition, by period of [`LISTED_FOR_MS`]. Only the current
+    /// and the previous period count, so that a finished backfill does not block the cutover forever.
+    peaks: BTreeMap<i64, (u64, i32)>,
     batch_bytes_max: u64,
     is_transactional: bool,
     staging_delay_ms: Option<u64>,
@@ -98,13 +101,17 @@ struct Connection {
 
 impl Connection {
     fn add(&mut self, partition: i32, write: &Write, now_ms: i64) {
-        // Halving the time and the bytes keeps the rate, and lets old traffic fade.
-        while now_ms - self.since_ms > LISTED_FOR_MS {
-            self.since_ms += (now_ms - self.since_ms) / 2;
-            self.bytes.values_mut().for_each(|bytes| *bytes /= 2);
+        let period = now_ms / LISTED_FOR_MS;
+        if !(0..RATE_WINDOW_MS).contains(&(now_ms - self.window_start_ms)) {
+            self.window_start_ms = now_ms;
+            self.bytes.clear();
+            self.peaks.retain(|known, _| *known >= period - 1);
         }
         self.last_ms = now_ms;
-        *self.bytes.entry(partition).or_default() += write.batch.len() as u64;
+        let bytes = self.bytes.entry(partition).or_default();
+        *bytes += write.batch.len() as u64;
+        let peak = self.peaks.entry(period).or_default();
+        *peak = (*peak).max((*bytes, partition));
         self.batch_bytes_max = self.batch_bytes_max.max(write.batch.len() as u64);
         self.is_transactional =
             matches!(views(write.batch).next(), Some(Ok(batch)) if batch.is_transactional());
@@ -113,8 +120,9 @@ impl Connection {
 
     fn busiest(&self, now_ms: i64) -> Option<ProducerRate> {
         let Connection { batch_bytes_max, is_transactional, staging_delay_ms, .. } = *self;
-        let (bytes, partition) = self.bytes.iter().map(|(partition, bytes)| (*bytes, *partition)).max()?;
-        let bytes_per_s = bytes * 1_000 / (now_ms - self.since_ms).max(RATE_MS_MIN) as u64;
+        let previous_period = now_ms / LISTED_FOR_MS - 1;
+        let (bytes, partition) = self.peaks.range(previous_period..).map(|(_, peak)| *peak).max()?;
+        let bytes_per_s = bytes * 1_000 / RATE_WINDOW_MS as u64;
         Some(ProducerRate { bytes_per_s, partition, batch_bytes_max, is_transactional, staging_delay_ms })
     }
 }
@@ -188,6 +196,18 @@ mod tests {
         recent.record((Uuid::nil(), 0), &write, now_ms);
         let listed = recent.list(Uuid::nil(), now_ms).remove(0);
         (listed.is_kafkajs, listed.busiest.unwrap().bytes_per_s)
+    }
+
+    #[test]
+    fn the_rate_is_the_peak_of_ten_seconds_until_that_peak_expires() {
+        let recent = &RecentProducers::default();
+        let rate_at = |now_ms| write(recent, 1, Library::Java, 9, now_ms).1;
+        assert_eq!(rate_at(0), 1_000);
+        for second in 300..330 {
+            rate_at(second * 1_000);
+        }
+        assert_eq!(rate_at(LISTED_FOR_MS + 200_000), 10_000);
+        assert_eq!(rate_at(2 * LISTED_FOR_MS), 1_000);
     }
 
     #[test]

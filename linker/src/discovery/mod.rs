@@ -45,6 +45,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 
 use crate::link::offsets::forecast::can_fill;
 use crate::link::rights::{cluster_operations, principal};
+use crate::producers::capacity::target_wal;
 
 /// The target's name in plans if no configuration names it.
 pub const UNNAMED_TARGET: &str = "target";
@@ -236,6 +237,7 @@ pub async fn query_target(client: &Client, name: &str, source: &Inventory) -> Ta
     facts.can_pad = can_fill(client) && !pads_inexactly(&client.cluster_id());
     facts.has_authorizer = match cluster_operations(client).await {
         Ok(allowed) if Allowed(allowed).may(Operation::Describe) => {
+            facts.wal = target_wal(client).await;
             acls_on(client, (ResourceType::Topic, probes::PROBE)).await.ok().map(|acls| acls.is_some())
         }
         // Only an authorizer denies an operation. Towpath's user has no ACLs before `plan permissions`.

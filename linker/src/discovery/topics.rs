@@ -153,6 +153,7 @@ impl Topic {
         let rate: Option<f64> = partitions.values().map(|partition| partition.end.per_second()).sum();
         facts.records_per_s = rate.map(|rate| (rate * 100.0).round() / 100.0);
         if let Some(shares) = partitions.values().map(Partition::share).collect::<Option<Vec<_>>>() {
+            facts.partition_bytes_per_s_max = shares.iter().map(|share| share.bytes_per_s).max();
             let mut leaders: BTreeMap<i32, LeaderShare> = BTreeMap::new();
             for LeaderShare { broker_id, bytes, bytes_per_s, unneeded_bytes } in shares {
                 let leader =

@@ -1,6 +1,7 @@
 //! Checks a plan against the service configuration, the other plans and both clusters, before anything is
 //! changed.
 
+mod capacity;
 mod group_ids;
 mod listings;
 mod planned_groups;
@@ -302,6 +303,9 @@ impl PlanChecker {
                 omitted: &omitted,
             };
             warnings.extend(forecast.warnings().boxed().await);
+        }
+        if !missing.iter().any(CheckedPermission::stops_link) {
+            warnings.extend(capacity::warnings(plan, listed).boxed().await);
         }
         warnings.extend(travelling);
         warnings.extend(adoptions);

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use towpath_linker_base::cluster::brokers::describe;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::gates::{CapacityObserved, ProducerLoad, ProducersObserved};
+use towpath_plans::gates::{CapacityObserved, ProducerLoad, ProducersObserved, TargetWal};
 use towpath_wire::client::Client;
-use towpath_wire::private::{DESCRIBE_BROKERS, LinkTopicState, TopicProducer};
+use towpath_wire::private::{BrokersStatus, DESCRIBE_BROKERS, LinkTopicState, TopicProducer};
 
 pub(super) async fn observe(
     target: &Client,
@@ -21,12 +21,13 @@ pub(super) async fn observe(
     if status.brokers.len() > 1 {
         seen.kafkajs = kafkajs_producers(topics).into_iter().collect();
     }
-    let wals = || status.serving().filter_map(|broker| broker.wal.as_ref());
-    let Some(batching_delay_ms) = wals().map(|wal| wal.batching_delay_ms).max() else { return Ok(()) };
+    let Some(TargetWal { put_us, batching_delay_ms, has_budget }) = slowest_wal(&status) else {
+        return Ok(());
+    };
     let mut capacity = CapacityObserved {
-        put_us: wals().filter_map(|wal| wal.put_us).max(),
+        put_us,
         batching_delay_ms,
-        has_budget: wals().any(|wal| wal.budget.is_some()),
+        has_budget,
         source_ack_us: topics.iter().filter_map(|topic| topic.source_ack_us).min(),
         ..CapacityObserved::default()
     };
@@ -48,6 +49,23 @@ pub(super) async fn observe(
     }
     seen.capacity = Some(capacity);
     Ok(())
+}
+
+/// `None` for Kafka, for the disk WAL, and for a broker that does not report its status.
+pub(crate) async fn target_wal(target: &Client) -> Option<TargetWal> {
+    if !target.supports(DESCRIBE_BROKERS, 0) {
+        return None;
+    }
+    slowest_wal(&describe(target, Side::Target).await.ok()?)
+}
+
+fn slowest_wal(status: &BrokersStatus) -> Option<TargetWal> {
+    let wals = || status.serving().filter_map(|broker| broker.wal.as_ref());
+    Some(TargetWal {
+        put_us: wals().filter_map(|wal| wal.put_us).max(),
+        batching_delay_ms: wals().map(|wal| wal.batching_delay_ms).max()?,
+        has_budget: wals().any(|wal| wal.budget.is_some()),
+    })
 }
 
 pub(super) fn kafkajs_producers(topics: &[LinkTopicState]) -> BTreeSet<String> {

@@ -9,7 +9,7 @@
 //! producers change clusters afterwards, and the records that they write meanwhile are copied ([`strays`]).
 
 mod alarms;
-mod capacity;
+pub(crate) mod capacity;
 mod deny;
 mod direct;
 mod durability;

@@ -15,6 +15,7 @@ use super::MeasuredFamily;
 use super::reading::REQUEST_TIMEOUT;
 use super::store::{counters, inspect, is_bundled};
 use crate::discovery::{ScanHooks, ScanOptions, ScanProgress, scan, scan_client};
+use crate::producers::capacity::target_wal;
 
 /// The time over which write rates are measured.
 const SAMPLE: Duration = Duration::from_secs(5);
@@ -53,6 +54,9 @@ pub(crate) async fn inputs(family: &MeasuredFamily, operation: &Operation) -> Re
         return Ok(inputs);
     }
     inputs.measure_target_brokers(target.brokers().len());
+    if let Some(wal) = target_wal(&target).await {
+        inputs.measure_batching(wal);
+    }
     let location = inspect(&target, Side::Target, &InspectStoreRequest::Locate)
         .await
         .ok()

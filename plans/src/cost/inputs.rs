@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use super::CostError;
 use crate::Side;
 use crate::discovery::{Inventory, TopicFacts};
+use crate::gates::TargetWal;
 use crate::model::{
     format_bytes, format_duration, format_rounded, format_size, near_miss, parse_bytes, parse_duration,
 };
@@ -55,6 +56,12 @@ enum Unit {
 }
 
 pub(super) const SET_BY_USER: &str = "set by the user";
+/// One broker's puts with the default batching delay, while clients write continuously.
+pub(super) const DEFAULT_PUTS_PER_S: f64 = 1_000.0 / TargetWal::DEFAULT.batching_delay_ms as f64;
+/// The same while producers are blocked at their limit of requests in flight.
+pub(super) const BLOCKED_PUTS_PER_S: f64 = 50.0;
+/// One broker's puts to the main store with a budget of $60, or beside a separate WAL store.
+const PUTS_PER_S_MIN: f64 = 5.0;
 const HOUR: f64 = 3_600.0;
 const DAY: f64 = 24.0 * HOUR;
 
@@ -75,7 +82,7 @@ const INPUTS: [(Input, &str, Unit, f64, &str); 22] = [
     (Input::DiskUtilization, "disk_utilization", Unit::Fraction, 0.6, "leaves room for growth and reassignments"),
     (Input::LocalRetention, "local_retention", Unit::Seconds, 6.0 * HOUR, "on the disks, with tiered storage"),
     (Input::Replays, "replays", Unit::Number, 1.0, "of all stored records, per month"),
-    (Input::PutsPerSecond, "puts_per_second", Unit::Number, 5.0, "of the bundled broker with the object WAL"),
+    (Input::PutsPerSecond, "puts_per_second", Unit::Number, DEFAULT_PUTS_PER_S, "of the bundled broker with the object WAL"),
     (Input::GetsPerSecond, "gets_per_second", Unit::Number, 1.0, "of the bundled broker, without replays"),
     (Input::WalPutsPerSecond, "wal_puts_per_second", Unit::Number, 0.0, "to a separate WAL store; 0 without one"),
     (Input::OperationsHours, "operations_hours", Unit::Number, 20.0, "per month, for today's cluster"),
@@ -140,6 +147,7 @@ pub struct Inputs {
     pub(super) is_kafka_target: bool,
     /// Whether the bundled broker keeps its write-ahead log on a disk, and not in the store.
     pub(super) has_disk_wal: bool,
+    wal: TargetWal,
     /// Whether the workload is one family, which shares its clusters with others or could do so.
     pub is_family: bool,
     /// The clusters whose provider does not charge for replication.
@@ -167,6 +175,7 @@ impl Default for Inputs {
             values: values.into(),
             is_kafka_target: false,
             has_disk_wal: false,
+            wal: TargetWal::DEFAULT,
             is_family: false,
             free_replication: Vec::new(),
             measured_rate: None,
@@ -261,6 +270,22 @@ impl Inputs {
         let number = 250.0 * self[Input::TargetBrokers] * self[Input::Share];
         let note = "share of one put every 4 ms by each broker".into();
         self.values.insert(Input::WalPutsPerSecond, Value { number, origin: InputOrigin::Assumed, note });
+        self.assume_requests();
+    }
+
+    /// A broker without a batching delay, as in a trial on a folder, is priced with the default of a bucket.
+    pub fn measure_batching(&mut self, wal: TargetWal) {
+        if wal.batching_delay_ms > 0 {
+            self.wal = wal;
+            self.assume_requests();
+        }
+    }
+
+    pub(super) fn has_default_wal(&self) -> bool {
+        !self.is_kafka_target
+            && !self.has_disk_wal
+            && self[Input::WalPutsPerSecond] == 0.0
+            && self.wal.has_default_batching()
     }
 
     pub(super) fn is_measured(&self, input: Input) -> bool {
@@ -306,11 +331,17 @@ impl Inputs {
     /// brokers.
     fn assume_requests(&mut self) {
         let brokers = self[Input::TargetBrokers];
+        let puts = if self[Input::WalPutsPerSecond] > 0.0 {
+            PUTS_PER_S_MIN
+        } else {
+            (1_000.0 / self.wal.batching_delay_ms as f64).max(PUTS_PER_S_MIN)
+        };
         for (input, _, _, default, note) in INPUTS {
             if matches!(input, Input::PutsPerSecond | Input::GetsPerSecond)
                 && let Some(value) = self.values.get_mut(&input).filter(|value| value.note == note)
             {
-                value.number = default * brokers;
+                let per_broker = if input == Input::PutsPerSecond { puts } else { default };
+                value.number = per_broker * brokers;
             }
         }
     }

@@ -8,7 +8,7 @@ mod model;
 mod prices;
 
 pub use inputs::{CostInput, Input, InputOrigin, Inputs, StoreUse, ZoneUse};
-pub use model::{CostEstimate, CostItem, CostLine, estimate, format_amount};
+pub use model::{CostEstimate, CostItem, CostLine, default_wal_price, estimate, format_amount};
 pub use prices::{DEFAULT_PRICES, Prices};
 
 /// A wrong price file or input, and its fix.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::inputs::SET_BY_USER;
+use super::inputs::{BLOCKED_PUTS_PER_S, DEFAULT_PUTS_PER_S, SET_BY_USER};
 use super::{CostInput, Input, InputOrigin, Inputs, Prices};
 use crate::Side;
 use crate::model::format_count;
@@ -306,6 +306,10 @@ pub fn estimate(inputs: &Inputs, prices: &Prices, now_ms: i64) -> CostEstimate {
             prices.broker_mb_per_second
         ));
     }
+    let mut conclusions = conclusions(total, dual_run_cents, &prices.currency);
+    if inputs.has_default_wal() {
+        conclusions.push(default_wal_price(prices));
+    }
     CostEstimate {
         currency: prices.currency.clone(),
         prices: format!("{}, {}", prices.date, prices.source),
@@ -313,10 +317,21 @@ pub fn estimate(inputs: &Inputs, prices: &Prices, now_ms: i64) -> CostEstimate {
         measured_items: ITEMS.into_iter().filter(|item| model.is_measured(*item)).collect(),
         total,
         dual_run_cents,
-        conclusions: conclusions(total, dual_run_cents, &prices.currency),
+        conclusions,
         inputs: inputs.listed(),
         warnings,
     }
+}
+
+/// One line with the price of the object WAL's default while clients write, and with the cheaper option.
+pub fn default_wal_price(prices: &Prices) -> String {
+    let month = Inputs::default()[Input::Month];
+    let [steady, blocked] = [DEFAULT_PUTS_PER_S, BLOCKED_PUTS_PER_S]
+        .map(|puts_per_s| format_amount(cents(puts_per_s * month / 1_000.0 * prices.put_per_1000)));
+    format!(
+        "WAL puts: {steady}-{blocked} {} a month per busy broker; cheaper: storage.wal_dollars_per_month_max: 60",
+        prices.currency
+    )
 }
 
 fn conclusions(total: CostLine, dual_run_cents: u64, currency: &str) -> Vec<String> {

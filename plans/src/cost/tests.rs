@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::discovery::{GroupFacts, Inventory, TopicConfigFacts, TopicFacts};
+use crate::gates::TargetWal;
 
 fn prices() -> Prices {
     Prices::from_yaml("prices", DEFAULT_PRICES).unwrap()
@@ -107,7 +108,7 @@ fn the_counted_share_of_cross_zone_bytes_prices_only_the_target() {
 fn the_request_rates_of_all_brokers_add_up() {
     let mut inputs = Inputs::default();
     inputs.measure_target_brokers(2);
-    assert_eq!(inputs[Input::PutsPerSecond], 10.0);
+    assert_eq!(inputs[Input::PutsPerSecond], 40.0);
     let broker = |seconds: u64, puts| StoreUse {
         uptime_ms: seconds * 1_000,
         appended_bytes: 1,
@@ -144,7 +145,9 @@ fn the_target_is_priced_as_it_is_built() {
 #[test]
 fn a_separate_wal_store_adds_its_puts_and_its_uploaded_bytes() {
     let total = |puts| {
-        estimated(&format!("write_rate=10MB gigabyte=1GB wal_puts_per_second={puts}")).total.target_cents
+        estimated(&format!("write_rate=10MB gigabyte=1GB puts_per_second=5 wal_puts_per_second={puts}"))
+            .total
+            .target_cents
     };
     // 262.8 million puts at 0.00113 per 1,000, and 26,280 GB at 0.0032.
     assert_eq!(format_amount(total(100) - total(0)), "381");
@@ -176,4 +179,21 @@ fn a_small_family_pays_for_little_labor_and_sees_what_is_assumed() {
     let [_, target] = estimate(&inputs, &prices(), 0).measurements(None);
     let parts = target.figures["measured_cents"] + target.figures["assumed_cents"];
     assert!(parts.abs_diff(target.value.unwrap()) <= 4, "{target:?}");
+}
+
+#[test]
+fn only_the_default_wal_has_the_default_price() {
+    let line = default_wal_price(&prices());
+    assert!(line.contains("263-657 USD") && line.len() <= 100, "{line}");
+    let priced = |change: fn(&mut Inputs)| {
+        let mut inputs = Inputs::default();
+        change(&mut inputs);
+        (inputs[Input::PutsPerSecond], estimate(&inputs, &prices(), 0).conclusions.contains(&line))
+    };
+    const BUDGET: TargetWal = TargetWal { put_us: None, batching_delay_ms: 250, has_budget: true };
+    assert_eq!(priced(|_| {}), (20.0, true));
+    assert_eq!(priced(|inputs| inputs.measure_batching(BUDGET)), (5.0, false));
+    assert_eq!(priced(Inputs::assume_wal_store), (5.0, false));
+    assert_eq!(priced(Inputs::measure_disk_wal), (0.1, false));
+    assert!(!priced(|inputs| inputs.measure_kafka_target(3)).1);
 }

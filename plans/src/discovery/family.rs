@@ -227,7 +227,7 @@ pub enum FindingKind {
     Schemas,
     MirrorMaker,
     ShortRetention,
-    /// Only in the results of earlier versions.
+    /// Of records or of offset commits.
     WriteRate,
     TieredStorage,
     OldFormat,

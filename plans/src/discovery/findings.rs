@@ -165,6 +165,7 @@ impl<'a> Findings<'a> {
         self.of_groups(family, &mut found);
         self.of_topics(family, &mut found);
         self.of_producers(family, &mut found);
+        self.of_capacity(family, &mut found);
         found.0.extend(super::offsets::findings(self.inventory, self.target, family));
         found.0.extend(self.load.findings(self.inventory, self.target, family));
         found.0.sort_by_key(|finding| (finding.severity, finding.kind));
@@ -491,6 +492,35 @@ false => "internal topics of Kafka Streams have schema IDs, or binary data that 
             "the records of these topics were not sampled, and may have schema IDs",
             APPLY_FIXES,
         );
+    }
+
+    fn of_capacity(&self, family: &ProposedFamily, found: &mut Found) {
+        let Some(wal) = self.target.expected_wal() else { return };
+        let target =
+            if self.target.wal.is_some() { self.target.name.as_str() } else { "a bundled broker on S3" };
+        let topics = family.topics.iter().filter_map(|name| self.inventory.topic(name));
+        let rates = topics.filter_map(|topic| Some((topic.partition_bytes_per_s_max?, topic.name.clone())));
+        let mut intervals = Vec::new();
+        for group in family.groups.iter().filter_map(|name| self.inventory.group(name)) {
+            let consumed = group.consumed().iter().filter_map(|name| self.inventory.topic(name));
+            let records_per_s: f64 = consumed.filter_map(|topic| topic.records_per_s).sum();
+            // With fewer records, even a commit for each record keeps up.
+            let is_busy = records_per_s * wal.commit_ms() as f64 > 1_000.0;
+            if is_busy && (!is_empty(group) || group.commits_without_members) {
+                intervals.extend(group.commit_interval_ms.map(|ms| (ms, group.name.clone())));
+            }
+        }
+        let writes = wal.write_forecast(target, rates.collect());
+        for forecast in writes.into_iter().chain(wal.commit_forecast(target, intervals)) {
+            let gates::CapacityForecast { subjects, message, fix } = forecast;
+            found.0.push(FamilyFinding {
+                kind: WriteRate,
+                severity: Warning,
+                subjects,
+                message,
+                remedy: fix,
+            });
+        }
     }
 
     fn of_producers(&self, family: &ProposedFamily, found: &mut Found) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::gates::TargetWal;
 use crate::topics::{TopicRequest, is_cluster_topic};
 
 /// The topics, groups and applications of a cluster. A null value was not observed; an empty list was
@@ -159,6 +160,9 @@ pub struct TopicFacts {
     pub records_per_s: Option<f64>,
     /// The rate at which one replica grew during the scan.
     pub bytes_per_s: Option<u64>,
+    /// The same rate for its busiest partition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_bytes_per_s_max: Option<u64>,
     /// The size and the write rate by leader; empty if sizes are not visible.
     pub leaders: Vec<LeaderShare>,
     /// Retention, compaction and timestamp type.
@@ -487,6 +491,17 @@ pub struct TargetFacts {
     /// Its client quotas; absent if the cluster was not queried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quotas: Option<TargetQuotas>,
+    /// Its object WAL; absent if it has none, or if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal: Option<TargetWal>,
+}
+
+impl TargetFacts {
+    /// A target that was not queried is taken to become a bundled broker on a new bucket.
+    pub fn expected_wal(&self) -> Option<TargetWal> {
+        let was_queried = self.quotas.is_some();
+        if was_queried { self.wal } else { Some(TargetWal::DEFAULT) }
+    }
 }
 
 /// Whether a target can forward the members of a group to a source, as `redeploy: rolling` requires.

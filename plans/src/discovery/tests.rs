@@ -59,6 +59,7 @@ pub(super) fn target() -> TargetFacts {
         group_forwarding: None,
         requests: Vec::new(),
         quotas: None,
+        wal: None,
     }
 }
 
@@ -616,4 +617,23 @@ fn identical_offsets_are_proposed_for_a_kafka_target_where_they_are_cheap() {
     inventory.topics[0].configs = Some(TopicConfigFacts { is_compacted: true, ..Default::default() });
     expect(&inventory, false, "the compacted topic views");
     expect(&inventory, false, "(Spark, Flink, some sinks) would skip or repeat records: views");
+}
+
+#[test]
+fn fast_clients_get_a_warning_unless_the_target_has_no_object_wal() {
+    let mut inventory = estate("views", &[("ranker", "views")]);
+    inventory.topics[0].partition_bytes_per_s_max = Some(5_000_000);
+    inventory.topics[0].records_per_s = Some(200.0);
+    inventory.groups[0].commit_interval_ms = Some(5);
+    let warned = |target: &TargetFacts| {
+        let family = propose(&inventory, target, &GroupingOptions::default()).families.remove(0);
+        ["views", "ranker"].map(|name| {
+            family.findings.iter().any(|it| it.kind == FindingKind::WriteRate && it.subjects == [name])
+        })
+    };
+    assert_eq!(warned(&target()), [true, true]);
+    let queried =
+        TargetFacts { quotas: Some(TargetQuotas { brokers: 1, ..TargetQuotas::default() }), ..target() };
+    assert_eq!(warned(&queried), [false, false]);
+    assert_eq!(warned(&TargetFacts { wal: Some(crate::gates::TargetWal::DEFAULT), ..queried }), [true, true]);
 }

@@ -1,5 +1,8 @@
 //! Compares what a family's producers need with what the bundled broker gives them after the producer
-//! cutover.
+//! cutover. `discover` and `link` forecast the same from the source, and add the rate of offset commits.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::evaluate::Finding;
 use super::{Gate, GateName, Risk};
@@ -16,6 +19,116 @@ const OTHER_BATCH_BYTES: u64 = 1_000_000;
 /// An acknowledgement that is slower by less than this, or less than twice as slow, is not worth a warning.
 const NOTICEABLE_US: u64 = 20_000;
 const LISTED_MAX: usize = 3;
+/// A put to S3 Standard, for the forecast of a target that has not written yet.
+const ASSUMED_PUT_US: u64 = 30_000;
+
+/// The object WAL of the target's slowest broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TargetWal {
+    /// The duration of a put in microseconds; null before the first put.
+    pub put_us: Option<u64>,
+    /// The longest time that a record waits for its put to begin, in milliseconds.
+    pub batching_delay_ms: u64,
+    /// Whether a budget limits the puts.
+    pub has_budget: bool,
+}
+
+/// Clients that may fall behind on the target. The source does not show how many producers share a partition,
+/// or whether a consumer awaits its commits, so a forecast never blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CapacityForecast {
+    /// The topics or groups, the most demanding first.
+    pub subjects: Vec<String>,
+    pub message: String,
+    pub fix: String,
+}
+
+impl TargetWal {
+    /// The bundled broker's default on a new store in a bucket.
+    pub const DEFAULT: TargetWal = TargetWal { put_us: None, batching_delay_ms: 50, has_budget: false };
+
+    pub fn has_default_batching(self) -> bool {
+        TargetWal { put_us: None, ..self } == TargetWal::DEFAULT
+    }
+
+    /// Whether clients can notice the WAL. A folder or a fast WAL store responds about as soon as Kafka.
+    pub fn is_slow(self) -> bool {
+        self.put_us.unwrap_or(0).max(self.batching_delay_ms * 1_000) >= NOTICEABLE_US
+    }
+
+    fn assumed(self) -> CapacityObserved {
+        CapacityObserved {
+            put_us: self.put_us.or(Some(ASSUMED_PUT_US)),
+            batching_delay_ms: self.batching_delay_ms,
+            has_budget: self.has_budget,
+            ..CapacityObserved::default()
+        }
+    }
+
+    /// What one Java producer with default settings sustains on one partition.
+    pub fn java_bytes_per_s(self) -> u64 {
+        self.assumed().sustained(&ProducerLoad::java(0)).unwrap_or(u64::MAX)
+    }
+
+    /// The time that each of consecutive offset commits takes.
+    pub fn commit_ms(self) -> u64 {
+        (self.put_us.unwrap_or(ASSUMED_PUT_US) / 1_000).max(self.batching_delay_ms).max(1)
+    }
+
+    /// `topics` has the bytes per second of each topic's busiest partition.
+    pub fn write_forecast(self, target: &str, mut topics: Vec<(u64, String)>) -> Option<CapacityForecast> {
+        let limit = self.java_bytes_per_s();
+        topics.retain(|(rate, _)| self.is_slow() && *rate > limit);
+        topics.sort_by_key(|(rate, _)| std::cmp::Reverse(*rate));
+        let rate = topics.first()?.0;
+        let subjects: Vec<String> = topics.into_iter().map(|(_, topic)| topic).collect();
+        let message = format!(
+            "a partition receives up to {}/s, and one Java producer with default settings sustains about {}/s on {target}: {}",
+            format_size(rate),
+            format_size(limit),
+            listed(&subjects)
+        );
+        Some(CapacityForecast {
+            subjects,
+            message,
+            fix: self.assumed().throughput_fix(&ProducerLoad::java(rate)),
+        })
+    }
+
+    /// `groups` has the milliseconds between two commits of one partition, and so of one member.
+    pub fn commit_forecast(self, target: &str, mut groups: Vec<(u64, String)>) -> Option<CapacityForecast> {
+        let commit_ms = self.commit_ms();
+        groups.retain(|(interval_ms, _)| self.is_slow() && *interval_ms < commit_ms);
+        groups.sort();
+        let interval_ms = groups.first()?.0.max(1);
+        let subjects: Vec<String> = groups.into_iter().map(|(_, group)| group).collect();
+        let message = format!(
+            "a consumer commits every {interval_ms} ms or more often, and each synchronous commit takes about {commit_ms} ms on {target}: {}",
+            listed(&subjects)
+        );
+        let fix = format!(
+            "commit asynchronously, or once for each poll instead of each record; or {}",
+            broker_fix(self.has_budget)
+        );
+        Some(CapacityForecast { subjects, message, fix })
+    }
+}
+
+fn broker_fix(waits_for_budget: bool) -> &'static str {
+    if waits_for_budget {
+        "replace the brokers' put budget with storage.wal_batching_delay_ms"
+    } else {
+        "give the brokers a faster wal_store"
+    }
+}
+
+fn listed(names: &[String]) -> String {
+    let mut text = names[..names.len().min(LISTED_MAX)].join(", ");
+    if names.len() > LISTED_MAX {
+        text += &format!(" and {} more", names.len() - LISTED_MAX);
+    }
+    text
+}
 
 /// The observations for a target with the object WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +152,7 @@ pub struct ProducerLoad {
     pub client: String,
     /// As `TOPIC-INDEX`.
     pub partition: String,
+    /// The peak of ten seconds. A broker of version 0.5 reports the mean of ten minutes.
     pub bytes_per_s: u64,
     pub batch_bytes_max: u64,
     pub is_java: bool,
@@ -48,6 +162,10 @@ pub struct ProducerLoad {
 }
 
 impl ProducerLoad {
+    fn java(bytes_per_s: u64) -> ProducerLoad {
+        ProducerLoad { bytes_per_s, is_java: true, ..ProducerLoad::default() }
+    }
+
     /// The requests in flight and the size of a batch. The protocol reports neither, so these are the
     /// client's likely defaults.
     fn assumed_window(&self) -> (u64, u64) {
@@ -139,11 +257,15 @@ impl CapacityObserved {
     }
 
     fn throughput_fix(&self, load: &ProducerLoad) -> String {
-        let on_brokers = match self.budget_delay_ms(load) > 0 {
-            true => "replace the brokers' put budget with storage.wal_batching_delay_ms",
-            false => "give the brokers a faster wal_store",
-        };
-        format!("{on_brokers}; or raise the producer's batch.size and linger.ms")
+        let on_brokers = broker_fix(self.budget_delay_ms(load) > 0);
+        let (requests, batch_bytes) = load.assumed_window();
+        let needed = (load.bytes_per_s * self.round_us(load).unwrap_or(0)).div_ceil(requests * 1_000_000);
+        if needed <= batch_bytes {
+            return format!("{on_brokers}; or raise the producer's batch.size and linger.ms");
+        }
+        // Batches are rarely full, and a producer at its limit never drains a backlog.
+        let sufficient = (2 * needed).next_power_of_two();
+        format!("{on_brokers}; or raise the producer's batch.size to {sufficient}")
     }
 
     /// What does not block the cutover, each with its fix.
@@ -166,7 +288,7 @@ impl CapacityObserved {
         warnings.extend(unproven.by_ref().take(LISTED_MAX));
         let others = unproven.count();
         warnings.extend((others > 0).then(|| format!("the same applies to {others} more of the producers")));
-        let java = ProducerLoad { is_java: true, ..ProducerLoad::default() };
+        let java = ProducerLoad::java(self.busiest_partition.as_ref().map_or(0, |(rate, _)| *rate));
         if let Some(((rate, partition), limit)) = self.busiest_partition.as_ref().zip(self.sustained(&java))
             && *rate > limit
             && !self.producers.iter().any(|load| load.partition == *partition)
@@ -187,10 +309,7 @@ pub const KAFKAJS_FIX: &str = "turn `idempotent` off, set `retry: { retries: 0 }
 
 /// The gate is listed only if it has a finding, because the broker does not recognize every KafkaJS producer.
 pub(super) fn kafkajs(clients: &[String]) -> Option<Gate> {
-    let mut named = clients[..clients.len().min(LISTED_MAX)].join(", ");
-    if clients.len() > LISTED_MAX {
-        named += &format!(" and {} more", clients.len() - LISTED_MAX);
-    }
+    let named = listed(clients);
     let finding = Finding::fail(
         &named,
         format!(
@@ -208,6 +327,22 @@ mod tests {
     use crate::gates::Verdict::{Fail, Pass};
 
     #[test]
+    fn a_forecast_names_only_what_a_slow_wal_would_limit() {
+        let topics = || vec![(327_680, "quiet".to_owned()), (1_000_000, "views".to_owned())];
+        let groups = || vec![(250, "batched".to_owned()), (2, "each".to_owned())];
+        let budget = TargetWal { put_us: Some(20_000), batching_delay_ms: 250, has_budget: true };
+        let writes = budget.write_forecast("modern", topics()).unwrap();
+        assert_eq!(writes.subjects, ["views"]);
+        assert!(writes.fix.ends_with("batch.size to 131072"), "{writes:?}");
+        assert_eq!(budget.commit_forecast("modern", groups()).unwrap().subjects, ["each"]);
+        assert_eq!(TargetWal::DEFAULT.write_forecast("modern", topics()), None);
+        for put_us in [None, Some(3_000)] {
+            let near = TargetWal { put_us, batching_delay_ms: 0, has_budget: false };
+            assert_eq!(near.commit_forecast("modern", groups()), None);
+        }
+    }
+
+    #[test]
     fn only_an_observed_producer_that_cannot_keep_up_blocks() {
         let target = CapacityObserved {
             put_us: Some(20_000),
@@ -223,6 +358,7 @@ mod tests {
             "145.0 ms to 520.0 ms on the target, and 7.0 ms",
             "no producer's rate",
             "views-0 receives 1.0 MB/s",
+            "batch.size to 131072",
         ] {
             assert!(warnings.contains(expected), "{warnings}");
         }

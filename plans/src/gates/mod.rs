@@ -33,7 +33,7 @@ mod topics;
 mod watches;
 
 pub use application::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
-pub use capacity::{CapacityObserved, KAFKAJS_FIX, ProducerLoad};
+pub use capacity::{CapacityForecast, CapacityObserved, KAFKAJS_FIX, ProducerLoad, TargetWal};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
 pub use durability::{Durability, DurabilityObserved, Replication, TopicDurability};
@@ -367,7 +367,8 @@ pub enum GateName {
     Topics,
     /// Compares the rate at which each producer writes to a partition with the rate that it can sustain on
     /// the target. The gate also reports the acknowledgement times of both clusters. It is listed once a
-    /// producer has written through the target.
+    /// producer has written through the target. The rate is that of the busiest ten seconds in the last 10 to
+    /// 20 minutes.
     ///
     /// - Applies to: producer cutover to a bundled broker with the object WAL.
     /// - Limit: five batches for each write of the WAL. A batch has the producer's largest observed size, and
@@ -375,7 +376,7 @@ pub enum GateName {
     ///   flight. The reserve of a put budget does not count. A warning names the producers that need more
     ///   than their largest observed batch in flight.
     /// - Fix: Set `storage.wal_batching_delay_ms` or `wal_store` on the brokers, or raise the producer's
-    ///   `batch.size` and `linger.ms`. `--accept capacity` overrides this gate.
+    ///   `batch.size` to the value that the gate names. `--accept capacity` overrides this gate.
     Capacity,
     /// Names the KafkaJS producers that write through the target. KafkaJS can lose records without an error
     /// when a broker fails. An idempotent producer is recognized only by the default client ID.

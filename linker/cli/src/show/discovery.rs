@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use comfy_table::Cell;
 use towpath_api::{Discovery, EstateProgress};
+use towpath_plans::cost::{DEFAULT_PRICES, Prices, default_wal_price};
 use towpath_plans::discovery::FindingSeverity::{Blocker, Warning};
 use towpath_plans::discovery::{
     ChangeKind, EstateNode, FindingKind, GroupFacts, Inventory, NodeKind, ProposedFamily, format_size,
@@ -25,7 +26,7 @@ const NOT_VISIBLE: &str = "not visible";
 
 /// The result of `towpath discover`. `all`: nothing is omitted.
 pub fn result(discovered: &Discovered, all: bool, colours: bool) -> String {
-    let Discovery { inventory, proposal, .. } = &discovered.discovery;
+    let Discovery { inventory, proposal, target, .. } = &discovered.discovery;
     let limit = |max: usize| if all { usize::MAX } else { max };
     let mut parts = vec![verdict(&discovered.discovery)];
     if let Some(since) = &discovered.since {
@@ -36,6 +37,11 @@ pub fn result(discovered: &Discovered, all: bool, colours: bool) -> String {
         parts.push(findings(&proposal.families, all));
         if !all {
             parts.push(identical_offsets(&proposal.families));
+        }
+        if target.expected_wal().is_some_and(|wal| wal.has_default_batching())
+            && let Ok(prices) = Prices::from_yaml("prices", DEFAULT_PRICES)
+        {
+            parts.push(default_wal_price(&prices));
         }
     }
     if all && !proposal.left_out.is_empty() {
