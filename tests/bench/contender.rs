@@ -14,6 +14,7 @@ use towpath_tests::ports::Port;
 use towpath_tests::wait;
 use towpath_wire::client::Client;
 
+use super::distant::Distant;
 use super::load::{self, Address};
 use super::proc::cpu_seconds;
 
@@ -73,6 +74,11 @@ pub fn as_shipped(mut options: KafkaOptions) -> KafkaOptions {
 }
 
 impl Settings {
+    pub fn use_store(&mut self, store: &Distant) {
+        self.store = Some(store.url().to_owned());
+        self.environment = store.environment();
+    }
+
     /// A port for clients that encrypt, if they do.
     fn encrypted(&self) -> Result<Option<Port>> {
         self.certificates.as_ref().map(|_| Port::reserve()).transpose()

@@ -8,8 +8,6 @@ use tokio::runtime::{Builder, Runtime};
 use towpath_tests::stores::proxy::{Proxy, Weather};
 use towpath_tests::stores::{Store, StoreKind};
 
-use super::contender::Settings;
-
 /// Runs until it is dropped.
 pub struct Distant {
     store: Store,
@@ -29,10 +27,8 @@ impl Distant {
         Ok(Distant { store, proxy, runtime: Some(runtime) })
     }
 
-    /// Has brokers that are started with `settings` keep their objects here.
-    pub fn lead_here(&self, settings: &mut Settings) {
-        settings.store = Some(self.store.url().to_owned());
-        settings.environment = self.environment();
+    pub fn url(&self) -> &str {
+        self.store.url()
     }
 
     /// The environment variables with which a broker reaches the store.
@@ -41,6 +37,7 @@ impl Distant {
     }
 
     /// Sets another delay for the objects under a prefix.
+    #[allow(dead_code, reason = "the mirror's benchmark has only one delay")]
     pub fn set_round_trip_of(&self, prefix: &str, round_trip: Duration) {
         self.proxy.set_round_trip_of(prefix, round_trip);
     }

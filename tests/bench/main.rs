@@ -23,6 +23,7 @@ mod floor;
 mod load;
 mod memory;
 mod options;
+mod orders;
 mod proc;
 mod report;
 mod requests;

@@ -12,6 +12,7 @@ mod catch_up;
 mod contender;
 #[path = "mirror/delay.rs"]
 mod delay;
+mod distant;
 #[path = "mirror/events.rs"]
 mod events;
 #[path = "mirror/forward.rs"]
@@ -24,6 +25,7 @@ mod lag;
 mod load;
 #[path = "mirror/network.rs"]
 mod network;
+mod orders;
 mod proc;
 mod service_table;
 #[path = "mirror/traffic.rs"]
@@ -81,6 +83,9 @@ struct Options {
     /// Measures the lag under steady loads.
     #[arg(long, group = "kind")]
     lag: bool,
+    /// Measures only the lag onto a bundled broker on S3.
+    #[arg(long, requires = "lag", conflicts_with = "publish")]
+    only_s3: bool,
     /// Measures what fetch sessions save a source with 2,000 nearly idle partitions.
     #[arg(long, group = "kind")]
     guest: bool,

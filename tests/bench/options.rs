@@ -26,7 +26,7 @@ pub struct Cli {
 pub enum Command {
     /// Measures three bundled brokers beside three brokers of Apache Kafka: transfers, failures and growth.
     Cluster(crate::cluster::Options),
-    /// Measures default Java clients on three bundled brokers with an S3 store, and on three brokers of
+    /// Measures default clients on three bundled brokers with an S3 store, and on three brokers of
     /// Apache Kafka.
     Clients(crate::cluster::clients::Options),
     /// Object requests per GiB written, against write rate and against the values of one key of the storage.

@@ -96,7 +96,7 @@ pub async fn run(options: &RequestsOptions) -> Result<Table> {
         None => None,
     };
     if let Some(distant) = &distant {
-        distant.lead_here(&mut settings);
+        settings.use_store(distant);
     }
     let mut rows = Vec::new();
     for storage in options.storages() {

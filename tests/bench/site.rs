@@ -49,7 +49,7 @@ impl Site {
                 (settings.wal, settings.store) = ("disk".to_owned(), None);
             }
             Site::S3 { wal } => {
-                store.insert(Distant::start(memory.path(), ROUND_TRIP).await?).lead_here(settings);
+                settings.use_store(store.insert(Distant::start(memory.path(), ROUND_TRIP).await?));
                 settings.wal = wal.to_owned();
             }
         }

@@ -4,7 +4,8 @@ Brokers and clients have their default timeouts. The applications have different
 combinations of coordinators. Kafka's only controller is broker 0, which fails only together with all brokers.
 In `leave-kill`, one member leaves each group just before the kill; it can be used once in a run.
 In `pause-kill`, one broker gets SIGSTOP and another SIGKILL, and both return after 5 s. `stop-kill` sends SIGTERM
-instead of SIGSTOP.
+instead of SIGSTOP. `roll` is one step of a rolling restart: broker 1 or 2, in turn, gets SIGTERM and starts 5 s after
+its exit. A loop counts as hung if one call of send_offsets_to_transaction takes more than 10 s.
 """
 
 import argparse
@@ -29,9 +30,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from main import ISOLATED
 from waiting import TimedOut, until
 
-FAULTS = ("kill", "leave-kill", "restart", "kill-all", "pause", "pause-kill", "stop-kill", "starve")
+FAULTS = ("kill", "leave-kill", "restart", "roll", "kill-all", "pause", "pause-kill", "stop-kill", "starve")
 KINDS = ("producer", "loop", "group")
 OUTAGE_S = 5
+HUNG_AFTER_S = 10
 PARTITIONS, INTERVAL_S = 3, 0.5
 CLIENT = {"bootstrap.servers": ",".join(f"{brokers.HOST}:{brokers.PORT + 10 * node}" for node in range(3))}
 
@@ -65,9 +67,12 @@ class Broker:
 class Application:
     """Records when it has committed progress in each partition."""
 
-    def __init__(self, kind: str, number: int) -> None:
+    def __init__(self, kind: str, number: int, loop_pause_s: float) -> None:
         self.kind, self.name = kind, f"{kind}-{number}"
         self.commits: list[list[float]] = [[0.0] for _ in range(PARTITIONS)]
+        self.loop_pause_s = loop_pause_s
+        self.sending_offsets_since: float | None = None
+        self.hang_ended_at = 0.0
         self.config = CLIENT | {"client.id": self.name}
         self.leaves, self.has_left = threading.Semaphore(0), threading.Event()
         if kind == "producer":
@@ -124,11 +129,25 @@ class Application:
                 producer.begin_transaction()
                 for offset in offsets:
                     producer.produce("output", b"result", partition=offset.partition)
-                retry(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata())
+                self.send_offsets(producer, consumer, offsets)
                 retry(producer.commit_transaction)
                 self.record(offsets)
+                time.sleep(self.loop_pause_s)
             except KafkaException:
                 retry(producer.abort_transaction)
+
+    def send_offsets(self, producer: Producer, consumer: Consumer, offsets: list[TopicPartition]) -> None:
+        self.sending_offsets_since = time.monotonic()
+        try:
+            retry(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata())
+        finally:
+            if self.is_hanging():
+                self.hang_ended_at = time.monotonic()
+            self.sending_offsets_since = None
+
+    def is_hanging(self) -> bool:
+        since = self.sending_offsets_since
+        return since is not None and time.monotonic() - since > HUNG_AFTER_S
 
     def has_progressed(self, since: float) -> bool:
         return all(times[-1] > since for times in self.commits)
@@ -197,6 +216,11 @@ def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:
         else:
             victim.process.wait(brokers.START_MAX_S)
             victim.start()
+    elif fault == "roll":
+        victim.process.terminate()
+        victim.process.wait(brokers.START_MAX_S)
+        time.sleep(OUTAGE_S)
+        victim.start()
     elif fault == "starve":
         # The broker keeps its low priority afterwards, because raising it needs privileges.
         core = str(min(os.sched_getaffinity(0)))
@@ -214,14 +238,14 @@ def inject(fault: str, victim: Broker, cluster: list[Broker]) -> None:
     await_ready(cluster)
 
 
-def measure(kind: str, faults: list[str], count: int, limit_s: float, folder: Path) -> None:
+def measure(kind: str, faults: list[str], count: int, limit_s: float, loop_pause_s: float, folder: Path) -> None:
     cluster = [Broker(kind, brokers.Node(node, 3, folder / str(node))) for node in range(3)]
     await_ready(cluster)
     admin = AdminClient(CLIENT)
     for created in admin.create_topics([NewTopic(name, PARTITIONS, 3) for name in ("input", "output")]).values():
         created.result()
     threading.Thread(target=feed, daemon=True).start()
-    running = [Application(kind, number) for kind in KINDS for number in range(count)]
+    running = [Application(kind, number, loop_pause_s) for kind in KINDS for number in range(count)]
     if await_progress(running, brokers.START_MAX_S) != running:
         sys.exit("the applications did not start")
     for fault, victim in zip(faults, itertools.cycle(cluster[1:])):
@@ -234,6 +258,8 @@ def measure(kind: str, faults: list[str], count: int, limit_s: float, folder: Pa
         for name, applications in itertools.groupby(before, lambda one: one.kind):
             stalls = [one.longest_stall(began) for one in applications]
             line += f"; {name}s: median {statistics.median(stalls):4.1f} s, longest {max(stalls):4.1f} s"
+        hung = [one.is_hanging() or one.hang_ended_at > began for one in before if one.kind == "loop"]
+        line += f"; hung in send_offsets_to_transaction: {sum(hung)} of {len(hung)}"
         print(f"{line}; stuck: {[one.name for one in before if one not in running]}", flush=True)
         if fault in ("kill", "leave-kill"):
             victim.start()
@@ -248,12 +274,20 @@ def main() -> None:
     parser.add_argument("--limit", type=float, default=90, help="seconds after which an application counts as stuck")
     parser.add_argument("--debug", help="librdkafka's debug contexts")
     parser.add_argument("--applications", type=int, default=9, help="number of producers, of loops, and of groups")
+    parser.add_argument("--loop-pause", type=float, default=0, help="seconds between the transactions of a loop")
     parser.add_argument("--logs", type=Path, help="folder that receives the brokers' logs")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.inside:
         CLIENT.update({"debug": arguments.debug} if arguments.debug else {"log_level": "0"})
-        measure(arguments.broker, arguments.faults, arguments.applications, arguments.limit, arguments.inside)
+        measure(
+            arguments.broker,
+            arguments.faults,
+            arguments.applications,
+            arguments.limit,
+            arguments.loop_pause,
+            arguments.inside,
+        )
         # A stuck client cannot be closed. The brokers end with the namespace.
         os._exit(0)
     if arguments.broker == "kafka":

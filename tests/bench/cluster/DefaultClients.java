@@ -22,27 +22,29 @@ import org.apache.kafka.common.serialization.LongSerializer;
 /** Measures a cluster with Kafka's Java clients and their default settings. Prints "figure", a name and a value on each line. */
 public final class DefaultClients {
     private static final long SECOND = 1_000_000_000L;
-    private static final long WARM_UP = 2 * SECOND;
     private static final Duration POLL = Duration.ofMillis(100);
 
     private final byte[] value = new byte[500];
     private final List<String> topics = new ArrayList<>();
     private final Map<String, Object> cluster;
     private final Admin admin;
+    private final long leadIn;
     private final long length;
 
-    private DefaultClients(Map<String, Object> cluster, Admin admin, long length) {
+    private DefaultClients(Map<String, Object> cluster, Admin admin, long leadIn, long length) {
         this.cluster = cluster;
         this.admin = admin;
+        this.leadIn = leadIn;
         this.length = length;
         new Random(1).nextBytes(value);
     }
 
-    /** The arguments are the bootstrap servers and the seconds of each measurement. */
+    /** The arguments are the bootstrap servers, and the uncounted and the measured seconds of each load. */
     public static void main(String[] arguments) throws Exception {
         Map<String, Object> cluster = Map.of("bootstrap.servers", arguments[0]);
         try (Admin admin = Admin.create(cluster)) {
-            var clients = new DefaultClients(cluster, admin, Long.parseLong(arguments[1]) * SECOND);
+            long leadIn = Long.parseLong(arguments[1]) * SECOND;
+            var clients = new DefaultClients(cluster, admin, leadIn, Long.parseLong(arguments[2]) * SECOND);
             clients.steady("200 records/s", 200, 1);
             clients.transactions();
             clients.steady("10 MB/s", 20_000, 12);
@@ -59,10 +61,10 @@ public final class DefaultClients {
             while (consumer.poll(POLL).isEmpty()) {
                 // The consumer is joining its group.
             }
-            long start = System.nanoTime(), from = start + WARM_UP, measured = perSecond * length / SECOND;
+            long start = System.nanoTime(), from = start + leadIn, measured = perSecond * length / SECOND;
             var received = CompletableFuture.supplyAsync(() -> receive(consumer, from, measured));
             List<Long> acknowledged = Collections.synchronizedList(new ArrayList<>());
-            for (long index = 0; index < perSecond * WARM_UP / SECOND + measured; index++) {
+            for (long index = 0; index < perSecond * leadIn / SECOND + measured; index++) {
                 long due = start + index * SECOND / perSecond;
                 while (System.nanoTime() < due) LockSupport.parkNanos(500_000);
                 producer.send(new ProducerRecord<>(topic, due, value), (metadata, error) -> {
@@ -91,7 +93,7 @@ public final class DefaultClients {
         String topic = createTopic(1);
         var producer = producer(Map.of());
         producer.send(new ProducerRecord<>(topic, value)).get();
-        long from = System.nanoTime() + WARM_UP;
+        long from = System.nanoTime() + leadIn;
         var bytes = new AtomicLong();
         while (System.nanoTime() < from + length) {
             producer.send(new ProducerRecord<>(topic, value), (metadata, error) -> {
@@ -108,7 +110,7 @@ public final class DefaultClients {
     private void transactions() throws Exception {
         String input = createTopic(1), output = createTopic(3);
         try (var producer = producer(Map.of())) {
-            for (long key = 0; key < 1_000 * (WARM_UP + length) / SECOND; key++) {
+            for (long key = 0; key < 1_000 * (leadIn + length) / SECOND; key++) {
                 producer.send(new ProducerRecord<>(input, key, new byte[0]));
             }
         }
@@ -120,7 +122,7 @@ public final class DefaultClients {
                 // The consumer is joining its group.
             }
             List<Long> rounds = new ArrayList<>();
-            long from = System.nanoTime() + WARM_UP;
+            long from = System.nanoTime() + leadIn;
             for (long began = System.nanoTime(); began < from + length; began = System.nanoTime()) {
                 var records = consumer.poll(POLL);
                 if (records.isEmpty()) continue;

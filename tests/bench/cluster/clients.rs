@@ -1,4 +1,4 @@
-//! The cluster as users deploy it: three brokers on S3 with default Java clients, beside three brokers of
+//! The cluster as users deploy it: three brokers on S3 with default clients, beside three brokers of
 //! Apache Kafka.
 
 use std::path::Path;
@@ -13,7 +13,7 @@ use towpath_tests::ports::Port;
 use towpath_tests::process::output_of;
 use towpath_tests::stores::BUCKET;
 
-use super::{BROKERS, STEP_MAX, start_kafka};
+use super::{BROKERS, STEP_MAX, librdkafka, start_kafka};
 use crate::distant::Distant;
 use crate::report::text::figure;
 use crate::service_table::ServiceTable;
@@ -28,6 +28,9 @@ const CLIENTS: Program = Program {
 const STORE_DELAY: Duration = Duration::from_millis(20);
 const WAL_STORE_DELAY: Duration = Duration::from_millis(3);
 const WAL_STORE_PREFIX: &str = "nearby";
+/// An idle WAL saves up 2 s of puts, and earns more while a load spends them. With the default delay, a load
+/// that causes a put every 35 ms or faster has spent them after this time.
+const LEAD_IN: Duration = Duration::from_secs(5);
 /// Kafka is warm when this many consecutive rounds are at most [`GAIN_PERCENT_MAX`] faster than the best
 /// earlier round.
 const STABLE_ROUNDS: usize = 2;
@@ -41,6 +44,9 @@ pub struct Options {
     /// The length of each measurement.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
+    /// Measures only Towpath.
+    #[arg(long, conflicts_with = "publish")]
+    alone: bool,
     /// Replaces the table in docs/benchmarks.md.
     #[arg(long)]
     pub publish: bool,
@@ -58,26 +64,28 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
     let plain = start(&folder.path().join("plain"), &store, &json!({ "store": url("plain") })).await?;
     let config = json!({ "store": url("split"), "wal_store": url(WAL_STORE_PREFIX) });
     let split = start(&folder.path().join("split"), &store, &config).await?;
-    let kafka = start_kafka(KAFKA, folder.path()).await?;
-    let warm_up_rounds = warm_up(&kafka.bootstrap(), folder.path(), options).await?;
+    let kafka = if options.alone { None } else { Some(start_kafka(KAFKA, folder.path()).await?) };
 
-    let clusters = [
-        ("Towpath", plain.bootstrap()),
-        ("Towpath with `wal_store`", split.bootstrap()),
-        ("Kafka", kafka.bootstrap()),
-    ];
-    let mut columns: [Vec<Round>; 3] = Default::default();
+    let mut clusters = vec![("Towpath", plain.bootstrap()), ("Towpath with `wal_store`", split.bootstrap())];
+    let mut warm_up_rounds = 0;
+    if let Some(kafka) = &kafka {
+        warm_up_rounds = warm_up(&kafka.bootstrap(), folder.path(), options).await?;
+        clusters.push(("Kafka", kafka.bootstrap()));
+    }
+    let length = Duration::from_secs(options.seconds);
+    let mut columns = vec![Vec::<Round>::new(); clusters.len()];
     for round in 0..options.rounds {
         for index in (0..clusters.len()).map(|turn| (round + turn) % clusters.len()) {
             let (name, bootstrap) = &clusters[index];
-            let figures = measure(bootstrap, folder.path(), options).await.context(*name)?;
+            let mut figures = measure(bootstrap, folder.path(), options).await.context(*name)?;
+            figures.extend(librdkafka::measure(bootstrap, LEAD_IN, length).await.context(*name)?);
             let values: Vec<String> = figures.iter().map(|(_, value)| figure(*value)).collect();
             println!("round {}, {name}: {}", round + 1, values.join(", "));
             columns[index].push(figures);
         }
     }
 
-    let heading = std::iter::once("median (min..max)").chain(clusters.map(|(name, _)| name));
+    let heading = std::iter::once("median (min..max)").chain(clusters.iter().map(|(name, _)| *name));
     let mut cells = vec![heading.map(str::to_owned).collect()];
     for (row, (name, _)) in columns[0].first().context("no round")?.iter().enumerate() {
         let mut line = vec![name.clone()];
@@ -95,7 +103,8 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
         about: format!(
             "Kafka's Java clients {KAFKA} write and read records of 500 bytes with their default settings, which include a \
              `linger.ms` of 5. The load of 200 records a second has one partition, and that of 10 MB/s has twelve. Latency is \
-             measured from the scheduled send time. A transaction round consumes and produces one record. Towpath's brokers \
+             measured from the scheduled send time. A transaction round consumes and produces one record. The last two rows \
+             use librdkafka with its default settings. Each load first runs uncounted for {LEAD_IN:?}. Towpath's brokers \
              have their default settings. Their store is SeaweedFS on tmpfs, behind a proxy that adds {STORE_DELAY:?} to each \
              request, or {WAL_STORE_DELAY:?} for the WAL store. Apache Kafka {KAFKA} has three replicas and \
              `min.insync.replicas=2`, with no delay between its brokers and without `fsync`. All processes share the cores. \
@@ -146,7 +155,7 @@ async fn start(folder: &Path, store: &Distant, config: &Value) -> Result<Brokers
 
 async fn measure(bootstrap: &str, folder: &Path, options: &Options) -> Result<Round> {
     let mut command = CLIENTS.command(folder).await?;
-    command.arg(bootstrap).arg(options.seconds.to_string());
+    command.arg(bootstrap).arg(LEAD_IN.as_secs().to_string()).arg(options.seconds.to_string());
     let limit = STEP_MAX + Duration::from_secs(10 * options.seconds);
     let output = output_of("the Java clients", command, limit).await?;
     let lines = output.lines().filter_map(|line| line.strip_prefix("figure\t")?.split_once('\t'));

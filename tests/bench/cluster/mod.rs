@@ -6,6 +6,7 @@
 
 pub mod clients;
 mod contender;
+mod librdkafka;
 mod load;
 
 use std::path::{Path, PathBuf};

@@ -1,9 +1,11 @@
-//! Batches made once: record values as event streams have them, not compressed.
+//! Batches made once: record values as event streams have them.
 
 use anyhow::Result;
 use bytes::Bytes;
 use towpath_env::Env;
-use towpath_wire::batch::BatchBuilder;
+use towpath_wire::batch::{BatchBuilder, Codec};
+
+use crate::orders::Event;
 
 /// Different batches, so that no cache of a processor holds all of the load.
 const DIFFERENT: usize = 64;
@@ -12,7 +14,7 @@ const DIFFERENT: usize = 64;
 #[derive(Clone, Debug)]
 pub struct Batches {
     batches: Vec<Bytes>,
-    /// Bytes of values in each: what throughput counts.
+    /// Bytes of values in each, on average and before compression: what throughput counts.
     pub value_bytes: u64,
 }
 
@@ -28,6 +30,23 @@ impl Batches {
             (0..different).map(|_| batch(&env, records, record_bytes)).collect();
         let value_bytes = (records * record_bytes) as u64;
         Ok(Batches { batches: batches?, value_bytes })
+    }
+
+    /// Each batch ends with the event that takes it to `batch_bytes` before compression.
+    pub fn compressed(events: &[Event], codec: Codec, batch_bytes: usize) -> Result<Batches> {
+        let now_ms = Env::real().now_ms();
+        let mut batches = Vec::new();
+        let mut builder = BatchBuilder::new(0);
+        for (index, event) in events.iter().enumerate() {
+            builder.append(now_ms, Some(event.key.as_bytes()), Some(event.value.as_bytes()), &[]);
+            if builder.size_bytes() >= batch_bytes || index + 1 == events.len() {
+                batches.push(builder.codec(codec).build()?.freeze());
+                builder = BatchBuilder::new(0);
+            }
+        }
+        let total_bytes: usize = events.iter().map(|event| event.value.len()).sum();
+        let value_bytes = (total_bytes / batches.len()) as u64;
+        Ok(Batches { batches, value_bytes })
     }
 
     /// The batch for request `number`.

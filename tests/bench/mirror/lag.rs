@@ -2,11 +2,14 @@
 
 use std::convert::Infallible;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use towpath_env::Env;
+use towpath_tests::daemon::Daemon;
+use towpath_tests::folder::Folder;
 use towpath_tests::kafka::{Kafka, empty};
 use towpath_tests::mirroring::{connect, ends, produce};
 use towpath_tests::wait;
@@ -14,7 +17,8 @@ use towpath_wire::batch::split;
 use towpath_wire::client::admin::{NewTopic, OffsetSpec, create_topic, list_offset, read_batches};
 use towpath_wire::client::{Client, TopicPartition};
 
-use super::contender::{Contender, Target};
+use super::contender::{Contender, Target, folder};
+use super::distant::Distant;
 use super::load::{self, PARTITIONS, RECORD_BYTES, percentile};
 use super::proc::cpu_seconds;
 use super::{Measured, Options, figure};
@@ -51,11 +55,23 @@ const MANY: Load = Load { topic: "many", partitions: 5_000, bytes_per_s: 150_000
 
 /// The highest rate is first, because it warms up the JVMs best.
 const RUNS: [&[Load]; 2] = [&[few(50), few(10), few(1)], &[MANY]];
+const S3_LOADS: &[Load] = &[Load { topic: "s3", ..few(1) }, Load { topic: "s3", ..few(10) }];
+const S3_DELAY: Duration = Duration::from_millis(20);
 
 struct Observed {
     outcome: Outcome,
     lags_ms: Vec<f64>,
     source_cores: f64,
+}
+
+impl Observed {
+    fn cell(&mut self, of: &dyn Fn(&mut Observed) -> f64) -> String {
+        match self.outcome {
+            Outcome::Sustained => figure(of(self)),
+            Outcome::ToolFellBehind => "not sustained".to_owned(),
+            Outcome::ProducersFellBehind => "load not reached".to_owned(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,13 +107,11 @@ impl Outcome {
 pub async fn measure(source: &mut Kafka, options: &Options) -> Result<Measured> {
     let (client, source_id) = (connect(&source.bootstrap()).await?, source.process_id(0)?);
     let mut cells = vec![["", "MirrorMaker 2", "Towpath"].map(str::to_owned).to_vec()];
-    for loads in RUNS {
+    cells.extend(onto_s3(source, source_id).await?);
+    let compared: &[&[Load]] = if options.only_s3 { &[] } else { &RUNS };
+    for &loads in compared {
         let Load { topic, partitions, .. } = loads[0];
-        create_topic(&client, NewTopic::new(topic, partitions)).await?;
-        for partition in 0..partitions {
-            let id = TopicPartition::new(topic, partition);
-            wait::until("a leader", CREATED_MAX, async || Ok(produce(&client, &id, 1).await.ok())).await?;
-        }
+        create(&client, topic, partitions).await?;
         let mut runs: Vec<Vec<Observed>> = Vec::new();
         for is_towpath in [false, true] {
             let contender = match is_towpath {
@@ -122,11 +136,7 @@ pub async fn measure(source: &mut Kafka, options: &Options) -> Result<Measured> 
                 _ => "5,000 partitions".to_owned(),
             };
             let mut row = |what: &str, of: &dyn Fn(&mut Observed) -> f64| {
-                let figures = runs.iter_mut().map(|run| match run[index].outcome {
-                    Outcome::Sustained => figure(of(&mut run[index])),
-                    Outcome::ToolFellBehind => "not sustained".to_owned(),
-                    Outcome::ProducersFellBehind => "load not reached".to_owned(),
-                });
+                let figures = runs.iter_mut().map(|run| run[index].cell(of));
                 cells.push([format!("{name}: {what}")].into_iter().chain(figures).collect());
             };
             row("lag p50, ms", &|observed| percentile(&mut observed.lags_ms, 50));
@@ -143,10 +153,49 @@ pub async fn measure(source: &mut Kafka, options: &Options) -> Result<Measured> 
          from the producer's send to a consumer of the six partitions on the target, so it includes both brokers. Each figure is \
          from one window of 10 s, which begins 5 s after its load. Each tool warms up for 20 s, and drains its backlog before each \
          load. A load is *not sustained* if a partition's lag stays above 1 s for the second half of the window, or if records \
-         are still missing 10 s after the window. It is *not reached* if the producers send less than {SENT_PERCENT_MIN}% of it.",
+         are still missing 10 s after the window. It is *not reached* if the producers send less than {SENT_PERCENT_MIN}% of it. \
+         In the S3 rows, the bundled broker has the object WAL on SeaweedFS, behind a proxy that adds {S3_DELAY:?} to each request.",
         options.kafka
     );
     Ok(("Lag under a steady load", about, cells))
+}
+
+async fn create(client: &Client, topic: &str, partitions: i32) -> Result<()> {
+    create_topic(client, NewTopic::new(topic, partitions)).await?;
+    for partition in 0..partitions {
+        let id = TopicPartition::new(topic, partition);
+        wait::until("a leader", CREATED_MAX, async || Ok(produce(client, &id, 1).await.ok())).await?;
+    }
+    Ok(())
+}
+
+/// Returns the rows for a bundled broker that acknowledges through S3.
+async fn onto_s3(source: &Kafka, source_id: u32) -> Result<Vec<Vec<String>>> {
+    let memory = Folder::new_in(Path::new("/dev/shm"), "towpath-bench-store-")?;
+    let store = Distant::start(memory.path(), S3_DELAY).await?;
+    let data = folder()?;
+    let arguments = ["--wal", "object", "--store", store.url()].map(str::to_owned);
+    let mut broker = Daemon::broker("target", data.path(), &arguments)?;
+    broker.set_environment(store.environment());
+
+    let client = connect(&source.bootstrap()).await?;
+    let Load { topic, partitions, .. } = S3_LOADS[0];
+    create(&client, topic, partitions).await?;
+    let contender = Contender::service(source, Target::start(broker, data).await?, topic).await?;
+    contender.link().await?;
+    let run = observe_all(&client, source_id, S3_LOADS, Some(&contender)).await?;
+    contender.stop().await?;
+    empty(&source.bootstrap()).await?;
+
+    let mut rows = Vec::new();
+    for (load, mut observed) in S3_LOADS.iter().zip(run) {
+        for percent in [50, 99] {
+            let name = format!("{} MB/s onto S3: lag p{percent}, ms", load.bytes_per_s / 1_000_000);
+            let lag = observed.cell(&|observed| percentile(&mut observed.lags_ms, percent));
+            rows.push(vec![name, String::new(), lag]);
+        }
+    }
+    Ok(rows)
 }
 
 async fn observe_all(

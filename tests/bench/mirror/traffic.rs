@@ -225,7 +225,7 @@ fn cells(towpath: &[Figures], maker: &[Figures]) -> Vec<String> {
 }
 
 fn method(options: &Options) -> String {
-    let orders = match events::real_orders() {
+    let orders = match super::orders::real_orders() {
         Some(_) => "the real orders of the \"Online Retail\" data set (Chen, Sain and Guo, 2012), repeated",
         None => "generated, because the real orders were not available",
     };

@@ -52,10 +52,12 @@ pub fn published_run(repository: &Path) -> Result<Run> {
 }
 
 /// The figures of a single broker that the page shows, as scenario and metric. The JSON has the others.
-const BROKER_FIGURES: [(&str, &str); 13] = [
+const BROKER_FIGURES: [(&str, &str); 15] = [
     ("produce", "mb_s"),
     ("produce", "cpu_s_per_gb"),
     ("produce", "peak_mb"),
+    ("orders-zstd", "mb_s"),
+    ("orders-zstd", "cpu_s_per_gb"),
     ("large-records", "mb_s"),
     ("ack-10", "p50_ms"),
     ("ack-10", "p99_ms"),

@@ -4,6 +4,7 @@
 mod acks;
 mod bulk;
 mod catch_up;
+mod compressed;
 mod end_to_end;
 mod fan_out;
 mod large_records;
@@ -51,6 +52,7 @@ pub const ALL: &[Scenario] = &[
     s3::CATCH_UP,
     replay::S3,
     produce::SCENARIO,
+    compressed::SCENARIO,
     librdkafka::SCENARIO,
     small_records::SCENARIO,
     large_records::SCENARIO,

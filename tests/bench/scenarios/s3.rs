@@ -22,8 +22,8 @@ use super::super::site::Site;
 use super::super::turn::{Turn, latency_values, values};
 use super::{BATCH_BYTES, PARTITIONS, RECORD_BYTES, SMALL_BATCH_BYTES, Scenario, tail};
 
-/// The batching delay of the default put budget.
-const PUT_INTERVAL: Duration = Duration::from_millis(250);
+/// The default batching delay of a new store.
+const PUT_INTERVAL: Duration = Duration::from_millis(50);
 /// S3's list prices in dollars, and the month of its price list.
 const PUT_PRICE: f64 = 0.005 / 1e3;
 const GET_PRICE: f64 = 0.0004 / 1e3;
@@ -37,7 +37,7 @@ const TAIL_BYTES: u64 = 128 << 20;
 pub const RESTART: Scenario = Scenario {
     name: "s3-restart",
     title: "S3: start after SIGKILL",
-    about: "Towpath uses the object write-ahead log with its default put budget. The store is SeaweedFS on tmpfs, behind \
+    about: "Towpath uses the object write-ahead log with its default batching delay. The store is SeaweedFS on tmpfs, behind \
             a proxy that delays each request by 20 ms. Producers write 1 MB/s for 24 s, which is not uploaded \
             yet when the broker is killed. The time runs until the broker returns the correct end offset of \
             every partition. It includes the wait for the previous broker's lease (3 s).",
@@ -51,8 +51,8 @@ pub const LOW_RATE: Scenario = Scenario {
     name: "s3-low-rate",
     title: "S3: 50 records a second",
     about: "The broker and the store of s3-restart receive single records of 500 bytes at a fixed rate. The \
-            measurement starts when the put budget's burst is used up. The cost covers all of the broker's \
-            requests, at S3's list prices. The device column is a PUT request of 250 ms of records.",
+            measurement starts when the idle WAL's burst of puts is used up. The cost covers all of the broker's \
+            requests, at S3's list prices. The device column is a PUT request of 50 ms of records.",
     who: &[Who::Towpath, Who::Device],
     metrics: &[
         Metric::less("p50_ms", "p50, ms"),
