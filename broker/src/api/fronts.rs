@@ -60,7 +60,7 @@ impl Call {
         let (own, zone) = (self.broker.config.rack.as_deref()?, client_zone(image, &self.client.client_id)?);
         let has_front =
             zone != own && image.brokers.values().any(|broker| broker.rack.as_deref() == Some(zone));
-        let batching = self.broker.partitions.shared.config.batching(None);
+        let batching = self.broker.partitions.shared.config.batching(None, image.created_in());
         has_front.then(|| batching.budget_interval.map_or(0, |_| batching.delay.as_millis() as u64))
     }
 

@@ -270,7 +270,8 @@ impl Opening<'_> {
             bounds: ObjectWalBounds {
                 group_bytes_max: config.wal_group_bytes_max,
                 puts_inflight_max: config.wal_puts_inflight_max,
-                batching: config.batching(wal_store),
+                batching: config.batching(wal_store, self.image.created_in()),
+                is_folder: wal_store.map_or(config.store_is_folder, |url| url.starts_with("file:")),
                 slot_bytes_max: config.wal_slot_bytes_max(),
                 flush_interval: config.wal_flush_interval(),
                 request_timeout: config.wal_request_timeout,

@@ -5,9 +5,14 @@ use std::time::Duration;
 use towpath_env::Problem;
 
 use super::{StorageConfig, StorePrices};
+use crate::metadata::Format;
 
+/// The broker cannot tell whether a librdkafka producer, an offset commit or a mirror waits for its response.
+/// This delay is short enough for all of them.
+const DEFAULT_DELAY: Duration = Duration::from_millis(50);
+/// The default of a store that version 0.5 or earlier has created, because an upgrade must not raise a bill.
 /// With its reserve, this costs at most $60 a month on S3.
-const DEFAULT_DELAY: Duration = Duration::from_millis(250);
+const BUDGET_DELAY: Duration = Duration::from_millis(250);
 /// A longer delay would look like a failure of the store.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// The part of a budget that regular puts may use. The rest refills the reserve, even if the broker is never
@@ -47,7 +52,7 @@ impl StorageConfig {
     }
 
     /// The batching of puts to a separate WAL store, or to the main store.
-    pub fn batching(&self, wal_store: Option<&str>) -> Batching {
+    pub fn batching(&self, wal_store: Option<&str>, created_in: Format) -> Batching {
         if let Some(delay_ms) = self.wal_batching_delay_ms {
             Batching { delay: Duration::from_millis(delay_ms), budget_interval: None }
         } else if let Some(dollars) = self.wal_dollars_per_month_max {
@@ -57,8 +62,10 @@ impl StorageConfig {
             Batching::per_second(puts)
         } else if wal_store.is_some() || self.store_is_folder || self.wal_flush_interval_ms.is_some() {
             Batching::default()
+        } else if created_in == Format::V1 {
+            Batching::within(BUDGET_DELAY.mul_f64(REGULAR_SHARE))
         } else {
-            Batching::within(DEFAULT_DELAY.mul_f64(REGULAR_SHARE))
+            Batching { delay: DEFAULT_DELAY, budget_interval: None }
         }
     }
 

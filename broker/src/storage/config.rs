@@ -41,17 +41,18 @@ pub struct StorageConfig {
     /// The maximum number of concurrent PUT requests of the object WAL. Metric: `wal_slots_inflight`.
     pub wal_puts_inflight_max: usize,
     /// The longest time for which the object WAL collects records before it writes them, up to 1,000. With
-    /// this key, there is no put budget. If unset, the delay follows from the budget.
+    /// this key, there is no put budget. If unset, the delay follows from the budget. Without a budget it is 50,
+    /// or 0 with `wal_store`, with a folder as the store, or with `wal_flush_interval_ms`.
     pub wal_batching_delay_ms: Option<u64>,
     /// The put budget: the maximum monthly cost of the object WAL's PUT requests, in US dollars at AWS's list
-    /// prices. Only transactions exceed it. If unset, the budget is 60, or unlimited with `wal_store`, with a
-    /// folder as the store, or with `wal_flush_interval_ms`. Metric: `wal_budget_reserve_ratio`.
+    /// prices. Only transactions exceed it. If unset, there is no budget. A store that version 0.5 or earlier
+    /// has created has a budget of 60 instead of the default delay of 50 ms. Metric: `wal_budget_reserve_ratio`.
     pub wal_dollars_per_month_max: Option<u32>,
     /// The put budget as a sustained rate of PUT requests, instead of `wal_dollars_per_month_max`; 0 is
     /// unlimited.
     pub wal_puts_per_second_max: Option<u32>,
     /// The minimum interval between PUT requests of the object WAL while others are in flight, unless a group
-    /// commit is full. If unset, the interval is 20 ms. Setting it disables the default put budget.
+    /// commit is full. If unset, the interval is 20 ms. Setting it disables the default batching delay.
     pub wal_flush_interval_ms: Option<u64>,
     /// The timeout of one request of the object WAL, after which the broker checks whether the request
     /// succeeded. A PUT request of more than 8 MiB gets proportionally longer. After twice this time, produce

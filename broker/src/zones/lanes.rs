@@ -98,7 +98,8 @@ impl Lane {
         let (queue, queued) = mpsc::unbounded_channel();
         let (objects, staged) = mpsc::channel(OBJECTS_IN_FLIGHT);
         // Staging objects are in the main store, which is equally near to all zones.
-        let budget = Arc::new(Mutex::new(PutBudget::new(zones.storage.config.batching(None))));
+        let batching = zones.storage.config.batching(None, zones.storage.metadata.image().created_in());
+        let budget = Arc::new(Mutex::new(PutBudget::new(batching)));
         if let Some(cluster) = zones.cluster.clone() {
             let budget = budget.clone();
             cluster.spawn("the staging of produce requests", async move {

@@ -102,8 +102,10 @@ impl Distant {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_default_costs_at_most_65_dollars_a_month_with_uploads_and_lease_renewals() {
-    let broker = Bucket::new().start("").await;
+async fn an_upgraded_store_costs_at_most_65_dollars_a_month_with_uploads_and_lease_renewals() {
+    let bucket = Bucket::new();
+    crate::metadata::tests::create_released_store(bucket.objects.clone(), &bucket.env).await;
+    let broker = bucket.start("").await;
     broker.create_topic(TOPIC).await;
     let (lease, env) = (broker.shared.partitions.lease().clone(), broker.shared.env.clone());
     let clients = tokio::spawn(async move {
@@ -115,13 +117,28 @@ async fn the_default_costs_at_most_65_dollars_a_month_with_uploads_and_lease_ren
     assert!(!clients.is_finished(), "the lease expired");
     let dollars = broker.dollars_per_month();
     assert!((52.0..=65.0).contains(&dollars), "${dollars} for {} puts", broker.wal_puts());
+    let restarted = bucket.start("").await.shared;
+    assert_eq!(restarted.metadata.image().format, crate::metadata::Format::LATEST);
+    assert_eq!(restarted.wal_status().unwrap().budget.unwrap().dollars_per_month_max, 60);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_budget_applies_to_remote_stores_unless_the_configuration_says_otherwise() {
+async fn a_new_store_has_no_budget_and_pays_only_while_clients_write() {
+    let broker = Bucket::new().start("").await;
+    broker.create_topic(TOPIC).await;
+    broker.produce(50, 1).await;
+    let puts = broker.wal_puts();
+    broker.shared.env.sleep(Duration::from_secs(120)).await;
+    let status = broker.shared.wal_status().unwrap();
+    assert_eq!((status.batching_delay_ms, status.budget, broker.wal_puts()), (50, None, puts));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_batching_delay_applies_to_remote_stores_unless_the_configuration_says_otherwise() {
     // In 10 s: the budget and its burst, or one put per record.
     for (yaml, puts) in [
-        ("", 48),
+        ("", 240),
+        ("storage: { wal_dollars_per_month_max: 60 }", 48),
         ("storage: { wal_puts_per_second_max: 10 }", 120),
         ("storage: { wal_puts_per_second_max: 10, wal_flush_interval_ms: 20 }", 120),
         ("storage: { wal_puts_per_second_max: 10 }\nstore: 'file:///simulated'", 120),

@@ -13,6 +13,7 @@ use crate::partition::tests::{TOPIC, batch};
 use crate::server::{ClientContext, Handler, Request, Started};
 
 const RECORD_BYTES: usize = 1_000;
+const BUDGET: &str = "storage: { wal_dollars_per_month_max: 60 }";
 
 #[derive(Clone, Copy)]
 struct Producer {
@@ -23,6 +24,7 @@ struct Producer {
 
 /// The defaults of the Java client 4.0.
 const JAVA: Producer = Producer { in_flight_max: 5, batch_records_max: 16, linger: Duration::from_millis(5) };
+const LIBRDKAFKA: Producer = Producer { in_flight_max: usize::MAX, ..JAVA };
 /// Waits for each `send()`.
 const SYNCHRONOUS: Producer = Producer { in_flight_max: 1, batch_records_max: 1, linger: Duration::ZERO };
 
@@ -68,6 +70,8 @@ async fn measure(yaml: &str, producer: Producer, per_second: u32, seconds: u32) 
                 };
             let sent: Vec<Duration> = unsent.drain(..count).collect();
             in_flight.push_back(response.map(|_| sent));
+            // The requests of one window arrive one after another, and the WAL's writer runs in between.
+            tokio::task::yield_now().await;
             continue;
         }
         // This also stands for the network between the producer and the broker.
@@ -89,17 +93,16 @@ async fn measure(yaml: &str, producer: Producer, per_second: u32, seconds: u32) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_default_budget_does_not_throttle_a_producer_at_its_in_flight_limit() {
-    assert!(measure("", JAVA, 5_000, 5).await.records_per_s >= 3_000);
-    assert!(measure("", JAVA, 200, 10).await.p50_ms <= 60);
-    assert!(measure("", SYNCHRONOUS, 100, 10).await.records_per_s >= 40);
+async fn a_budget_does_not_throttle_a_producer_at_its_in_flight_limit() {
+    assert!(measure(BUDGET, JAVA, 5_000, 5).await.records_per_s >= 3_000);
+    assert!(measure(BUDGET, JAVA, 200, 10).await.p50_ms <= 60);
+    assert!(measure(BUDGET, SYNCHRONOUS, 100, 10).await.records_per_s >= 40);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_producer_that_keeps_up_costs_no_early_puts() {
-    assert!(measure("", JAVA, 50, 65).await.dollars_per_month <= 60);
-    let unlimited = Producer { in_flight_max: usize::MAX, ..JAVA };
-    assert!(measure("", unlimited, 500, 20).await.dollars_per_month <= 60);
+    assert!(measure(BUDGET, JAVA, 50, 65).await.dollars_per_month <= 60);
+    assert!(measure(BUDGET, LIBRDKAFKA, 500, 20).await.dollars_per_month <= 60);
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,4 +118,17 @@ async fn a_stated_latency_or_cost_determines_the_other() {
 async fn a_near_wal_store_acknowledges_10_mb_per_second_within_milliseconds() {
     let figures = measure("wal_store: s3://wal--use1-az4--x-s3", JAVA, 10_000, 2).await;
     assert!(figures.records_per_s >= 9_900 && figures.p50_ms <= 8 && figures.p99_ms <= 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_every_kind_of_producer_is_acknowledged_within_60_ms() {
+    for (producer, per_second) in [(JAVA, 50), (JAVA, 2_500), (LIBRDKAFKA, 200), (SYNCHRONOUS, 20)] {
+        assert!(measure("", producer, per_second, 4).await.p50_ms <= 60);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_requests_of_one_window_share_a_put_to_a_wal_store() {
+    // A window has 80 records, and a put and the network take 5 ms.
+    assert!(measure("wal_store: s3://wal--use1-az4--x-s3", JAVA, 20_000, 1).await.records_per_s >= 14_000);
 }

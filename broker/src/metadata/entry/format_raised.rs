@@ -33,6 +33,11 @@ impl FormatRaised {
 }
 
 impl Image {
+    /// The format in which the store was created. It selects the defaults that an upgrade must not change.
+    pub fn created_in(&self) -> Format {
+        if self.upgraded_ms.is_some() { Format::V1 } else { self.format }
+    }
+
     /// The time up to which brokers stored a batch's max timestamp without comparing it with the records.
     /// The index can understate the timestamps of those records.
     pub fn unvalidated_until_ms(&self) -> Option<i64> {

@@ -42,6 +42,7 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     let verdict = format!("{} (cluster {}{controller})", brokers::summary(status), status.cluster_id);
     let mut paragraphs = vec![sanitized(&verdict), broker_table(status, colours)];
     paragraphs.extend(wal_table(status, colours));
+    paragraphs.extend(batching_choice(status).map(str::to_owned));
     paragraphs.extend(brokers::zone_traffic(status));
     if let Some(store) = &status.store {
         paragraphs.push(dead_bytes_text(store.dead_bytes, store.dead_bytes_age_ms));
@@ -102,6 +103,18 @@ fn wal_table(status: &BrokersStatus, colours: bool) -> Option<String> {
     }
     show::numbers(&mut table, &[2, 3, 4]);
     (!table.is_empty()).then(|| table.to_string())
+}
+
+/// Names the other choice between latency and cost, since the default depends on the age of the store.
+fn batching_choice(status: &BrokersStatus) -> Option<&'static str> {
+    let wals = || status.serving().filter_map(|broker| broker.wal.as_ref());
+    if wals().any(|wal| wal.budget.is_some()) {
+        Some("for low latency without a budget, set storage.wal_batching_delay_ms: 50 ($263 to $660 a month)")
+    } else if wals().any(|wal| wal.batching_delay_ms > 0) {
+        Some("to limit the cost instead, set storage.wal_dollars_per_month_max: 60 (batching of 250 ms)")
+    } else {
+        None
+    }
 }
 
 fn transfer_table(status: &BrokersStatus, colours: bool) -> String {

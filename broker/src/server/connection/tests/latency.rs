@@ -91,7 +91,11 @@ async fn slowest(yaml: &str, mb_per_second: f64) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_takes_at_most_the_batching_delay_and_three_round_trips() {
-    for (yaml, delay_ms) in [("", 250), ("storage: { wal_puts_per_second_max: 0 }", 20)] {
+    for (yaml, delay_ms) in [
+        ("", 50),
+        ("storage: { wal_puts_per_second_max: 4 }", 250),
+        ("storage: { wal_puts_per_second_max: 0 }", 20),
+    ] {
         for mb_per_second in [10.0, 30.0] {
             let slowest = slowest(yaml, mb_per_second).await;
             let limit = Duration::from_millis(delay_ms) + ROUND_TRIP * 3;

@@ -153,6 +153,7 @@ impl PutBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::Format;
     use crate::storage::StorageConfig;
 
     const HOUR: Duration = Duration::from_secs(3_600);
@@ -179,7 +180,7 @@ mod tests {
     #[test]
     fn the_reserve_is_bounded_refills_under_load_and_only_a_delayed_backlog_raises_the_alarm() {
         // $60 a month are 16,457 puts an hour.
-        let budget = &mut PutBudget::new(StorageConfig::default().batching(None));
+        let budget = &mut PutBudget::new(StorageConfig::default().batching(None, Format::V1));
         assert!(run(budget, 0..1, Some(Urgency::Blocked)).abs_diff(16_457 * (1 + 3)) < 5);
         assert!(!budget.is_limiting(HOUR));
         assert!(run(budget, 1..2, Some(Urgency::Backlog)).abs_diff(16_457 * (1 + 3)) < 5);
@@ -189,7 +190,7 @@ mod tests {
         assert!((budget.reserve_ratio(15 * HOUR) - 0.25).abs() < 0.001 && !budget.is_limiting(15 * HOUR));
 
         let latency = StorageConfig { wal_batching_delay_ms: Some(250), ..StorageConfig::default() };
-        let budget = &mut PutBudget::new(latency.batching(None));
+        let budget = &mut PutBudget::new(latency.batching(None, Format::V1));
         assert_eq!(run(budget, 0..2, Some(Urgency::Backlog)), 50 * 2 * 3_600);
         assert!(!budget.is_limiting(2 * HOUR));
     }

@@ -9,7 +9,7 @@
 //!   mistaken for the end of the log. The start fails or, if the loss is accepted, logs what is lost and
 //!   continues after it (`slots_after`).
 //! - **Unknown outcomes.** After a put without a clear response the slot is read back; its nonce identifies
-//!   the writer. If nothing is there, the same bytes are put again.
+//!   the writer. If nothing is there, the same bytes are put again. A slow put is repeated beside the first.
 //! - **Fencing.** A broker that starts under the same id first registers itself, which voids everything its
 //!   predecessor writes to the metadata from then on. Then it reads the slots and puts a fence with its own
 //!   epoch into the first gap. Slots after a fence are void, so the predecessor's next put fails. A crash
@@ -109,6 +109,7 @@ pub struct ObjectWalBounds {
     /// Slots in flight.
     pub puts_inflight_max: usize,
     pub batching: Batching,
+    pub is_folder: bool,
     /// Most bytes of records in one slot while the put budget is exhausted.
     pub slot_bytes_max: usize,
     /// Shortest time between two puts while others are in flight, unless a group is full.
@@ -193,9 +194,9 @@ impl Wal {
         Ok((Wal { shared, wal_id, lease, object: Some(object), tasks }, recovered.records))
     }
 
-    /// Whether records may wait for a batching delay.
+    /// Whether records may wait for other records to share their put.
     pub fn is_batching(&self) -> bool {
-        self.object.as_ref().is_some_and(|object| !object.batching.delay.is_zero())
+        self.object.is_some()
     }
 
     /// The latency and the budget of an object WAL.

@@ -149,6 +149,7 @@ impl World {
             own: registration(registered.epoch),
             newest: self.registrar.newest(),
             bounds: ObjectWalBounds {
+                is_folder: false,
                 group_bytes_max: self.group_bytes_max,
                 puts_inflight_max: 4,
                 batching: crate::storage::Batching::per_second(

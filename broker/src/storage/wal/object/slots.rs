@@ -131,30 +131,63 @@ impl Slots {
 
     /// Creates a slot unless it exists; retries until the outcome is known.
     pub async fn create(&self, id: SlotId, nonce: Uuid, payload: PutPayload) -> Created {
-        let path = id.path();
         let mut delays = RetryPolicy::FOREVER.delays(&self.env);
         let first = self.env.elapsed();
-        let timeouts = (payload.content_length() as f64 / BYTES_PER_TIMEOUT).max(1.0);
-        let timeout = self.request_timeout.mul_f64(timeouts);
         loop {
-            let began = self.env.elapsed();
-            let put = self.store.put_opts(&path, payload.clone(), PutMode::Create.into());
-            match self.request("put", path.as_ref(), timeout, put).await {
-                Ok(_) => return Created::Mine { began },
-                Err(failure) => {
-                    tracing::debug!(error = %failure, "outcome of a put unknown; reading the slot back")
-                }
-            }
-            // Also after "already exists": S3 returns it when two puts collide and neither wins, and when the
-            // HTTP client below retries a put that had succeeded.
-            match self.read(id).await {
-                Ok(Some(slot)) if slot.nonce == nonce => return Created::Mine { began: first },
-                Ok(Some(slot)) => return Created::Theirs(slot),
-                Err(ReadError::Damaged(why)) => return Created::Damaged(why),
-                Ok(None) | Err(ReadError::Store(_)) => {}
+            if let Some(created) = self.try_create(id, nonce, payload.clone(), first).await {
+                return created;
             }
             let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
             self.env.sleep(delay).await;
+        }
+    }
+
+    /// As [`Slots::create`], with one more put beside the first after `delay`. Slots are acknowledged in order,
+    /// so one slow request would delay all later ones. Both puts have the same bytes, and either may win.
+    pub async fn create_hedged(
+        &self,
+        id: SlotId,
+        nonce: Uuid,
+        payload: PutPayload,
+        delay: Duration,
+    ) -> Created {
+        let first = self.env.elapsed();
+        let hedge = async {
+            self.env.sleep(delay).await;
+            self.try_create(id, nonce, payload.clone(), first).await
+        };
+        tokio::select! {
+            biased;
+            created = self.create(id, nonce, payload.clone()) => created,
+            Some(created) = hedge => created,
+        }
+    }
+
+    /// One put; `None` if the slot may not exist yet. The slot's earliest put began at `first`.
+    async fn try_create(
+        &self,
+        id: SlotId,
+        nonce: Uuid,
+        payload: PutPayload,
+        first: Duration,
+    ) -> Option<Created> {
+        let path = id.path();
+        let timeouts = (payload.content_length() as f64 / BYTES_PER_TIMEOUT).max(1.0);
+        let began = self.env.elapsed();
+        let put = self.store.put_opts(&path, payload, PutMode::Create.into());
+        match self.request("put", path.as_ref(), self.request_timeout.mul_f64(timeouts), put).await {
+            Ok(_) => return Some(Created::Mine { began }),
+            Err(failure) => {
+                tracing::debug!(error = %failure, "outcome of a put unknown; reading the slot back")
+            }
+        }
+        // Also after "already exists": S3 returns it when two puts collide and neither wins, and when the
+        // HTTP client below retries a put that had succeeded.
+        match self.read(id).await {
+            Ok(Some(slot)) if slot.nonce == nonce => Some(Created::Mine { began: first }),
+            Ok(Some(slot)) => Some(Created::Theirs(slot)),
+            Err(ReadError::Damaged(why)) => Some(Created::Damaged(why)),
+            Ok(None) | Err(ReadError::Store(_)) => None,
         }
     }
 

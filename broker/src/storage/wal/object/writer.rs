@@ -5,6 +5,7 @@
 //! puts in flight        ─▶ batch; put when a group is full, or `flush_interval` after the last put began
 //! `puts_inflight_max`   ─▶ batch
 //! batching delay        ─▶ batch until `budget` allows a put, in a slot of up to `slot_bytes_max`
+//! a backlog was acked   ─▶ batch until its producer is blocked again, for at most half a put
 //! ```
 
 use std::collections::VecDeque;
@@ -31,6 +32,12 @@ use crate::storage::wal::{WalError, WalRecord};
 const HOLD_AFTER_REQUESTS: u32 = 2;
 /// In request timeouts: how long a stopping broker waits for a put.
 const GIVE_UP_AFTER_REQUESTS: u32 = 5;
+/// A put is repeated once it has taken this many times as long as the median put.
+const HEDGE_AFTER_PUTS: u32 = 4;
+/// A shorter delay may come from this machine's scheduler, which a second request would not avoid.
+const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
+/// The median may be that of small slots, so a slot also gets the time to send its bytes at this rate.
+const HEDGE_BYTES_PER_SECOND: f64 = 10e6;
 
 pub(super) struct Writer {
     shared: Arc<Shared>,
@@ -51,6 +58,9 @@ pub(super) struct Writer {
     puts: FuturesOrdered<AbortOnDropHandle<(Created, Duration)>>,
     in_flight: VecDeque<Group>,
     last_put_began: Duration,
+    /// Until when the next put waits for a producer to refill its window of requests in flight. Otherwise the
+    /// first request would get a put of its own, and each window would take two puts.
+    refill_until: Duration,
     /// When the oldest put in flight was last checked.
     checked_at: Duration,
     closing: bool,
@@ -88,6 +98,7 @@ impl Writer {
             puts: FuturesOrdered::new(),
             in_flight: VecDeque::new(),
             last_put_began: Duration::ZERO,
+            refill_until: Duration::ZERO,
             checked_at: Duration::ZERO,
             closing: false,
         }
@@ -164,6 +175,9 @@ impl Writer {
             if self.in_flight.len() > overlapping_max && !full {
                 due = due.max(self.last_put_began + self.bounds.flush_interval);
             }
+            if urgency.is_none() && !full {
+                due = due.max(self.refill_until);
+            }
             if now < due {
                 return Ok(Some(due));
             }
@@ -191,12 +205,26 @@ impl Writer {
         self.last_put_began = now;
         self.slots.metrics.slots_inflight.set(self.in_flight.len() as i64);
         let slots = self.slots.clone();
+        let hedge_delay = self.hedge_delay(payload.content_length());
         // A task of its own, so that checksums and encryption of one put do not delay another.
         let put = tokio::spawn(async move {
-            let created = slots.create(id, nonce, payload).await;
+            let created = match hedge_delay {
+                Some(delay) => slots.create_hedged(id, nonce, payload, delay).await,
+                None => slots.create(id, nonce, payload).await,
+            };
             (created, slots.env.elapsed())
         });
         self.puts.push_back(AbortOnDropHandle::new(put));
+    }
+
+    fn hedge_delay(&self, bytes: usize) -> Option<Duration> {
+        // A second write would wait for the same disk.
+        if self.bounds.is_folder {
+            return None;
+        }
+        let usual = self.budget.lock().put_time()?;
+        let transfer = Duration::from_secs_f64(bytes as f64 / HEDGE_BYTES_PER_SECOND);
+        Some((usual * HEDGE_AFTER_PUTS).max(HEDGE_DELAY_MIN) + transfer)
     }
 
     fn next_id(&mut self) -> SlotId {
@@ -211,6 +239,10 @@ impl Writer {
         let began = self.is_ours(oldest, created)?;
         self.not_fenced(began, ended).await?;
         let Some(group) = self.in_flight.pop_front() else { return Ok(()) };
+        let urgency = self.shared.queue.lock().urgency(self.synced_below);
+        if urgency == Some(Urgency::Backlog) {
+            self.refill_until = ended + self.budget.lock().put_time().unwrap_or_default() / 2;
+        }
         self.synced_below = group.end_sequence;
         let metrics = &self.slots.metrics;
         self.budget.lock().landed(ended - group.began);

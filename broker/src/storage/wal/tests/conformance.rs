@@ -190,6 +190,7 @@ impl<const STORMY: bool> Harness for Object<STORMY> {
             own,
             newest: Arc::new(move || std::future::ready(Ok(newest.clone())).boxed()),
             bounds: ObjectWalBounds {
+                is_folder: false,
                 group_bytes_max: 4096,
                 puts_inflight_max: 4,
                 batching: Default::default(),

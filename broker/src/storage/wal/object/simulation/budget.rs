@@ -89,3 +89,27 @@ async fn a_large_slot_has_more_time_than_the_request_timeout() {
     one.wal.kill();
     assert!(world.start().await.replayed == one.appended);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_put_without_a_response_is_repeated_after_a_few_round_trips() {
+    // The seed decides whether the silent put takes effect.
+    for seed in 0..8 {
+        let world = World::new(seed);
+        let healthy = Faults { round_trip: ROUND_TRIP, ..Faults::NONE };
+        world.store.set_faults(healthy);
+        let mut one = world.start().await;
+        one.append(&world.env);
+        one.all_durable().await;
+        let began = world.env.elapsed();
+        world.store.set_faults(Faults { silences: 1_000, ..healthy });
+        one.append(&world.env);
+        world.env.sleep(ROUND_TRIP).await;
+        world.store.set_faults(healthy);
+        one.append(&world.env);
+        one.all_durable().await;
+        let waited = world.env.elapsed() - began;
+        assert!((ROUND_TRIP * 5..ROUND_TRIP * 8).contains(&waited), "{waited:?} with seed {seed}");
+        one.wal.kill();
+        assert_eq!(world.start().await.replayed, one.appended);
+    }
+}
