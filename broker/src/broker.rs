@@ -151,6 +151,8 @@ impl Broker {
             "saving the use of topics",
             Arc::clone(&shared.topic_uses).keep_saved(shared.stopping.clone()),
         );
+        let backups = crate::backup::controller::serve(Arc::clone(&shared));
+        front.spawn_until("the controller of backups", shared.stopping.clone(), Box::pin(backups));
         let broker = Broker { shared, process, connections, listener: front };
         let Shared { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
@@ -467,6 +469,7 @@ async fn open(
         topic_uses,
         zones,
         relays: Default::default(),
+        backup_cut: Default::default(),
         kafkajs_activity: Default::default(),
         fetch_sessions: FetchSessions::new(
             limits.fetch_sessions_max,

@@ -12,6 +12,7 @@ mod address;
 mod api;
 pub mod audit;
 mod background;
+pub mod backup;
 mod bounds;
 mod broker;
 mod cluster;

@@ -49,6 +49,7 @@ pub struct ServerMetrics {
     pub fetch_sessions_evicted: IntCounter,
     /// `job_failing_seconds{task}`. Prometheus uses the label `job` for the scraped target.
     pub failing_jobs: IntGaugeVec,
+    pub backup_age_seconds: IntGauge,
     resident: Gauge,
     cpu_seconds: Gauge,
     open_files: Gauge,
@@ -107,6 +108,8 @@ impl ServerMetrics {
                 "Time for which a background job has failed at every attempt, or 0 below five minutes",
                 "task",
             )?,
+            backup_age_seconds: make
+                .gauge("backup_age_seconds", "Age of the newest finished backup, or -1 without one")?,
             resident: make.float("resident_bytes", "Resident memory of the process")?,
             cpu_seconds: make.float("cpu_seconds", "User and system CPU time of the process")?,
             open_files: make.float("open_files", "Number of open file descriptors of the process")?,

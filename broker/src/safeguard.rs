@@ -57,6 +57,8 @@ pub(crate) enum Safeguard {
     UnsealedWalStays,
     /// A sealed WAL in a separate store is never continued.
     SealedWalEnds,
+    /// A broker acknowledges nothing from its cut of a backup until all brokers have cut.
+    BackupPause,
 }
 
 #[cfg(test)]

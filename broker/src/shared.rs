@@ -61,6 +61,7 @@ pub struct Shared {
     pub zones: Arc<Zones>,
     /// The produce requests that previous owners have passed on.
     pub relays: Relays,
+    pub backup_cut: crate::backup::cut::Participation,
     /// Delays the stop of a broker in a cluster.
     pub kafkajs_activity: KafkaJsActivity,
     /// Incremental fetch sessions.

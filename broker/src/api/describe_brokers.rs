@@ -78,6 +78,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
             .map(|since_ms| broker.env.now_ms().saturating_sub(since_ms).max(0) as u64),
         dead_bytes_age_max_ms: broker.partitions.shared.config.dead_bytes_age_max.as_millis() as u64,
         has_previous_format: image.format < Format::V2,
+        backup_age_ms: image.backups.age_ms(broker.env.now_ms()),
     };
     let status = BrokersStatus {
         cluster_id: image.cluster_id.clone(),

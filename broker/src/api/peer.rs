@@ -60,6 +60,10 @@ async fn handle(
         PeerRequest::Commit(entries) => {
             return Ok(encode_response(&cluster.append_in_batch(entries.bytes().unwrap_or_default()).await));
         }
+        // A renewal of the lease would prolong the pause, and the controller checks the epoch anyway.
+        PeerRequest::BackupCut { attempt, step } => {
+            return Ok(encode_response(&crate::backup::cut::respond(broker, attempt, step).await?));
+        }
         PeerRequest::Prepare(partitions) => {
             cluster::prepare(broker, cluster, partitions).await;
             encode_response(&())

@@ -178,7 +178,8 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     if image.cluster_id.is_empty() {
         return Err(AuditError::NoCluster);
     }
-    let segments = segments::open(&store, &env)?;
+    let segments =
+        SegmentStore::uncached(&store, &env).map_err(|problem| AuditError::Store(problem.message))?;
     let dead = image.dead_bytes();
     let Unsealed { image, suspects: unreadable } = unseal_all(&segments, &image).await?;
     let is_complete = unreadable.is_empty();

@@ -1,12 +1,8 @@
 //! Checks segments against the metadata.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
-use object_store::ObjectStore;
-use prometheus::Registry;
-use towpath_env::Env;
 use towpath_wire::batch::{BatchError, BatchView, views};
 
 use super::account::Listing;
@@ -14,22 +10,13 @@ use super::{AuditError, Finding, FindingKind, Subject, Suspect};
 use crate::metadata::{Image, ObjectId, ObjectImage, SegmentRange};
 use crate::partition::DECOMPRESSED_BYTES_MAX;
 use crate::storage::{
-    PageInfo, SegmentError, SegmentStore, StorageConfig, StorageMetrics, byte_range, disagreement,
-    page_chunks, split_chunk,
+    PageInfo, SegmentError, SegmentStore, byte_range, disagreement, page_chunks, split_chunk,
 };
 
 /// Objects checked at a time. Each holds one chunk of pages in memory.
 const OBJECTS_AT_ONCE: usize = 8;
 /// Bytes read with one request; a larger page is read whole.
 const CHUNK_BYTES_MAX: u64 = 8 * 1024 * 1024;
-
-pub(super) fn open(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<SegmentStore, AuditError> {
-    let metrics = StorageMetrics::register(&Registry::new());
-    let metrics = metrics.map_err(|error| AuditError::Store(error.to_string()))?;
-    // Everything is read once: a cache would not help.
-    let config = StorageConfig { block_cache_bytes_max: 0, ..StorageConfig::new(0, "") };
-    Ok(SegmentStore::new(store.clone(), &config, env.clone(), metrics))
-}
 
 /// Checks every object that the metadata refers to, including those that are newer than the listing, except
 /// the `missing` ones.

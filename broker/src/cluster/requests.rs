@@ -14,6 +14,7 @@ use super::Cluster;
 use super::heartbeats::Heartbeat;
 use super::load::Load;
 use super::transport::{Lane, Transport};
+use crate::backup::cut::Step;
 use crate::group::Notice;
 use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::partition::Marker;
@@ -52,6 +53,10 @@ pub enum PeerRequest {
     /// The two steps of `api::produce::relayed`.
     RelayAppend(Blob),
     RelayCollect(uuid::Uuid),
+    BackupCut {
+        attempt: uuid::Uuid,
+        step: Step,
+    },
     Verify(Verify),
     WriteMarkers(Markers),
     AbortForMarker {
@@ -73,7 +78,8 @@ impl PeerRequest {
             PeerRequest::TopicUse(_) | PeerRequest::EmptyPartitions(_) => (Lane::Exclusive, 3),
             PeerRequest::ForwardedGroup(_) | PeerRequest::FamilyClaims(_) => (Lane::Exclusive, 3),
             PeerRequest::Commit(_) => (Lane::Exclusive, 1),
-            PeerRequest::Forward(_) => (Lane::Exclusive, 15),
+            PeerRequest::BackupCut { step: Step::Finish, .. } => (Lane::Exclusive, 100),
+            PeerRequest::Forward(_) | PeerRequest::BackupCut { .. } => (Lane::Exclusive, 15),
             PeerRequest::RelayCollect(_) => (Lane::Relays, 30),
             PeerRequest::Zones(_) | PeerRequest::RelayAppend(_) => (Lane::Exclusive, 15),
             PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),

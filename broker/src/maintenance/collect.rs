@@ -60,6 +60,7 @@ impl Collector {
         let grace = self.shared.config.delete_grace;
         let due = since.iter().filter(|(_, since)| now - **since >= grace).map(|(object, _)| *object);
         let mut due: Vec<ObjectId> = due.collect();
+        due.retain(|object| !image.backups.pins(image.tombstoned[object]));
         due.sort_unstable();
         let mut result = Ok(());
         for chunk in due.chunks(BULK_MAX) {

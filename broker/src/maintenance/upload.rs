@@ -25,7 +25,7 @@ use crate::jobs::Job;
 use crate::metadata::entry::{
     Entry, Handoff, HandoffsAbsorbed, PartitionsTransferred, Rejection, WalSealed, WalTrim,
 };
-use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError};
+use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError, SnapshotAt};
 use crate::partition::snapshot::{Encoded, SnapshotBuilder, SnapshotName};
 use crate::partition::{Partition, PartitionRegistry, Shared, snapshot_keys};
 use crate::safeguard::Safeguard;
@@ -213,6 +213,23 @@ impl Uploader {
         // The orphan sweep deletes the objects that remain after a failure.
         self.shared.segments.delete_all(unneeded).await;
         self.shared.metadata.jobs().succeeded(Job::Upload);
+    }
+
+    /// Cuts all partitions at once. The returned future puts the records, and yields entries that only a
+    /// backup's copy of the metadata applies. The caller has locked `uploading` for the cut.
+    pub(crate) fn cut_for_backup(&self) -> impl Future<Output = Vec<Entry>> {
+        let cut = self.cut(&Transfer::default());
+        async move {
+            let mut entries = self.shared.put_runs(cut.runs).await.into_entries(WalTrim {
+                node_id: self.shared.config.node_id,
+                epoch: self.shared.epoch,
+                trimmed_to: cut.trim_to,
+                position: None,
+                snapshot: Some(SnapshotAt::Inline(cut.snapshot.bytes)),
+            });
+            entries.push(Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: cut.absorbed }));
+            entries
+        }
     }
 
     /// Uploads whatever the WAL holds beyond its boundary.

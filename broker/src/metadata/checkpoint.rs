@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::cluster::ClusterImage;
 use super::config::mirror_state;
-use super::entry::{PerSecond, Quota, QuotaEntity};
+use super::entry::{Backups, Damage, PerSecond, Quota, QuotaEntity, Trash};
 use super::image::{BrokerImage, Image, ScramCredentials, TopicImage, WalImage};
 use super::index_page::{read_pages, write_pages};
 use super::segments::{read_ranges, write_ranges};
@@ -67,6 +67,12 @@ struct State {
     acls: Vec<Arc<Acl>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<Arc<ClusterImage>>,
+    #[serde(default)]
+    backups: Arc<Backups>,
+    #[serde(default)]
+    damage: Arc<Damage>,
+    #[serde(default)]
+    trash: Arc<Trash>,
 }
 
 /// Writes the image.
@@ -88,6 +94,9 @@ pub(super) fn encode(image: &Image) -> Bytes {
         next_producer_id: image.next_producer_id,
         client_quotas: image.client_quotas.iter().map(|(whom, held)| (whom.clone(), held.clone())).collect(),
         acls: image.acls.iter().cloned().collect(),
+        backups: image.backups.clone(),
+        damage: image.damage.clone(),
+        trash: image.trash.clone(),
         cluster: image.cluster.clone(),
     };
     // Strings, numbers and maps with string keys always have a JSON form.
@@ -157,6 +166,9 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         sealed_through: state.sealed_through,
         dropped_since_ms: state.dropped_since_ms,
         upgraded_ms: state.upgraded_ms,
+        backups: state.backups,
+        damage: state.damage,
+        trash: state.trash,
         cluster: state.cluster,
         next_producer_id: state.next_producer_id,
         client_quotas: Arc::new(state.client_quotas.into_iter().collect()),

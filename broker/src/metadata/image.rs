@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::cluster::{ClusterImage, Placement};
 use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
-use super::entry::{ClientQuotas, Entry, Rejection, ScramCredential};
+use super::entry::{Backups, ClientQuotas, Damage, Entry, Rejection, ScramCredential, Trash};
 use super::{Format, IndexPage, ObjectId, Objects, PRODUCER_ID_FIRST, PartitionId, PartitionSegments};
 use crate::address::address;
 use crate::safeguard::Safeguard;
@@ -67,6 +67,9 @@ pub struct Image {
     pub acls: Arc<Acls>,
     /// `None`: the store belongs to a single broker.
     pub cluster: Option<Arc<ClusterImage>>,
+    pub backups: Arc<Backups>,
+    pub damage: Arc<Damage>,
+    pub trash: Arc<Trash>,
     pub(super) segments: Arc<HashMap<Uuid, Arc<TopicSegments>>>,
 }
 
@@ -271,6 +274,9 @@ impl Default for Image {
             next_producer_id: PRODUCER_ID_FIRST,
             acls: Arc::default(),
             cluster: None,
+            backups: Arc::default(),
+            damage: Arc::default(),
+            trash: Arc::default(),
             segments: Arc::default(),
         }
     }

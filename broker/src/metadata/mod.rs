@@ -17,6 +17,7 @@ mod image;
 mod index_page;
 mod links;
 mod objects;
+pub(crate) mod portable;
 #[cfg(test)]
 mod scale;
 mod segments;

@@ -61,6 +61,7 @@ pub enum OpenError {
         /// What is wrong with it.
         reason: String,
     },
+    Restoring,
 }
 
 impl OpenError {
@@ -68,6 +69,10 @@ impl OpenError {
     pub fn problem(&self) -> Problem {
         match self {
             OpenError::Log(error) => error.problem(),
+            OpenError::Restoring => Problem::new(
+                "the restore of this store has not finished",
+                "wait for `towpath broker restore`, or run it again",
+            ),
             OpenError::Unreadable { index, reason } => Problem::new(
                 format!("cannot decode entry {index} of the metadata log: {reason}"),
                 "if a newer version wrote it, start that version",
@@ -111,6 +116,20 @@ impl Metadata {
     /// in a tokio runtime: there this broker's only writer of the log runs until every clone is dropped.
     pub async fn open(store: Arc<dyn ObjectStore>, env: Env, node_id: i32) -> Result<Metadata, OpenError> {
         Metadata::open_with(store, env, node_id, LogOptions::default()).await
+    }
+
+    /// For a command that changes the metadata beside the brokers. It creates no cluster and no checkpoint.
+    /// Running brokers read its entries within five seconds.
+    pub async fn open_existing(store: Arc<dyn ObjectStore>, env: Env) -> Result<Metadata, Problem> {
+        let opened = Metadata::open(store, env, super::portable::NO_BROKER).await;
+        let metadata = opened.map_err(|error| error.problem())?;
+        if metadata.image().cluster_id.is_empty() {
+            return Err(Problem::new(
+                "this store contains no broker metadata",
+                "pass the URL that the broker was started with (--store)",
+            ));
+        }
+        Ok(metadata)
     }
 
     pub(crate) async fn open_with(

@@ -20,6 +20,7 @@ use super::checkpoint;
 use super::entry::codec::{decode_slot, encode_group, encode_slot};
 use super::entry::{ClusterCreated, Entry, FormatRaised, Rejection};
 use super::image::Image;
+use super::portable::{NO_BROKER, RESTORING};
 use super::service::{OpenError, ProposeError, Published};
 use crate::jobs::{Job, JobHealth};
 
@@ -84,7 +85,7 @@ impl Writer {
     ) -> Result<Writer, OpenError> {
         let mut writer = Writer::at_the_end(log, env, node_id, published).await?;
         writer.log.check_no_hole(writer.image.version).await?;
-        while writer.image.cluster_id.is_empty() {
+        while writer.image.cluster_id.is_empty() && node_id != NO_BROKER {
             let cluster_id = URL_SAFE_NO_PAD.encode(writer.env.uuid().as_bytes());
             let created = ClusterCreated { cluster_id, store_id: writer.env.uuid() };
             let raised =
@@ -100,9 +101,8 @@ impl Writer {
 
     /// The image at the end of the log. Writes nothing.
     pub(super) async fn replayed(log: SharedLog, env: Env) -> Result<Arc<Image>, OpenError> {
-        let no_node = -1;
         let published = Arc::new(Published::new(&env));
-        let writer = Writer::at_the_end(log, env, no_node, published).await?;
+        let writer = Writer::at_the_end(log, env, NO_BROKER, published).await?;
         Ok(writer.image)
     }
 
@@ -258,8 +258,8 @@ impl Writer {
         match result {
             Ok(()) => Ok(self.image.version != before),
             Err(OpenError::Log(error)) => Err(error),
-            Err(OpenError::Unreadable { index, .. }) => Err(LogError::Corrupt {
-                index,
+            Err(OpenError::Unreadable { .. } | OpenError::Restoring) => Err(LogError::Corrupt {
+                index: self.image.version,
                 path: self.log.prefix().to_owned(),
                 reason: "it cannot be decoded: a newer version may have written it",
             }),
@@ -298,6 +298,9 @@ impl Writer {
     }
 
     fn replay(&mut self, index: u64, payload: Bytes) -> Result<(), OpenError> {
+        if payload.starts_with(RESTORING.as_bytes()) {
+            return Err(OpenError::Restoring);
+        }
         self.log_bytes += payload.len();
         let groups = decode_slot(payload);
         let groups = groups.map_err(|error| OpenError::Unreadable { index, reason: error.0.to_owned() })?;
@@ -331,7 +334,7 @@ impl Writer {
     }
 
     fn checkpoint_when_due(&mut self) {
-        if !self.image.is_controller(self.node_id) {
+        if self.node_id == NO_BROKER || !self.image.is_controller(self.node_id) {
             self.checkpoint_retry_at = None;
             self.published.jobs.forget_controller_jobs();
             return;

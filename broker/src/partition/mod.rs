@@ -61,6 +61,7 @@ pub use wal_location::WalLocation;
 
 pub(crate) use handoff::HANDED_BYTES_MAX;
 pub(crate) use marker::CoordinatorOrder;
+pub(crate) use open::merged_snapshot;
 pub(crate) use registry::PartitionRegistry;
 pub(crate) use shared::{PARALLEL_REQUESTS_MAX, Shared};
 pub(crate) use snapshot::{is_snapshot, segment_of_snapshot, snapshot_keys};

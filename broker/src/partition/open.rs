@@ -1,9 +1,10 @@
 //! Start-up: restores all partitions from the metadata image, then the snapshot, then the WAL. Nothing
 //! acknowledged is lost or duplicated.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
@@ -11,7 +12,7 @@ use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
 use super::log_state::LogState;
-use super::snapshot::{Snapshot, load_snapshot};
+use super::snapshot::{Snapshot, SnapshotBuilder, load_snapshot};
 use super::wal_location::WalResources;
 use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
 use crate::background::Background;
@@ -119,6 +120,22 @@ pub(super) fn restore(
         }
     }
     Ok(logs)
+}
+
+/// One snapshot of the partitions of all brokers, at the boundaries of their WALs.
+pub(crate) async fn merged_snapshot(image: &Image, segments: &SegmentStore) -> Result<Bytes, Problem> {
+    let mut logs = BTreeMap::new();
+    for &node_id in image.brokers.keys().chain(image.wals.keys()).collect::<BTreeSet<_>>() {
+        if image.cluster.is_none() || image.owned_by(node_id).next().is_some() {
+            let snapshot = load_snapshot(image, node_id, segments).await?;
+            logs.extend(restore(image, node_id, snapshot, Uuid::nil())?);
+        }
+    }
+    let mut merged = SnapshotBuilder::new(Uuid::nil());
+    for ((topic_id, index), state) in &logs {
+        merged.add(*topic_id, *index, &state.log);
+    }
+    Ok(merged.finish().bytes)
 }
 
 /// Applies one WAL record, if its topic still exists and the snapshot does not contain it.

@@ -36,7 +36,14 @@ pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
         drop(permit);
         inner.metadata.jobs().record(Job::TransactionLoad, &states);
         match states {
-            Ok(states) => {
+            Ok(mut states) => {
+                // Every load repeats this until the ID's next state is written, so it need not be durable.
+                let restored_ms = inner.metadata.image().backups.restored_ms;
+                for state in states.values_mut() {
+                    if restored_ms.is_some_and(|ms| state.updated_ms < ms) && state.forwarded().is_none() {
+                        state.fence_after_restore();
+                    }
+                }
                 shard.loaded(states);
                 break;
             }

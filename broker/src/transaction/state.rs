@@ -123,6 +123,17 @@ impl Transaction {
         self.partitions.get(topic).is_some_and(|indexes| indexes.contains(&index))
     }
 
+    /// The producer may be in the middle of a transaction whose first part the backup lacks, with any later
+    /// epoch. The last epoch fences that producer, and gives its next instance a new producer ID.
+    pub(super) fn fence_after_restore(&mut self) {
+        self.producer.epoch = self.producer.epoch.max(EPOCH_MAX);
+        self.previous = None;
+        self.next_producer_id = None;
+        if self.status == Status::Ongoing {
+            self.status = Status::Prepare(Outcome::Abort);
+        }
+    }
+
     pub(super) fn has_timed_out(&self, now_ms: i64) -> bool {
         self.status == Status::Ongoing && self.started_ms.saturating_add(self.timeout_ms.into()) < now_ms
     }

@@ -1,8 +1,11 @@
 //! `towpath broker`: the bundled broker as a daemon.
 
 pub mod audit;
+pub mod backup;
 mod connection;
+pub mod restore;
 pub mod status;
+mod stores;
 pub mod unpin;
 
 use std::collections::BTreeMap;
@@ -89,6 +92,12 @@ pub enum Command {
     /// Check the objects in a broker's store against its metadata (read-only)
     #[command(after_help = help::AUDIT)]
     Audit(audit::Arguments),
+    /// Copy a running or stopped cluster to another bucket or folder
+    #[command(after_help = help::BROKER_BACKUP)]
+    Backup(backup::Arguments),
+    /// Make a new cluster from a backup, or restore a deleted topic
+    #[command(after_help = help::BROKER_RESTORE)]
+    Restore(restore::Arguments),
     /// Show the brokers, their load and the latest transfers of partitions
     #[command(after_help = help::BROKER_STATUS)]
     Status(status::Arguments),

@@ -62,6 +62,19 @@ The audit can run while the broker is running. Exit code 0: no findings; 5: find
 
   towpath broker audit --store file:///var/lib/towpath/store --checksums";
 
+pub const BROKER_BACKUP: &str = "\
+The backup has everything that was acknowledged before the command began. Only new objects are
+copied, so run the same command again to continue after an interruption.
+
+  towpath broker backup --store s3://shop/towpath --to s3://shop-backups/towpath";
+
+pub const BROKER_RESTORE: &str = "\
+Run the same command again to continue after an interruption. Exit code 5: the backup is damaged,
+and the rest of it was restored.
+
+  towpath broker restore --from s3://shop-backups/towpath --store s3://shop/restored
+  towpath broker restore --topic orders --store s3://shop/towpath";
+
 pub const DEMO: &str = "\
 The demo starts its own brokers and removes its data afterwards. With --legacy, it prompts before
 it creates anything on your cluster.

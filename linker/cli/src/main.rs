@@ -205,6 +205,16 @@ fn run(verb: Command) -> (Output, ExitResult) {
             let ended = on_one_thread(broker::audit::run(arguments, &output));
             (output, ended)
         }
+        Command::Broker(broker::Arguments { verb: Some(broker::Command::Backup(arguments)), .. }) => {
+            let output = Output::new("broker-backup", arguments.json);
+            let ended = on_all_cores(broker::backup::run(arguments, &output));
+            (output, ended)
+        }
+        Command::Broker(broker::Arguments { verb: Some(broker::Command::Restore(arguments)), .. }) => {
+            let output = Output::new("broker-restore", arguments.json);
+            let ended = on_all_cores(broker::restore::run(arguments, &output));
+            (output, ended)
+        }
         Command::Broker(broker::Arguments { verb: Some(broker::Command::Status(arguments)), .. }) => {
             let output = Output::new("broker-status", arguments.json);
             let ended = on_one_thread(broker::status::run(arguments, &output));
@@ -361,6 +371,10 @@ fn talk<F: Future<Output = ExitResult>>(
 fn on_one_thread(work: impl Future<Output = ExitResult>) -> ExitResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(work)
+}
+
+fn on_all_cores(work: impl Future<Output = ExitResult>) -> ExitResult {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(work)
 }
 
 /// A wrong command line: clap's words for people, a document where scripts asked for one.

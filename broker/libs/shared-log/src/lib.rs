@@ -33,8 +33,8 @@ pub use lifecycle::Lifecycle;
 pub use log::{Appended, LogOptions, SharedLog};
 pub use mounts::check_mount;
 pub use open::{
-    StoreLocation, abort_multipart_uploads, check_lifecycle, check_lifecycle_in, list_multipart_uploads,
-    locate_store, locate_store_in, open_store, open_store_in, wal_store_environment,
+    StoreLocation, abort_multipart_uploads, backup_environment, check_lifecycle, check_lifecycle_in,
+    list_multipart_uploads, locate_store, locate_store_in, open_store, open_store_in, wal_store_environment,
 };
 pub use probe::probe;
 pub use queue::{Queue, Waiting};

@@ -9,7 +9,7 @@ mod http;
 mod location;
 mod multipart;
 mod s3;
-mod wal_store;
+mod second_store;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub(crate) use self::folder::LOST_AND_FOUND;
 use self::location::Connector;
 pub use self::location::{StoreLocation, locate_store, locate_store_in};
 pub use self::multipart::{abort_multipart_uploads, list_multipart_uploads};
-pub use self::wal_store::wal_store_environment;
+pub use self::second_store::{backup_environment, wal_store_environment};
 use crate::StoreError;
 
 /// Opens the store that `url` names, with its path as prefix of every object.

@@ -1,6 +1,11 @@
 //! Whole brokers of a cluster on a simulated clock, network and store.
 
+mod backup_workload;
+mod backups;
 mod client;
+mod copies;
+mod damage;
+mod deleted_topics;
 mod failures;
 mod faults;
 mod front_catch_up;

@@ -45,5 +45,6 @@ impl BrokerRegistered {
         let epoch = brokers.get(&self.node_id).map_or(0, |held| held.epoch + 1);
         let broker = BrokerImage { host: self.host.clone(), port: self.port, rack: self.rack.clone(), epoch };
         brokers.insert(self.node_id, broker);
+        image.claim_restored_state(self.node_id);
     }
 }

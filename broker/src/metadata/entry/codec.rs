@@ -110,6 +110,9 @@ fn decode_entry(reader: &mut Reader) -> Result<Entry, Unreadable> {
         72 => Entry::IndexUnsealed(read_unsealed(body)?),
         73 => Entry::ObjectsInspected(from_json(&body)?),
         74 => Entry::PrefixesErased(from_json(&body)?),
+        75 => Entry::BackupChanged(from_json(&body)?),
+        76 => Entry::DamageChanged(from_json(&body)?),
+        77 => Entry::TrashChanged(from_json(&body)?),
         _ => return Err(Unreadable("the kind of an entry is unknown")),
     })
 }
@@ -151,6 +154,9 @@ fn kind(entry: &Entry) -> u8 {
         Entry::IndexUnsealed(_) => 72,
         Entry::ObjectsInspected(_) => 73,
         Entry::PrefixesErased(_) => 74,
+        Entry::BackupChanged(_) => 75,
+        Entry::DamageChanged(_) => 76,
+        Entry::TrashChanged(_) => 77,
     }
 }
 
@@ -190,6 +196,9 @@ fn body(entry: &Entry) -> Vec<u8> {
         Entry::IndexUnsealed(entry) => write_unsealed(entry),
         Entry::ObjectsInspected(entry) => to_json(entry),
         Entry::PrefixesErased(entry) => to_json(entry),
+        Entry::BackupChanged(entry) => to_json(entry),
+        Entry::DamageChanged(entry) => to_json(entry),
+        Entry::TrashChanged(entry) => to_json(entry),
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod acls_created;
 mod acls_deleted;
+mod backup_changed;
 mod broker_joined;
 mod broker_registered;
 mod broker_state_changed;
@@ -14,6 +15,7 @@ mod cluster_created;
 pub(super) mod codec;
 mod compaction_advanced;
 mod configs_altered;
+pub mod damage_changed;
 mod format_raised;
 mod handoffs_absorbed;
 mod index_sealed;
@@ -37,18 +39,21 @@ mod segment_committed;
 mod segments_merged;
 mod topic_created;
 mod topic_deleted;
+pub mod trash_changed;
 mod wal_bound;
 mod wal_sealed;
 mod wal_stores_set;
 
 pub use acls_created::AclsCreated;
 pub use acls_deleted::AclsDeleted;
+pub use backup_changed::{BackupChanged, BackupStep, Backups, KeptBackups};
 pub use broker_joined::BrokerJoined;
 pub use broker_registered::BrokerRegistered;
 pub use broker_state_changed::{BrokerStateChanged, StateChange};
 pub use cluster_created::ClusterCreated;
 pub use compaction_advanced::CompactionAdvanced;
 pub use configs_altered::{ConfigResource, ConfigsAltered};
+pub use damage_changed::{Damage, DamageChanged};
 pub use format_raised::FormatRaised;
 pub use handoffs_absorbed::HandoffsAbsorbed;
 pub use index_sealed::IndexSealed;
@@ -72,6 +77,7 @@ pub use segment_committed::{SegmentCommitted, WalTrim};
 pub use segments_merged::SegmentsMerged;
 pub use topic_created::TopicCreated;
 pub use topic_deleted::TopicDeleted;
+pub use trash_changed::{Trash, TrashChanged};
 pub use wal_bound::WalBound;
 pub use wal_sealed::WalSealed;
 pub use wal_stores_set::{WalStores, WalStoresSet};
@@ -123,6 +129,9 @@ pub enum Entry {
     IndexUnsealed(IndexUnsealed),
     ObjectsInspected(ObjectsInspected),
     PrefixesErased(PrefixesErased),
+    BackupChanged(BackupChanged),
+    DamageChanged(DamageChanged),
+    TrashChanged(TrashChanged),
 }
 
 impl Entry {
@@ -172,6 +181,9 @@ impl Entry {
             Entry::IndexUnsealed(entry) => entry.apply(image),
             Entry::ObjectsInspected(entry) => entry.apply(image),
             Entry::PrefixesErased(entry) => entry.apply(image),
+            Entry::BackupChanged(entry) => entry.apply(image),
+            Entry::DamageChanged(entry) => entry.apply(image),
+            Entry::TrashChanged(entry) => entry.apply(image),
         }
     }
 }
@@ -520,6 +532,9 @@ pub enum Rejection {
     IndexChanged(ObjectId),
     #[error("object {0} may have been sealed since its references were checked")]
     MayBeSealed(ObjectId),
+    /// A rule of an operator's command, which no code needs to tell apart.
+    #[error("{0}")]
+    Other(Problem),
 }
 
 impl Rejection {
@@ -546,6 +561,7 @@ impl Rejection {
                 "the store belongs to a cluster",
                 "add `cluster:` to the broker configuration, or specify another --store",
             ),
+            Rejection::Other(problem) => problem.clone(),
             other => Problem::without_fix(other.to_string()),
         }
     }

@@ -244,6 +244,22 @@ impl SegmentBuilder {
     }
 }
 
+/// Whether the footer of a whole object, and the pages of each needed partition, match their checksums.
+pub(crate) fn is_intact(object: &[u8], is_needed: impl Fn(&PartitionId) -> bool) -> bool {
+    let index = || {
+        let (rest, trailer) = object.split_last_chunk::<TRAILER_BYTES>()?;
+        let trailer = Trailer::decode(trailer)?;
+        trailer.decode_footer(&rest[rest.len().checked_sub(trailer.footer_length as usize)?..])
+    };
+    let Some(index) = index() else { return false };
+    let mut pages =
+        index.iter().filter(|(partition, _)| is_needed(partition)).flat_map(|(_, pages)| pages.iter());
+    pages.all(|page| {
+        let start = page.position as usize;
+        object.get(start..start + page.length as usize).is_some_and(|bytes| page.is_valid(bytes))
+    })
+}
+
 /// The first contradiction between the footer's pages and the metadata of a range, if any.
 pub(crate) fn disagreement(range: &SegmentRange, pages: &[PageInfo]) -> Option<&'static str> {
     let mut at = range.position;

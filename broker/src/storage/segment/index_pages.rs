@@ -6,6 +6,8 @@
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::cache::Block;
 use super::format::SegmentBuilder;
 use super::store::{SegmentError, SegmentStore, damaged};
@@ -41,10 +43,16 @@ impl SegmentStore {
     /// Puts an index object, retrying until that succeeds. Also returns the size of the whole object.
     pub(crate) async fn put_index(&self, id: ObjectId, ranges: &[SealedRange]) -> (IndexObject, u64) {
         let (object, encoded) = IndexObject::encode(id, ranges);
+        (object, self.put_without_batches(id, encoded).await)
+    }
+
+    /// Returns the size of the whole object.
+    pub(crate) async fn put_without_batches(&self, id: ObjectId, content: Bytes) -> u64 {
         let mut empty = SegmentBuilder::new(id).finish();
-        empty.chunks.insert(0, encoded);
+        let size_bytes = empty.size_bytes + content.len() as u64;
+        empty.chunks.insert(0, content);
         self.put(&SegmentStore::segment_key(id), empty.chunks).await;
-        (object, empty.size_bytes + u64::from(object.length))
+        size_bytes
     }
 
     pub(crate) async fn index_page(&self, page: &IndexPage) -> Result<PageRanges, SegmentError> {

@@ -19,7 +19,7 @@ mod store;
 pub(crate) use chunk::{byte_range, page_chunks, split_chunk};
 pub use file_pages::FilePages;
 pub use format::PageInfo;
-pub(crate) use format::{Cover, SegmentBuilder, disagreement};
+pub(crate) use format::{Cover, SegmentBuilder, disagreement, is_intact};
 pub use pages::Pages;
 pub(crate) use parallel::{RangeRead, RangeResults, is_small};
 pub(crate) use prefetch::RANGES_AHEAD_MAX;

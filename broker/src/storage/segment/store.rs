@@ -13,8 +13,8 @@ use object_store::{
     Error as StoreError, GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore, ObjectStoreExt,
     PutOptions, PutPayload,
 };
-use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
+use towpath_env::{Env, Problem};
 use towpath_shared_log::disk_pace::DiskPace;
 
 use super::cache::{Block, BlockCache, BlockKey};
@@ -109,6 +109,14 @@ impl SegmentStore {
             metrics,
             files,
         }
+    }
+
+    /// For a command that reads everything once.
+    pub(crate) fn uncached(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<SegmentStore, Problem> {
+        let metrics = StorageMetrics::register(&prometheus::Registry::new());
+        let metrics = metrics.map_err(|error| Problem::without_fix(format!("bug: {error}")))?;
+        let config = StorageConfig { block_cache_bytes_max: 0, ..StorageConfig::default() };
+        Ok(SegmentStore::new(store.clone(), &config, env.clone(), metrics))
     }
 
     /// The key of a segment object.

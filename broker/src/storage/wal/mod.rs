@@ -95,6 +95,13 @@ impl Wal {
         WriteGroup { shared: &self.shared, first_sequence: self.shared.open_group() }
     }
 
+    /// Begins no write until the result is dropped, so no record that is appended meanwhile is acknowledged or
+    /// becomes visible. Pauses must not overlap.
+    pub fn pause(&self) -> Pause<'_> {
+        self.shared.set_paused(true);
+        Pause(&self.shared)
+    }
+
     /// Writes the queued records without waiting for the put budget.
     pub fn flush(&self) {
         self.expedite(u64::MAX, Urgency::Immediate);
@@ -190,6 +197,15 @@ impl Wal {
 impl Drop for Wal {
     fn drop(&mut self) {
         drop(self.close());
+    }
+}
+
+#[must_use]
+pub struct Pause<'a>(&'a Shared);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.set_paused(false);
     }
 }
 

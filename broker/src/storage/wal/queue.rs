@@ -41,6 +41,8 @@ pub(super) struct Queue {
     /// A complete group is waiting. It is written although others are open, so that overlapping groups cannot
     /// starve the writer.
     has_closed_group: bool,
+    /// See [`super::Wal::pause`].
+    is_paused: bool,
     next_sequence: u64,
     closed: Vec<oneshot::Sender<()>>,
 }
@@ -86,6 +88,7 @@ impl Shared {
             waiting_bytes: 0,
             open_groups: 0,
             has_closed_group: false,
+            is_paused: false,
             next_sequence,
             closed: Vec::new(),
         };
@@ -167,6 +170,11 @@ impl Shared {
         if wakes {
             self.wake();
         }
+    }
+
+    pub fn set_paused(&self, is_paused: bool) {
+        self.queue.lock().is_paused = is_paused;
+        self.wake();
     }
 
     pub fn trim(&self, below: u64) {
@@ -301,7 +309,7 @@ impl Queue {
 
     /// Whether the writer may take records now.
     pub fn is_ready(&self) -> bool {
-        !self.records.is_empty() && (self.open_groups == 0 || self.has_closed_group)
+        !self.is_paused && !self.records.is_empty() && (self.open_groups == 0 || self.has_closed_group)
     }
 
     /// Takes the next records for one write: at least one, up to `bytes_max`.

@@ -10,7 +10,7 @@ use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{
-    BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker, WalStatus,
+    BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker, StoreStatus, WalStatus,
 };
 
 use crate::error::LinkerError;
@@ -98,6 +98,13 @@ pub fn summary(status: &BrokersStatus) -> String {
         format_count(expected, "broker"),
         if serving == 1 { "is" } else { "are" }
     )
+}
+
+pub fn last_backup(store: &StoreStatus) -> String {
+    match store.backup_age_ms {
+        Some(age_ms) => format!("last backup: {} ago", format_rounded(age_ms)),
+        None => "last backup: none; `towpath broker backup` makes one".to_owned(),
+    }
 }
 
 /// What needs an operator's attention, the most urgent first.

@@ -50,6 +50,8 @@ pub struct StoreStatus {
     pub dead_bytes_age_max_ms: u64,
     /// The store keeps its previous format until every broker can read the current one.
     pub has_previous_format: bool,
+    /// The time since the newest finished backup began; `None` if there is none.
+    pub backup_age_ms: Option<u64>,
 }
 
 /// One broker.

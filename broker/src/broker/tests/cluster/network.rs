@@ -170,6 +170,10 @@ impl Transport for Peers {
             }
         };
         let exchange = async {
+            // A whole transaction must fit between the cuts of two brokers.
+            if String::from_utf8_lossy(&request).contains(r#""step":"cut""#) {
+                sleep(Duration::from_millis(network.below(800))).await;
+            }
             passes((self.from, to)).await;
             let is_late = network.is_unreliable.load(Ordering::Relaxed) && network.below(6) == 0;
             let delay = Duration::from_millis(if is_late { network.below(1_500) } else { 0 });

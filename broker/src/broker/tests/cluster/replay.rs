@@ -89,6 +89,7 @@ fn a_seed_replays_every_message_and_object() {
     }
     let mut simulator = Simulator::new();
     let first = simulator.run(0, None).unwrap();
+    assert!(first.backups > 0, "no backup has finished");
     simulator.logs = true;
     assert_eq!(simulator.run(0, None), Ok(first));
 }

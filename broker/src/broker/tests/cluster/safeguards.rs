@@ -35,6 +35,7 @@ pub const CAUGHT_BY: &[(Safeguard, Schedule)] = &[
     (WalFound, WalStoreChanges),
     (UnsealedWalStays, WalStoreChanges),
     (SealedWalEnds, WalStoreChanges),
+    (BackupPause, Random),
 ];
 
 #[test]

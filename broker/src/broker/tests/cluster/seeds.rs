@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use towpath_env::Env;
 use towpath_env::simulation::sample;
 
+use super::backup_workload::Backups;
 use super::client::To;
 use super::faults::{SCHEDULES, Schedule};
 use super::nemesis::Nemesis;
@@ -30,6 +31,7 @@ pub struct Summary {
     transfers: usize,
     takeovers: usize,
     index_pages: usize,
+    pub backups: usize,
 }
 
 /// One seed of each schedule. The test of replays runs the random one.
@@ -80,6 +82,11 @@ pub fn run(seed: u64) -> Summary {
         workloads::create_mirror(&mut client).await;
     });
     let history = start_workloads(&mut world, schedule);
+    let backups = Backups::default();
+    // The pauses of backups would move the narrow windows at which the other schedules aim.
+    if schedule == Schedule::Random {
+        backups.keep_taking(&world, &history);
+    }
     let mut nemesis = Nemesis::new(&mut world, history.clone(), brokers);
     schedule.inject(&mut nemesis);
     nemesis.finish();
@@ -99,6 +106,7 @@ pub fn run(seed: u64) -> Summary {
         transactions: count(To::Group("v1")) + count(To::Group("v2")),
         routes: count(To::Leader("mirrored", 0)),
         index_pages: image.index_pages().len(),
+        backups: backups.check_all(&mut world, &history),
         transfers: transfers.len(),
         takeovers: transfers.iter().filter(|transfer| transfer.reason.starts_with("takeover")).count(),
     }

@@ -57,6 +57,8 @@ pub struct History {
     /// count of `growing`.
     acknowledged: Arc<Mutex<HashMap<To, i64>>>,
     breakpoint: Arc<Mutex<Breakpoint>>,
+    /// The numbers of the committed transactions, by transactional ID, once the workloads have ended.
+    pub committed: Arc<Mutex<HashMap<&'static str, Vec<i64>>>>,
 }
 
 impl History {
@@ -88,7 +90,7 @@ impl History {
     }
 
     /// Waits a random time; `false` once the workloads must stop.
-    async fn continues(&self, client: &Client, pause_max_ms: u64) -> bool {
+    pub async fn continues(&self, client: &Client, pause_max_ms: u64) -> bool {
         self.stop.run_until_cancelled(sleep(ms(client.network.below(pause_max_ms)))).await.is_some()
     }
 }
@@ -173,6 +175,7 @@ pub async fn transact(mut client: Client, history: History, id: &'static str, is
         assert_eq!(client.read_all(id, index).await, committed, "torn transaction in {id}-{index}");
     }
     assert_eq!(client.committed_offset(id).await, committed.last().copied().unwrap_or(-1), "offset of {id}");
+    history.committed.lock().insert(id, committed);
 }
 
 /// Aborts the open transaction, if there is one (KIP-360).

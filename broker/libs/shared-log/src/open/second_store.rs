@@ -1,11 +1,12 @@
-//! The settings of a broker's separate WAL store, which may be in another account or at another endpoint than
-//! its main store.
+//! The settings of a separate WAL store or of a destination of backups, which may be in another account or at
+//! another endpoint than the broker's main store.
 
 use std::collections::BTreeMap;
 
 use super::process_environment;
 
-const PREFIX: &str = "TOWPATH_WAL_";
+const WAL: &str = "TOWPATH_WAL_";
+const BACKUP: &str = "TOWPATH_BACKUP_";
 const AZURE_CONNECTION: &str = "AZURE_STORAGE_CONNECTION_STRING";
 const AZURE_ACCOUNTS: [&str; 2] = ["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"];
 const AZURE_ENDPOINTS: [&str; 2] = ["AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"];
@@ -22,10 +23,15 @@ const AZURE_KEYS: [&str; 6] = [
 /// The process's environment, in which each `TOWPATH_WAL_NAME` replaces `NAME`. An empty value removes the
 /// variable.
 pub fn wal_store_environment(url: &str) -> Vec<(String, String)> {
-    with_overrides(url, process_environment())
+    with_overrides(WAL, url, process_environment())
 }
 
-fn with_overrides(url: &str, environment: Vec<(String, String)>) -> Vec<(String, String)> {
+/// As [`wal_store_environment`], with `TOWPATH_BACKUP_NAME`.
+pub fn backup_environment(url: &str) -> Vec<(String, String)> {
+    with_overrides(BACKUP, url, process_environment())
+}
+
+fn with_overrides(prefix: &str, url: &str, environment: Vec<(String, String)>) -> Vec<(String, String)> {
     let mut all = BTreeMap::from_iter(environment.clone());
     if let Some(bucket) = url.strip_prefix("s3://").and_then(|rest| rest.split('/').next()) {
         // AWS reserves this suffix for directory buckets, which need sessions and a zonal endpoint.
@@ -36,18 +42,18 @@ fn with_overrides(url: &str, environment: Vec<(String, String)>) -> Vec<(String,
         }
     }
     if url.starts_with("az://") {
-        leave_azure_account(&mut all);
+        leave_azure_account(prefix, &mut all);
     }
     for (name, value) in environment {
-        all.extend(name.strip_prefix(PREFIX).map(|name| (name.to_owned(), value)));
+        all.extend(name.strip_prefix(prefix).map(|name| (name.to_owned(), value)));
     }
-    all.into_iter().filter(|(name, value)| !value.is_empty() && !name.starts_with(PREFIX)).collect()
+    all.into_iter().filter(|(name, value)| !value.is_empty() && !name.starts_with(prefix)).collect()
 }
 
-/// If the WAL store has its own account, removes the endpoint and the keys of the main account. The WAL store
+/// If the store has its own account, removes the endpoint and the keys of the main account. The store
 /// stays in the same Azure cloud, because an account with its name in another cloud belongs to somebody else.
-fn leave_azure_account(all: &mut BTreeMap<String, String>) {
-    let account = azure_setting(all, PREFIX, &AZURE_ACCOUNTS, "AccountName");
+fn leave_azure_account(prefix: &str, all: &mut BTreeMap<String, String>) {
+    let account = azure_setting(all, prefix, &AZURE_ACCOUNTS, "AccountName");
     if account.is_none() || account == azure_setting(all, "", &AZURE_ACCOUNTS, "AccountName") {
         return;
     }
@@ -94,11 +100,11 @@ mod tests {
         ] {
             let given = [main, ("AZURE_STORAGE_KEY", "a2V5"), ("TOWPATH_WAL_AZURE_STORAGE_ACCOUNT", "fast")];
             assert_eq!(
-                with_overrides("az://wal/shop", given.map(owned).into()),
+                with_overrides(WAL, "az://wal/shop", given.map(owned).into()),
                 [("AZURE_STORAGE_ACCOUNT", "fast"), (AZURE_CONNECTION, "EndpointSuffix=cloud.example")]
                     .map(owned)
             );
-            assert_eq!(with_overrides("az://wal/shop", vec![owned(main)]), [owned(main)]);
+            assert_eq!(with_overrides(WAL, "az://wal/shop", vec![owned(main)]), [owned(main)]);
         }
     }
 
@@ -114,7 +120,7 @@ mod tests {
             ("AWS_ENDPOINT_URL", "regional"),
         ];
         assert_eq!(
-            with_overrides("s3://wal--use1-az4--x-s3/shop", given.map(owned).into()),
+            with_overrides(WAL, "s3://wal--use1-az4--x-s3/shop", given.map(owned).into()),
             [("AWS_S3_EXPRESS", "true"), ("B", "wal"), ("C", "both")].map(owned)
         );
     }

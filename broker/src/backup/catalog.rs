@@ -1,0 +1,184 @@
+//! The backups at one destination, which share their objects.
+//!
+//! ```text
+//! backup-of          the ID of the store that is backed up here
+//! backups/NAME       a summary as JSON; it is written last, and deleted first
+//! checkpoints/NAME   the metadata
+//! contents/NAME      the objects and files that the backup needs
+//! objects/ID         a segment or an index object
+//! files/HASH         one version of an object of the linking service
+//! ```
+//! No folder has a name that a broker uses, so a broker that is started here by mistake deletes nothing.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use towpath_env::Problem;
+
+use super::{Location, backup_key};
+use crate::metadata::{Image, Incarnation, ObjectId, portable};
+
+const OWNER: &str = "backup-of";
+const FOLDERS: [&str; 4] = ["checkpoints", "contents", "objects", "files"];
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub name: String,
+    /// The backup has everything that was acknowledged before this time (UTC ms).
+    pub began_ms: i64,
+    pub cluster_id: String,
+    /// The URL of the original store.
+    pub store: String,
+    /// The registrations of the brokers, if all of them had stopped cleanly.
+    pub stopped_brokers: Option<Vec<Incarnation>>,
+    pub topics: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Contents {
+    pub objects: Vec<ObjectId>,
+    /// The key at the destination, by the key in the store.
+    pub files: BTreeMap<String, String>,
+}
+
+impl Backup {
+    fn key(&self, folder: &str) -> String {
+        format!("{folder}/{}", self.name)
+    }
+
+    pub(super) async fn image(&self, at: &Location) -> Result<Image, Problem> {
+        portable::decode_image(self.read(at, &self.key("checkpoints")).await?)
+    }
+
+    pub(super) async fn contents(&self, at: &Location) -> Result<Contents, Problem> {
+        from_json(at, &self.key("contents"), &self.read(at, &self.key("contents")).await?)
+    }
+
+    /// Reads an object that was written [`with_digest`].
+    async fn read(&self, at: &Location, key: &str) -> Result<Bytes, Problem> {
+        at.get(key).await?.as_ref().and_then(without_digest).ok_or_else(|| {
+            Problem::new(
+                format!("{}/{key} is missing or corrupt", at.url),
+                format!("delete that object and {}, and use another backup", self.key("backups")),
+            )
+        })
+    }
+
+    pub(super) async fn write(
+        &self,
+        at: &Location,
+        image: &Image,
+        contents: &Contents,
+    ) -> Result<(), Problem> {
+        at.put_verified(&self.key("checkpoints"), with_digest(&portable::encode_image(image))).await?;
+        at.put_verified(&self.key("contents"), with_digest(&to_json(contents)?)).await?;
+        at.put_verified(&self.key("backups"), to_json(self)?).await
+    }
+
+    /// The next backup deletes the objects.
+    pub(super) async fn remove(&self, at: &Location) -> Result<(), Problem> {
+        at.delete(&[self.key("backups")]).await
+    }
+}
+
+/// A destination as it was before a backup began.
+pub(super) struct Catalog {
+    /// Oldest first.
+    pub backups: Vec<Backup>,
+    /// By key.
+    pub sizes: HashMap<String, u64>,
+}
+
+impl Catalog {
+    /// Reserves the destination for one store. Otherwise the scheduled backups of an empty cluster, which a
+    /// supervisor has started after the loss of the store, would expire the only copy.
+    pub async fn open(at: &Location, image: &Image) -> Result<Catalog, Problem> {
+        let owner = Bytes::from(image.store_id.to_string());
+        let taken =
+            |what| Problem::new(format!("{} has {what}", at.url), "pass an empty folder or prefix to --to");
+        match at.get(OWNER).await? {
+            Some(found) if found == owner => {}
+            Some(_) => return Err(taken("the backups of another store")),
+            None if at.is_empty().await? => at.put_verified(OWNER, owner).await?,
+            None => return Err(taken("objects that are not backups")),
+        }
+        let mut sizes = HashMap::new();
+        for folder in FOLDERS {
+            sizes.extend(
+                at.list(folder).await?.into_iter().map(|object| (object.location.into(), object.size)),
+            );
+        }
+        Ok(Catalog { backups: list_backups(at).await?, sizes })
+    }
+
+    /// Deletes the backups that began before `oldest_ms`, and returns the others. It deletes only objects that
+    /// were listed before the newest backup began, so it cannot harm a backup that begins meanwhile.
+    pub async fn expire(&self, at: &Location, oldest_ms: i64) -> Result<Vec<Backup>, Problem> {
+        let mut kept = list_backups(at).await?;
+        for expired in kept.drain(..kept.partition_point(|backup| backup.began_ms < oldest_ms)) {
+            expired.remove(at).await?;
+        }
+        let needed = needed_keys(at, &kept).await?;
+        let unneeded: Vec<_> = self.sizes.keys().filter(|key| !needed.contains(*key)).cloned().collect();
+        at.delete(&unneeded).await?;
+        Ok(kept)
+    }
+}
+
+pub(super) async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String>, Problem> {
+    let mut keys = HashSet::new();
+    for backup in backups {
+        let Contents { objects, files } = backup.contents(at).await?;
+        keys.extend(objects.into_iter().map(backup_key).chain(files.into_values()));
+        keys.extend([backup.key("checkpoints"), backup.key("contents")]);
+    }
+    Ok(keys)
+}
+
+async fn list_backups(at: &Location) -> Result<Vec<Backup>, Problem> {
+    let mut backups = Vec::<Backup>::new();
+    for object in at.list("backups").await? {
+        if let Some(content) = at.get(object.location.as_ref()).await? {
+            backups.push(from_json(at, object.location.as_ref(), &content)?);
+        }
+    }
+    backups.sort_by_key(|backup| backup.began_ms);
+    Ok(backups)
+}
+
+/// The newest backup whose name begins with `prefix`.
+pub async fn find_backup(at: &Location, prefix: &str) -> Result<Backup, Problem> {
+    let backups = list_backups(at).await?;
+    let (Some(oldest), Some(newest)) = (backups.first(), backups.last()) else {
+        let fix = "pass the URL that `towpath broker backup --to` had";
+        return Err(Problem::new(format!("{} has no finished backup", at.url), fix));
+    };
+    backups.iter().rfind(|backup| backup.name.starts_with(prefix)).cloned().ok_or_else(|| {
+        Problem::new(
+            format!("{} has no backup whose name begins with {prefix}", at.url),
+            format!("choose a name in its folder `backups`, from {} to {}", oldest.name, newest.name),
+        )
+    })
+}
+
+pub(super) fn with_digest(content: &[u8]) -> Bytes {
+    [blake3::hash(content).as_bytes(), content].concat().into()
+}
+
+pub(super) fn without_digest(object: &Bytes) -> Option<Bytes> {
+    let (digest, content) = object.split_first_chunk::<{ blake3::OUT_LEN }>()?;
+    (blake3::hash(content) == *digest).then(|| object.slice_ref(content))
+}
+
+fn to_json(value: &impl Serialize) -> Result<Bytes, Problem> {
+    serde_json::to_vec(value).map(Bytes::from).map_err(|error| Problem::without_fix(format!("bug: {error}")))
+}
+
+fn from_json<T: DeserializeOwned>(at: &Location, key: &str, content: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(content).map_err(|error| {
+        let fix = "if a newer version wrote it, use that version; otherwise delete that object";
+        Problem::new(format!("cannot decode {}/{key}: {error}", at.url), fix)
+    })
+}

@@ -1,0 +1,21 @@
+//! Backups of a running or stopped cluster, and their restore as a new cluster.
+//!
+//! `create` and `restore` run in a command, which needs access only to the two stores. `controller` and `cut`
+//! run in the brokers.
+
+mod catalog;
+pub(crate) mod controller;
+mod copy;
+mod create;
+pub(crate) mod cut;
+mod location;
+mod restore;
+mod segments;
+mod service_files;
+
+pub use catalog::{Backup, find_backup};
+pub use copy::Progress;
+pub use create::{BackupOptions, Created, create};
+pub use location::Location;
+pub use restore::{Restored, restore};
+pub use segments::backup_key;

@@ -1,0 +1,102 @@
+//! Restores a backup into an empty store.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use tokio::sync::watch;
+use towpath_env::Problem;
+
+use super::copy::{Copier, OBJECTS_IN_FLIGHT};
+use super::create::stopped_brokers;
+use super::segments::{self, Direction};
+use super::{Backup, Location, Progress};
+use crate::metadata::entry::FormatRaised;
+use crate::metadata::portable::RestoringLog;
+use crate::metadata::{Entry, Format, Metadata};
+
+#[derive(Debug, Serialize)]
+pub struct Restored {
+    pub backup: Backup,
+    /// Of the restored cluster.
+    pub cluster_id: String,
+    #[serde(flatten)]
+    pub progress: Progress,
+    /// The links whose migration was not complete.
+    pub links: BTreeSet<String>,
+    /// The objects that are missing or corrupt in the backup, and that the restored store therefore lacks.
+    pub damaged: Vec<String>,
+}
+
+/// `original` is the store that was backed up, if it can still be opened. It is only read.
+pub async fn restore(
+    from: &Location,
+    backup: Backup,
+    store: &Location,
+    original: Option<&Location>,
+    progress: watch::Sender<Progress>,
+) -> Result<Restored, Problem> {
+    let mut image = backup.image(from).await?;
+    let files = backup.contents(from).await?.files;
+    let log = reserve(store, &backup).await?;
+    let existing =
+        store.list("segments").await?.into_iter().map(|object| (object.location.into(), object.size));
+    let copier = Arc::new(Copier {
+        from: from.clone(),
+        to: store.clone(),
+        existing: existing.collect(),
+        verified: HashSet::new(),
+        progress,
+    });
+    let mut damaged = segments::copy(&copier, &image, Direction::Restore).await?.damaged;
+    let mut copies = stream::iter(files)
+        .map(|(key, copy)| async move {
+            match from.get(&copy).await?.as_ref().and_then(super::catalog::without_digest) {
+                Some(content) => store.put_verified(&key, content).await.map(|()| None),
+                None => Ok(Some(key)),
+            }
+        })
+        .buffer_unordered(OBJECTS_IN_FLIGHT);
+    while let Some(lost) = copies.try_next().await? {
+        damaged.extend(lost);
+    }
+    // An older broker would ignore the state that no broker has claimed yet.
+    let raised =
+        FormatRaised { format: Format::LATEST, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
+    image.apply(&Entry::FormatRaised(raised)).map_err(|rejection| rejection.problem())?;
+    image.store_id = store.env.uuid();
+    if !is_last_state(&backup, original).await {
+        image.become_new_cluster(&store.env);
+    }
+    log.finish(&image).await.map_err(|error| error.problem())?;
+    let links =
+        image.topics_by_name.values().filter_map(|topic| topic.active_link().map(str::to_owned)).collect();
+    Ok(Restored { backup, cluster_id: image.cluster_id, progress: *copier.progress.borrow(), links, damaged })
+}
+
+async fn reserve(store: &Location, backup: &Backup) -> Result<RestoringLog, Problem> {
+    let log = RestoringLog::open(store.store.clone(), &store.env, &backup.name).await;
+    let log = log.map_err(|error| error.problem())?;
+    if store.is_empty().await? {
+        towpath_shared_log::probe(&store.store, &store.env).await.map_err(|error| error.problem())?;
+        log.begin().await.map_err(|error| error.problem())?;
+    }
+    if !log.is_in_progress().await.map_err(|error| error.problem())? {
+        return Err(Problem::new(
+            format!("{} is not empty, and is not an interrupted restore of {}", store.url, backup.name),
+            "pass an empty folder or prefix to --store",
+        ));
+    }
+    Ok(log)
+}
+
+/// Whether no broker has run since before the backup. No client or link can then have seen a later state, so
+/// the cluster only moves to another store.
+async fn is_last_state(backup: &Backup, original: Option<&Location>) -> bool {
+    let (Some(original), Some(_)) = (original, &backup.stopped_brokers) else { return false };
+    let image = Metadata::replay(original.store.clone(), original.env.clone()).await;
+    image.is_ok_and(|image| {
+        image.cluster_id == backup.cluster_id && stopped_brokers(&image) == backup.stopped_brokers
+    })
+}

@@ -1,0 +1,85 @@
+//! `towpath broker backup`: copies a running or stopped cluster to another bucket or folder.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use time::OffsetDateTime;
+use time::macros::format_description;
+use tokio::sync::watch;
+use towpath_api::exit;
+use towpath_broker::backup::{BackupOptions, Created, Progress, create};
+use towpath_plans::model::{format_count, format_size, parse_duration};
+
+use super::stores::{self, parse_url};
+use crate::failure::{ExitResult, Failure};
+use crate::output::Output;
+
+/// Arguments of `towpath broker backup`.
+#[derive(Args)]
+pub struct Arguments {
+    /// The broker's object store, as a URL or a folder
+    #[arg(long, value_name = "URL", value_parser = parse_url, required_unless_present = "config")]
+    store: Option<String>,
+    /// The broker's configuration file, instead of --store
+    #[arg(long, value_name = "FILE", conflicts_with = "store")]
+    config: Option<PathBuf>,
+    /// Where the backups of this store are kept, as a URL or a folder
+    #[arg(long, value_name = "URL", value_parser = parse_url)]
+    to: String,
+    /// Delete the backups that are older than this, once the new one is complete
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "7d")]
+    keep: u64,
+    /// Print one JSON document instead of text
+    #[arg(long)]
+    pub json: bool,
+}
+
+pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
+    let url = match &arguments.config {
+        Some(path) => {
+            let config = super::read_config(path)?;
+            let store = config.store.unwrap_or_else(|| config.data.join("store").display().to_string());
+            parse_url(&store).map_err(|error| Failure::caller(error, "pass --store"))?
+        }
+        None => arguments.store.unwrap_or_default(),
+    };
+    stores::require_existing(&url)?;
+    stores::require_separate(&url, &arguments.to)?;
+    let store = stores::open_broker_store(&url).await?;
+    let destination = stores::open_backups(&arguments.to).await?;
+    let (progress, observed) = watch::channel(Progress::default());
+    let options = BackupOptions {
+        name: name_at(store.env.now_ms())?,
+        keep: Duration::from_millis(arguments.keep),
+        progress,
+    };
+    let created =
+        stores::with_progress(create(&store, &destination, options), observed, "waiting for the brokers");
+    let created = created.await.map_err(stores::failed)?;
+    // A killed backup leaves temporary files in a folder. The next backup repeats a failed removal.
+    let _ = towpath_shared_log::remove_incomplete_uploads(&destination.url, &destination.env).await;
+    output.result(&text_of(&created, &destination.url), &created)?;
+    Ok(exit::DONE)
+}
+
+/// Without colons, which some file systems reject.
+fn name_at(now_ms: i64) -> anyhow::Result<String> {
+    let format = format_description!("[year]-[month]-[day]T[hour][minute][second].[subsecond digits:3]Z");
+    Ok(OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000)?.format(format)?)
+}
+
+fn text_of(Created { backup, progress, kept, expired }: &Created, destination: &str) -> String {
+    format!(
+        "backed up {} of cluster {} as {}\n\n\
+         copied and verified {}; {} were already there\n\
+         kept {}, and deleted {expired}\n\n\
+         to restore it: towpath broker restore --from {destination} --store NEW_STORE",
+        format_count(backup.topics, "topic"),
+        backup.cluster_id,
+        backup.name,
+        format_size(progress.copied_bytes),
+        format_size(progress.reused_bytes),
+        format_count(kept.len(), "backup"),
+    )
+}
