@@ -166,7 +166,7 @@ impl Stored<'_> {
 
 impl Wanted {
     fn selects(&self, topic: Uuid) -> bool {
-        self.image.topic_by_id(topic).is_none_or(|topic| self.topics.contains(&topic.name))
+        self.image.visible_topic(topic).is_none_or(|topic| self.topics.contains(&topic.name))
     }
 
     fn count(&self, batches: Bytes, found: &mut KeySearch) {

@@ -37,6 +37,7 @@ mod shared;
 mod storage;
 mod topic_use;
 mod transaction;
+pub mod trash;
 mod zones;
 
 pub use background::Panicked;

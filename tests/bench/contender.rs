@@ -181,7 +181,9 @@ impl Contender {
         }
         let file = folder.join("broker.yaml");
         // JSON is YAML too.
-        std::fs::write(&file, json!({ "listeners": listeners, "storage": storage }).to_string())?;
+        let defaults = json!({ "deleted.topic.retention.ms": "0" });
+        let config = json!({ "listeners": listeners, "storage": storage, "initial_defaults": defaults });
+        std::fs::write(&file, config.to_string())?;
         arguments.extend(["--config".to_owned(), file.display().to_string()]);
         let mut daemon = Daemon::broker_at("towpath", folder, plaintext, &arguments)?;
         daemon.set_environment(settings.environment.clone());

@@ -111,7 +111,7 @@ fn member(image: &Image, id: &str, member: &consumer::Member) -> Member {
 /// The partitions of the topics that still exist.
 fn assignment(image: &Image, partitions: &PartitionSet) -> Assignment {
     let topics = by_topic(partitions).into_iter().filter_map(|(id, indexes)| {
-        let name = topic_name(&image.topic_by_id(id)?.name);
+        let name = topic_name(&image.visible_topic(id)?.name);
         Some(TopicPartitions::default().with_topic_id(id).with_topic_name(name).with_partitions(indexes))
     });
     Assignment::default().with_topic_partitions(topics.collect())

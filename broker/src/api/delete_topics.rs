@@ -9,15 +9,17 @@ use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
 use super::api_error::ApiError;
 use super::topics::topic_name;
-use crate::metadata::entry::TopicDeleted;
-use crate::metadata::{Entry, TopicImage};
+use crate::metadata::TopicImage;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 use crate::shared::Shared;
+use crate::trash;
 
 /// From this version on clients understand THROTTLING_QUOTA_EXCEEDED (KIP-599).
 const STRICT_QUOTA_VERSION: i16 = 5;
+/// From this version on clients understand TOPIC_DELETION_DISABLED (KIP-322).
+const DISABLED_VERSION: i16 = 3;
 
 /// Answers one DeleteTopics request. Each topic succeeds or fails alone.
 pub async fn handle(
@@ -54,13 +56,21 @@ async fn delete(
     access: &Access<'_>,
     asked: &DeleteTopicState,
 ) -> Result<Arc<TopicImage>, ApiError> {
+    let image = broker.metadata.image();
+    if !trash::is_deletion_enabled(&image) {
+        let error = if version >= DISABLED_VERSION {
+            ResponseError::TopicDeletionDisabled
+        } else {
+            ResponseError::InvalidRequest
+        };
+        return Err(ApiError::new(error, "topic deletion is disabled; fix: set delete.topic.enable=true"));
+    }
     // As in Kafka, either right will do.
     let deletes_all = access.allows(Operation::Delete, Resource::CLUSTER);
     let check = |operation, name: &str| match deletes_all {
         true => Ok(()),
         false => access.check(operation, Resource::topic(name)),
     };
-    let image = broker.metadata.image();
     let topic = match &asked.name {
         Some(name) if !asked.topic_id.is_nil() => {
             let message = format!(
@@ -78,7 +88,7 @@ async fn delete(
                 )
             })?
         }
-        None => image.topic_by_id(asked.topic_id).ok_or_else(|| {
+        None => image.visible_topic(asked.topic_id).ok_or_else(|| {
             ApiError::new(ResponseError::UnknownTopicId, format!("no topic has the id {}", asked.topic_id))
         })?,
     };
@@ -88,7 +98,7 @@ async fn delete(
         return Err(ApiError::new(ResponseError::InvalidTopicException, message));
     }
     broker.quotas.mutate(ctx, topic.partitions.len(), version >= STRICT_QUOTA_VERSION)?;
-    broker.metadata.propose(Entry::TopicDeleted(TopicDeleted { topic_id: topic.id })).await?;
+    broker.metadata.propose(trash::deletion(&image, topic, broker.env.now_ms())).await?;
     tracing::info!(topic = topic.name, id = %topic.id, "topic deleted");
     Ok(Arc::clone(topic))
 }

@@ -12,8 +12,8 @@ use super::api_error::ApiError;
 use crate::config::address;
 use crate::metadata::TopicImage;
 use crate::metadata::config::{
-    BROKER_CONFIGS, BrokerDefaults, ConfigDef, Configs, GROUP_ATTEMPT, GROUP_CONFIGS, GROUP_LINK,
-    GROUP_ROUTE, TOPIC_CONFIGS,
+    BROKER_CONFIGS, BrokerDefaults, ConfigDef, Configs, DELETED_TOPIC_RETENTION, GROUP_ATTEMPT,
+    GROUP_CONFIGS, GROUP_LINK, GROUP_ROUTE, TOPIC_CONFIGS,
 };
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
@@ -268,6 +268,9 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
             config.transactions.id_expiration_ms.min(i32::MAX.into()).to_string(),
         ),
     ]);
+    if broker.metadata.image().created_in() == crate::metadata::Format::V1 {
+        values.push((DELETED_TOPIC_RETENTION.name, "0".to_owned()));
+    }
     if let Some(rack) = &config.rack {
         values.push(("broker.rack", rack.clone()));
     }

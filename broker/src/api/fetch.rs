@@ -115,7 +115,7 @@ fn name_new_leaders(call: &Call, fetched: &mut [FetchedPartition]) {
     for partition in fetched.iter_mut().filter(|partition| partition.error_code != 0) {
         let topic = match &partition.topic {
             TopicKey::Name(name) => image.topic(name),
-            TopicKey::Id(id) => image.topic_by_id(*id),
+            TopicKey::Id(id) => image.visible_topic(*id),
         };
         partition.leader = topic
             .and_then(|topic| routing.redirect(topic, partition.index, partition.error_code))

@@ -80,6 +80,12 @@ pub async fn apply(broker: &Shared, altered: ConfigsAltered, validate_only: bool
         let checked = broker.config.groups.check_group_configs(&altered.set, &all);
         checked.map_err(|error| ApiError::new(ResponseError::InvalidConfig, error.to_string()))?;
     }
+    if matches!(&altered.resource, ConfigResource::Broker(name) if !name.is_empty())
+        && let Some(def) = config::CLUSTER_WIDE.iter().find(|def| altered.set.contains_key(def.name))
+    {
+        let message = format!("{} applies to all brokers; fix: set it with --entity-default", def.name);
+        return Err(ApiError::new(ResponseError::InvalidConfig, message));
+    }
     let entry = Entry::ConfigsAltered(altered.clone());
     if validate_only {
         entry.validate()?;

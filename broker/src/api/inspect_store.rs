@@ -76,7 +76,18 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
                 is_folder: storage.config.store_is_folder,
             });
         }
-        InspectStoreRequest::List { with_wal } => response.objects = Stored(storage).list(with_wal).await?,
+        InspectStoreRequest::List { with_wal } => {
+            response.objects = Stored(storage).list(with_wal).await?;
+            let image = broker.metadata.refresh().await.map_err(|error| error.problem())?;
+            let running = image.backups.running.keys().map(|url| (url.clone(), broker.env.now_ms()));
+            response.backups.extend(running);
+            response
+                .backups
+                .extend(image.backups.kept.iter().map(|(url, kept)| (url.clone(), kept.oldest_ms)));
+            response
+                .deleted_topics
+                .extend(crate::trash::list(&image).into_iter().map(|topic| (topic.name, topic.expires_ms)));
+        }
         InspectStoreRequest::Search { object, topics, key } => {
             response.search = Some(Stored(storage).search(&object, topics, key).await?);
         }

@@ -101,7 +101,7 @@ impl View<'_> {
     }
 
     fn by_id(&self, image: &Image, asked: &MetadataRequestTopic) -> MetadataResponseTopic {
-        let found = image.topic_by_id(asked.topic_id).ok_or(ResponseError::UnknownTopicId);
+        let found = image.visible_topic(asked.topic_id).ok_or(ResponseError::UnknownTopicId);
         // Whoever knows an id may know that it exists, but not its name.
         let shown = found.and_then(|topic| {
             self.access.check(Operation::Describe, Resource::topic(&topic.name))?;

@@ -85,6 +85,7 @@ async fn fetch(
     require_stable: bool,
 ) -> Result<Fetched, ResponseError> {
     access.check(Operation::Describe, Resource::group(group))?;
+    broker.groups.await_restores(asked.as_deref().unwrap_or_default()).await?;
     // Read before the offsets: a transaction that commits in between makes them newer, never stale.
     let unstable = if require_stable { broker.groups.unstable_partitions(group)? } else { Unstable::new() };
     let Some(asked) = asked else {

@@ -120,7 +120,7 @@ fn record_rejections(call: &Call, response: &ProduceResponse) {
             topic.partition_responses.iter().filter_map(|it| ResponseError::try_from_code(it.error_code))
         {
             let image = call.broker.metadata.image();
-            if let Some(found) = image.topic(&topic.name).or_else(|| image.topic_by_id(topic.topic_id)) {
+            if let Some(found) = image.topic(&topic.name).or_else(|| image.visible_topic(topic.topic_id)) {
                 call.broker.topic_uses.rejected(&call.client, &found.name, error);
             }
         }
@@ -148,7 +148,7 @@ impl TopicRef {
     pub(crate) fn find<'a>(&self, image: &'a Image) -> Option<&'a Arc<TopicImage>> {
         match self {
             TopicRef::Name(name) => image.topic(name),
-            TopicRef::Id(id) => image.topic_by_id(*id),
+            TopicRef::Id(id) => image.visible_topic(*id),
         }
     }
 }
@@ -161,7 +161,7 @@ fn name_new_leaders(call: &Call, response: &mut ProduceResponse) {
     let image = call.broker.metadata.image();
     let routing = Routing::new(&call.broker, &call.client, &image);
     for topic in &mut response.responses {
-        let Some(found) = image.topic(&topic.name).or_else(|| image.topic_by_id(topic.topic_id)) else {
+        let Some(found) = image.topic(&topic.name).or_else(|| image.visible_topic(topic.topic_id)) else {
             continue;
         };
         for partition in &mut topic.partition_responses {
@@ -305,7 +305,7 @@ fn find<'a>(
             image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)
         }
         TopicRef::Id(id) => {
-            let topic = image.topic_by_id(*id).ok_or(ResponseError::UnknownTopicId)?;
+            let topic = image.visible_topic(*id).ok_or(ResponseError::UnknownTopicId)?;
             access.check(Operation::Write, Resource::topic(&topic.name))?;
             Ok(topic)
         }
@@ -382,7 +382,7 @@ fn append_to_linked(
     passing: Passing,
 ) -> Outcome {
     let (name, image) = (partition.name(), broker.metadata.image());
-    if let Some(mirror) = image.topic_by_id(name.topic_id).and_then(|topic| topic.link()) {
+    if let Some(mirror) = image.visible_topic(name.topic_id).and_then(|topic| topic.link()) {
         match broker.forwarding.source(&mirror.source_cluster_id) {
             Ok(source) => {
                 // Written before its producers moved, or mirrored meanwhile: the source would not know it any

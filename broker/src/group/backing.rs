@@ -7,7 +7,6 @@ use futures::future::{BoxFuture, Shared};
 use kafka_protocol::ResponseError;
 use towpath_env::Env;
 use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
-use uuid::Uuid;
 
 use super::ownership::LoadedPartitions;
 use super::records::Record;
@@ -15,9 +14,9 @@ use super::topics::{Topics, TopicsCache};
 use crate::jobs::JobHealth;
 use crate::metadata::config::Configs;
 use crate::metadata::entry::TopicCreated;
-use crate::metadata::{Entry, Image, Metadata};
+use crate::metadata::{Entry, Metadata};
 use crate::partition::{
-    AppendError, Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch, Refusal,
+    AppendError, Durable, Marker, Origin, Outcome, Partition, Partitions, ProducerEpoch, Refusal, ReplayItem,
 };
 
 /// The coordinator's topic, named as in Apache Kafka.
@@ -34,8 +33,16 @@ pub(super) type Write = Shared<BoxFuture<'static, Result<(), ResponseError>>>;
 #[derive(Clone, Debug)]
 pub(super) enum LogEntry {
     Record(Record),
-    InTransaction { producer_id: i64, record: Record },
-    Marker { producer_id: i64, outcome: Outcome },
+    InTransaction {
+        producer_id: i64,
+        record: Record,
+    },
+    Marker {
+        producer_id: i64,
+        outcome: Outcome,
+    },
+    /// See [`ReplayItem::Gap`].
+    Gap(i64),
 }
 
 /// `__consumer_offsets`, and the topics that groups may commit to.
@@ -50,6 +57,16 @@ pub(super) trait Backing: Send + Sync + 'static {
 
     /// `None` outside a broker.
     fn jobs(&self) -> Option<JobHealth> {
+        None
+    }
+
+    /// `None` outside a broker.
+    fn metadata(&self) -> Option<&Metadata> {
+        None
+    }
+
+    /// The latest epoch of a producer in one partition of the coordinator's topic.
+    fn producer(&self, _partition: i32, _id: i64) -> Option<ProducerEpoch> {
         None
     }
 
@@ -81,6 +98,16 @@ pub(super) trait Backing: Send + Sync + 'static {
         partition: i32,
         visit: &'a mut (dyn FnMut(LogEntry) + Send),
     ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Resolves once a replay would get past the gap at this offset.
+    fn await_readable(&self, _partition: i32, _offset: i64) -> BoxFuture<'_, ()> {
+        async {}.boxed()
+    }
+
+    /// Whether a link mirrors the topic or writes it back.
+    fn is_linked(&self, _topic: &str) -> bool {
+        false
+    }
 
     /// How many partitions a topic has; 0 if it does not exist.
     fn partitions_of(&self, topic: &str) -> i32;
@@ -154,7 +181,28 @@ impl BrokerBacking {
         visit: &mut (dyn FnMut(LogEntry) + Send),
     ) -> Result<(), String> {
         let partition = self.partition(index).map_err(|_| "the partition is not open".to_owned())?;
-        partition.replay(|batch| replay_batch(&batch, visit)).await
+        // Before a second load, the groups may have queued writes.
+        partition.durable_to(partition.offsets().log_end).await.map_err(|error| error.to_string())?;
+        let transactions = partition.state.lock().log.transactions.clone();
+        let replayed = partition.replay(|item| {
+            match item {
+                ReplayItem::Gap(offset) => visit(LogEntry::Gap(offset)),
+                ReplayItem::Batch(batch) => {
+                    replay_batch(&batch, visit)?;
+                    // The marker may be lost, but the partition's state has the outcome too.
+                    let (producer_id, offset) = (batch.producer_id(), batch.base_offset());
+                    if batch.is_transactional()
+                        && !batch.is_control()
+                        && transactions.open_since(producer_id).is_none_or(|first| first > offset)
+                    {
+                        let outcome = Outcome::of(!transactions.is_aborted(producer_id, offset));
+                        visit(LogEntry::Marker { producer_id, outcome });
+                    }
+                }
+            }
+            Ok(())
+        });
+        replayed.await
     }
 }
 
@@ -197,6 +245,27 @@ fn replay_batch(batch: &Batch, visit: &mut (dyn FnMut(LogEntry) + Send)) -> Resu
 }
 
 impl Backing for BrokerBacking {
+    fn await_readable(&self, partition: i32, offset: i64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Ok(partition) = self.partition(partition) {
+                partition.await_readable(offset).await;
+            }
+        })
+    }
+
+    fn is_linked(&self, topic: &str) -> bool {
+        self.metadata.image().topic(topic).is_some_and(|topic| topic.active_link().is_some())
+    }
+
+    fn metadata(&self) -> Option<&Metadata> {
+        Some(&self.metadata)
+    }
+
+    fn producer(&self, partition: i32, id: i64) -> Option<ProducerEpoch> {
+        let epoch = self.partition(partition).ok()?.state.lock().log.producers.0.get(&id)?.epoch;
+        Some(ProducerEpoch { id, epoch })
+    }
+
     fn jobs(&self) -> Option<JobHealth> {
         Some(self.metadata.jobs().clone())
     }
@@ -261,11 +330,6 @@ impl Backing for BrokerBacking {
     fn group_configs(&self, group_id: &str) -> Configs {
         self.metadata.image().group_configs.get(group_id).cloned().unwrap_or_default()
     }
-}
-
-/// The id of each topic, to detect deletions.
-pub(super) fn topic_ids(image: &Image) -> std::collections::HashMap<String, Uuid> {
-    image.topics_by_name.iter().map(|(name, topic)| (name.clone(), topic.id)).collect()
 }
 
 /// The partition of `__consumer_offsets` for `group`: Java's `String.hashCode` with its sign bit cleared,

@@ -100,7 +100,12 @@ impl Groups {
             let expire_ms =
                 (commit.retention_ms >= 0).then(|| now.wall_ms.saturating_add(commit.retention_ms));
             let values: Vec<_> = accepted
-                .map(|(offset, _)| (offset.clone(), record_of(offset, now.wall_ms, expire_ms)))
+                .map(|(offset, _)| {
+                    (
+                        offset.clone(),
+                        record_of(offset, inner.commit_ms(&offset.topic, now.wall_ms), expire_ms),
+                    )
+                })
                 .collect();
             store(group, inner, values)?;
             Ok(group.pending_write())
@@ -131,6 +136,7 @@ impl Groups {
         group_id: &str,
         topics: Option<Vec<(String, Vec<i32>)>>,
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
+        self.inner.require_offsets(group_id, topics.as_deref().unwrap_or_default())?;
         let Some(group) = self.inner.lookup(group_id)? else { return Ok(without_offsets(topics)) };
         // A standby task whose changelog is an input topic restores up to the committed offset.
         let has_standby_tasks = group.lock().classic.has_standby_tasks();
@@ -146,6 +152,22 @@ impl Groups {
         };
         self.inner.await_durable(write).await?;
         Ok(found)
+    }
+
+    /// No broker confirms the entry of a restore, so the consumer may have heard of it before this broker has.
+    pub async fn await_restores(&self, topics: &[(String, Vec<i32>)]) -> Result<(), ResponseError> {
+        let Some(metadata) = self.inner.backing.metadata() else { return Ok(()) };
+        let image = metadata.image();
+        if image.cluster.is_some() && topics.iter().any(|(name, _)| !image.trash.named(name).is_empty()) {
+            let Ok(Ok(_)) = tokio::time::timeout(LOAD_WAIT_MAX, metadata.refresh()).await else {
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            };
+        }
+        if super::expire::follow_trash(&self.inner) {
+            Ok(())
+        } else {
+            Err(ResponseError::CoordinatorLoadInProgress)
+        }
     }
 
     async fn wait_while_withheld(

@@ -10,6 +10,7 @@ use prometheus::Registry;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
+use uuid::Uuid;
 
 use super::backing::{Backing, BrokerBacking, Write, partition_of};
 use super::classic::{ClassicGroup, Effects, Now, State, Timing};
@@ -21,6 +22,7 @@ use super::state::Group;
 use super::timers::Timers;
 use super::topics::TopicsCache;
 use super::transactional::GroupsByProducer;
+use super::trashed_offsets::kept_topic;
 use super::{GroupConfig, RouteView, expire, load, route};
 use crate::background::Background;
 use crate::jobs::JobHealth;
@@ -48,6 +50,9 @@ pub(super) struct Inner {
     pub timers: Timers,
     pub loading: Loading,
     pub groups_by_producer: GroupsByProducer,
+    pub followed_topics: Mutex<expire::FollowedTopics>,
+    /// Excludes markers while pending offsets move between groups. Locked before any group.
+    pub moving_offsets: RwLock<()>,
     pub stopping: CancellationToken,
     groups: RwLock<HashMap<String, Arc<Mutex<Group>>>>,
     creating: tokio::sync::Mutex<()>,
@@ -119,6 +124,11 @@ impl Groups {
             timers: Timers::default(),
             loading: Loading::default(),
             groups_by_producer: GroupsByProducer::default(),
+            followed_topics: Mutex::new(expire::FollowedTopics {
+                image: backing.metadata().map(Metadata::image).unwrap_or_default(),
+                needs_retry: false,
+            }),
+            moving_offsets: RwLock::default(),
             backing,
             stopping: CancellationToken::new(),
             groups: RwLock::new(HashMap::new()),
@@ -177,7 +187,7 @@ impl Inner {
     /// The group's partition of `__consumer_offsets`, if it is loaded; otherwise the error for the client. If
     /// the topic does not exist there are no groups, and nothing to load.
     pub fn loaded_partition(&self, group_id: &str) -> Result<i32, ResponseError> {
-        if group_id.len() > GROUP_ID_BYTES_MAX {
+        if group_id.len() > GROUP_ID_BYTES_MAX || kept_topic(group_id).is_some() {
             return Err(ResponseError::InvalidGroupId);
         }
         if self.stopping.is_cancelled() {
@@ -186,7 +196,7 @@ impl Inner {
         let Some(partitions) = self.backing.partitions() else { return Ok(0) };
         let partition = partition_of(group_id, partitions);
         self.backing.check_owner(partition)?;
-        if self.loading.is_loaded(partition) {
+        if self.loading.is_loaded(partition) && self.loading.knows_group(partition, group_id) {
             Ok(partition)
         } else {
             Err(ResponseError::CoordinatorLoadInProgress)
@@ -196,6 +206,7 @@ impl Inner {
     /// As [`Inner::loaded_partition`], before a write: creates `__consumer_offsets` on first use.
     pub async fn writable_partition(&self, group_id: &str) -> Result<i32, ResponseError> {
         self.create_topic().await?;
+        expire::follow_trash(self);
         self.loaded_partition(group_id)
     }
 
@@ -248,11 +259,7 @@ impl Inner {
         if let Some(group) = self.lookup(group_id)? {
             return Ok(group);
         }
-        let mut groups = self.groups.write();
-        if let Some(group) = groups.get(group_id).filter(|group| !group.lock().is_dead()) {
-            return Ok(Arc::clone(group));
-        }
-        if groups.len() >= self.config.groups_max {
+        if self.groups.read().len() >= self.config.groups_max {
             tracing::warn!(
                 group = group_id,
                 limit = self.config.groups_max,
@@ -260,11 +267,20 @@ impl Inner {
             );
             return Err(ResponseError::CoordinatorNotAvailable);
         }
+        Ok(self.find_or_insert(group_id, partition))
+    }
+
+    /// As [`Inner::find_or_create`], without the checks of a client's request.
+    pub fn find_or_insert(&self, group_id: &str, partition: i32) -> Arc<Mutex<Group>> {
+        let mut groups = self.groups.write();
+        if let Some(group) = groups.get(group_id).filter(|group| !group.lock().is_dead()) {
+            return Arc::clone(group);
+        }
         let classic = ClassicGroup::new(Timing::from(&self.config), self.now());
         let group = Arc::new(Mutex::new(Group::new(group_id, partition, classic)));
         groups.insert(group_id.to_owned(), Arc::clone(&group));
         self.metrics.groups.set(groups.len() as i64);
-        Ok(group)
+        group
     }
 
     /// Adds a group that was loaded from the log.
@@ -288,9 +304,15 @@ impl Inner {
         self.metrics.groups.set(groups.len() as i64);
     }
 
-    /// All current groups.
+    /// All current groups of clients.
     pub fn all(&self) -> Vec<Arc<Mutex<Group>>> {
-        self.groups.read().values().cloned().collect()
+        let groups = self.groups.read();
+        groups.iter().filter(|(id, _)| kept_topic(id).is_none()).map(|(_, group)| group.clone()).collect()
+    }
+
+    /// The groups of `trashed_offsets`, each with its topic ID.
+    pub fn keepers(&self) -> Vec<(Uuid, Arc<Mutex<Group>>)> {
+        self.groups.read().iter().filter_map(|(id, group)| Some((kept_topic(id)?, group.clone()))).collect()
     }
 
     /// Changes a group under its lock, and applies the effects that its state machine returns.

@@ -8,13 +8,21 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::admin;
-use super::backing::topic_ids;
 use super::classic::{Effects, Now};
 use super::commits::remove;
 use super::coordinator::Inner;
 use super::state::Group;
+use super::trashed_offsets::relocate;
 use crate::jobs::Job;
-use crate::metadata::Metadata;
+use crate::metadata::{Image, Metadata};
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct FollowedTopics {
+    /// The metadata that the committed offsets reflect.
+    pub image: Arc<Image>,
+    pub needs_retry: bool,
+}
 
 /// Expires the offsets of all groups, once per configured interval.
 pub(super) async fn expire_periodically(inner: Arc<Inner>) {
@@ -46,14 +54,14 @@ pub(super) fn expire_all(inner: &Inner) {
 }
 
 /// Deletes a group that has neither members nor offsets, unless a link owns it.
-fn delete_if_unused(group: &mut Group, inner: &Inner, now: Now, effects: &mut Effects) {
+pub(super) fn delete_if_unused(group: &mut Group, inner: &Inner, now: Now, effects: &mut Effects) {
     if group.offsets.is_empty() && group.pending.is_empty() && group.route.is_none() && group.is_empty() {
         // Fails only while a client is about to join.
         let _ = admin::delete(group, inner, now, effects);
     }
 }
 
-fn remove_if_dead(inner: &Inner, group: &Mutex<Group>) {
+pub(super) fn remove_if_dead(inner: &Inner, group: &Mutex<Group>) {
     let (name, is_dead) = {
         let group = group.lock();
         (group.name.clone(), group.is_dead())
@@ -96,22 +104,47 @@ fn expired(group: &Group, retention_ms: i64, now_ms: i64) -> Vec<(String, i32)> 
 /// members and other offsets is deleted at once.
 pub(super) async fn follow_topics(inner: Arc<Inner>, metadata: Metadata) {
     let mut changes = metadata.changes();
-    let mut known = topic_ids(&metadata.image());
     loop {
-        let changed = changes.changed().await;
-        if changed.is_err() {
-            return;
+        match tokio::time::timeout(RETRY_DELAY, changes.changed()).await {
+            Ok(Ok(())) => inner.assign_new_partitions(),
+            Ok(Err(_)) => return,
+            Err(_) => {}
         }
-        inner.assign_new_partitions();
-        let now = topic_ids(&metadata.image());
-        let to_delete: HashSet<String> = known
-            .iter()
-            .filter(|(name, id)| now.get(*name) != Some(*id))
-            .map(|(name, _)| name.clone())
-            .collect();
-        known = now;
-        if !to_delete.is_empty() {
-            delete_offsets_of(&inner, &to_delete);
+        inner.followed_topics.lock().advance(&inner);
+    }
+}
+
+/// A request must not overtake [`follow_topics`], or a consumer of a restored topic would reset its offsets.
+/// Returns whether all offsets are in their places.
+pub(super) fn follow_trash(inner: &Inner) -> bool {
+    let mut followed = inner.followed_topics.lock();
+    if inner.backing.metadata().is_some_and(|it| !Arc::ptr_eq(&it.image().trash, &followed.image.trash)) {
+        followed.advance(inner);
+    }
+    !followed.needs_retry
+}
+
+/// Applies the deletions and restores that a loaded partition has missed, and then serves its groups.
+pub(super) fn finish_loading(inner: &Inner, partition: i32) {
+    let mut followed = inner.followed_topics.lock();
+    followed.advance(inner);
+    followed.needs_retry |= !relocate(inner, &followed.image, &followed.image, &|index| index == partition);
+    inner.loading.mark_loaded(partition);
+}
+
+impl FollowedTopics {
+    fn advance(&mut self, inner: &Inner) {
+        let Some(image) = inner.backing.metadata().map(Metadata::image) else { return };
+        let before = std::mem::replace(&mut self.image, image.clone());
+        if !Arc::ptr_eq(&before.topics_by_name, &image.topics_by_name) {
+            let gone = before.topics_by_name.values().filter(|topic| image.topic_by_id(topic.id).is_none());
+            let to_delete: HashSet<String> = gone.map(|topic| topic.name.clone()).collect();
+            if !to_delete.is_empty() {
+                delete_offsets_of(inner, &to_delete);
+            }
+        }
+        if self.needs_retry || !Arc::ptr_eq(&before.trash, &image.trash) {
+            self.needs_retry = !relocate(inner, &before, &image, &|index| inner.loading.is_loaded(index));
         }
     }
 }

@@ -35,6 +35,7 @@ mod state;
 mod timers;
 mod topics;
 mod transactional;
+mod trashed_offsets;
 
 #[cfg(test)]
 mod tests;

@@ -70,6 +70,7 @@ impl Load {
             let _ended = ended;
             if cancelled.run_until_cancelled(load::load_partition(&owner, index)).await.is_some() {
                 delete_offsets_of_missing_topics(&owner, index);
+                cancelled.run_until_cancelled(load::reload_after_repair(&owner, index)).await;
             }
         });
         load
@@ -91,6 +92,9 @@ fn delete_offsets_of_missing_topics(inner: &Inner, index: i32) {
                 group.offsets.keys().filter(|topic| inner.backing.partitions_of(topic) == 0).cloned(),
             );
         }
+    }
+    if let Some(metadata) = inner.backing.metadata() {
+        missing.retain(|topic| metadata.image().ids_named(topic).next().is_none());
     }
     if !missing.is_empty() {
         expire::delete_offsets_of(inner, &missing);

@@ -39,6 +39,13 @@ impl PendingOffsets {
         self.0.values().map(|Pending { key, .. }| (key.topic.clone(), key.partition)).collect()
     }
 
+    /// Each with its topic.
+    pub fn values(&self) -> impl Iterator<Item = (&String, &OffsetRecord)> {
+        self.0
+            .values()
+            .flat_map(|Pending { key, values }| values.iter().map(|(_, value)| (&key.topic, value)))
+    }
+
     /// A record outside of a transaction follows the pending offsets with its key.
     pub fn overwritten_by(&mut self, record: &Record) {
         self.0.remove(&record.key);
@@ -117,7 +124,9 @@ impl Groups {
         let write = inner.change(&group, |group, now, _| {
             check_transactional_committer(group, now, commit)?;
             let accepted = commit.offsets.iter().zip(&results).filter(|(_, result)| result.is_ok());
-            let values: Vec<_> = accepted.map(|(at, _)| (at, record_of(at, now.wall_ms, None))).collect();
+            let values: Vec<_> = accepted
+                .map(|(at, _)| (at, record_of(at, inner.commit_ms(&at.topic, now.wall_ms), None)))
+                .collect();
             let records: Vec<_> = values
                 .iter()
                 .map(|(at, value)| Record::offset(group_id, &at.topic, at.partition, Some(value)))
@@ -161,6 +170,7 @@ impl Groups {
         if !self.is_loaded(partition) {
             return Err(ResponseError::CoordinatorLoadInProgress);
         }
+        let _no_moves = inner.moving_offsets.read();
         let key = (partition, marker.producer.id);
         let names = inner.groups_by_producer.0.lock().get(&key).cloned().unwrap_or_default();
         let groups: Vec<_> = names.iter().filter_map(|name| inner.find(name)).collect();
@@ -183,6 +193,32 @@ impl Groups {
     pub fn unstable_partitions(&self, group_id: &str) -> Result<BTreeSet<(String, i32)>, ResponseError> {
         Ok(self.inner.lookup(group_id)?.map(|group| group.lock().pending.partitions()).unwrap_or_default())
     }
+}
+
+/// Adds the pending offsets of one topic to another group of the partition, in the same transactions.
+pub(super) fn copy_pending(
+    inner: &Inner,
+    from: &Group,
+    from_topic: &str,
+    to: &mut Group,
+    to_topic: &str,
+) -> Result<(), ResponseError> {
+    for Pending { key, values } in from.pending.0.values().filter(|pending| pending.key.topic == from_topic) {
+        for (producer_id, value) in values {
+            let Some(producer) = inner.backing.producer(to.partition, *producer_id) else { continue };
+            let record = Record::offset(&to.name, to_topic, key.partition, Some(value));
+            to.last_write = Some(inner.backing.append_transactional(
+                to.partition,
+                producer,
+                std::slice::from_ref(&record),
+            )?);
+            inner.groups_by_producer.add(to.partition, producer.id, &to.name);
+            let key =
+                OffsetKey { group: to.name.clone(), topic: to_topic.to_owned(), partition: key.partition };
+            to.pending.add(record.key, key, producer.id, value.clone());
+        }
+    }
+    Ok(())
 }
 
 /// The check of OffsetCommit, with the exceptions and error codes that producers expect.
@@ -214,6 +250,8 @@ impl TransactionReplay {
     /// Calls `apply` with the records that take effect at this point of the log.
     pub fn replay(&mut self, log_entry: LogEntry, apply: &mut impl FnMut(Record)) {
         match log_entry {
+            // The gap may have overwritten any pending offset.
+            LogEntry::Gap(_) => self.0 = PendingOffsets::default(),
             LogEntry::Record(record) => {
                 self.0.overwritten_by(&record);
                 apply(record);

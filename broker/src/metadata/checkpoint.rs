@@ -80,7 +80,7 @@ pub(super) fn encode(image: &Image) -> Bytes {
     let state = State {
         cluster_id: image.cluster_id.clone(),
         store_id: image.store_id,
-        topics: image.topics_by_name.values().cloned().collect(),
+        topics: image.stored_topics().cloned().collect(),
         group_configs: image.group_configs.clone(),
         broker_configs: image.broker_configs.clone(),
         scram_credentials: image.scram_credentials.clone(),
@@ -106,7 +106,7 @@ pub(super) fn encode(image: &Image) -> Bytes {
     put_bytes(&mut out, &state);
     image.objects.write(&mut out, image.format);
     // By name, so that an image has exactly one encoding.
-    let topics = image.topics_by_name.values().filter_map(|topic| image.segments.get(&topic.id));
+    let topics = image.stored_topics().filter_map(|topic| image.segments.get(&topic.id));
     let partitions = topics.flat_map(|topic| topic.iter());
     write_ranges(&mut out, partitions.clone().flat_map(|partition| partition.ranges()));
     let mut checkpoint = vec![image.format.0, flags(image)];
@@ -204,7 +204,9 @@ fn add_topics(image: &mut Image, topics: Vec<Arc<TopicImage>>) {
         }
         let partitions = topic.partitions.iter().map(|_| Arc::new(PartitionSegments::default()));
         segments.insert(topic.id, Arc::new(partitions.collect()));
-        by_name.insert(topic.name.clone(), topic.clone());
+        if !image.trash.contains(&topic) {
+            by_name.insert(topic.name.clone(), topic.clone());
+        }
         by_id.insert(topic.id, topic);
     }
 }

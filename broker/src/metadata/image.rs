@@ -32,7 +32,7 @@ pub struct Image {
     pub(super) upgraded_ms: Option<i64>,
     /// Topics by name.
     pub topics_by_name: Arc<BTreeMap<String, Arc<TopicImage>>>,
-    /// Topics by id.
+    /// Topics by id, including those in the `trash`.
     pub topics_by_id: Arc<HashMap<Uuid, Arc<TopicImage>>>,
     /// Dynamic configs of groups (`towpath.*` and Kafka's own), by group id.
     pub group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
@@ -194,8 +194,7 @@ pub struct WalImage {
     pub replaced: Option<Uuid>,
     /// The producer state exactly at `trimmed_to`.
     pub snapshot: Option<SnapshotAt>,
-    /// The key of the previous snapshot, if it was an object. It is deleted right after the commit or, after
-    /// a crash, by the next sweep.
+    /// The key of the previous snapshot, if it was an object. It is deleted after the grace period.
     #[serde(default)]
     pub former: Option<String>,
     #[serde(default, skip_serializing_if = "super::entry::WalStores::is_empty")]
@@ -288,7 +287,24 @@ impl Image {
         self.topics_by_name.get(name)
     }
 
-    /// The topic of this id.
+    /// The topic of this id, as clients see it.
+    pub fn visible_topic(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
+        self.topic_by_id(id).filter(|topic| !self.trash.contains(topic))
+    }
+
+    /// The topics in the order of their names, and then those in the trash.
+    pub fn stored_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> + Clone {
+        self.topics_by_name
+            .values()
+            .chain(self.trash.iter().filter_map(|trashed| self.topic_by_id(trashed.id)))
+    }
+
+    /// The IDs of the topic of this name, and of its predecessors in the trash.
+    pub fn ids_named(&self, name: &str) -> impl Iterator<Item = Uuid> {
+        self.trash.named(name).iter().map(|trashed| trashed.id).chain(self.topic(name).map(|topic| topic.id))
+    }
+
+    /// The topic of this id, even if it is in the trash. A client's request needs [`Image::visible_topic`].
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.topics_by_id.get(&id)
     }
@@ -377,11 +393,16 @@ impl Image {
         let by_id = Arc::make_mut(&mut self.topics_by_id);
         let by_name = Arc::make_mut(&mut self.topics_by_name);
         by_id.remove(&id);
-        by_name.remove(&topic.name);
+        let is_visible = !self.trash.contains(&topic);
+        if is_visible {
+            by_name.remove(&topic.name);
+        }
         let changed = Arc::make_mut(&mut topic);
         let result = change(changed);
         changed.mirror = mirror_state(&changed.configs);
-        by_name.insert(topic.name.clone(), topic.clone());
+        if is_visible {
+            by_name.insert(topic.name.clone(), topic.clone());
+        }
         by_id.insert(id, topic);
         Some(result)
     }

@@ -77,6 +77,12 @@ impl Partition {
         let view = self.view().ok_or(Refusal::Deleted)?;
         let mut state = self.state.lock();
         state.usable()?;
+        // Transactions name their topics, so this marker is meant for a newer topic of the same name.
+        if state.log.transactions.open_since(id).is_none()
+            && self.shared.metadata.image().trash.contains(&view.topic)
+        {
+            return Err(Refusal::Deleted);
+        }
         // The source does not get the marker, so the offsets of the two sides would differ.
         if let Some(mirror) = view.mirror()
             && state.log.transactions.open_since(id).is_none()

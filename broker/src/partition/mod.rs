@@ -43,6 +43,7 @@ mod wal_location;
 mod wal_store;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -63,6 +64,7 @@ pub(crate) use handoff::HANDED_BYTES_MAX;
 pub(crate) use marker::CoordinatorOrder;
 pub(crate) use open::merged_snapshot;
 pub(crate) use registry::PartitionRegistry;
+pub(crate) use replay::ReplayItem;
 pub(crate) use shared::{PARALLEL_REQUESTS_MAX, Shared};
 pub(crate) use snapshot::{is_snapshot, segment_of_snapshot, snapshot_keys};
 pub(crate) use state::State;
@@ -93,6 +95,8 @@ pub struct Partition {
     linked: mirror::Linked,
     awaited: Mutex<mirror::Awaited>,
     view: RwLock<Arc<View>>,
+    /// Ends the fetches that found the partition before its topic went to the trash.
+    rejects_readers: AtomicBool,
     /// The head of every batch's WAL record.
     batch_head: Bytes,
     me: Weak<Partition>,
@@ -147,6 +151,7 @@ impl Partition {
             unmirrored: Mutex::new(unmirrored),
             linked: mirror::Linked::new(link),
             awaited: Mutex::default(),
+            rejects_readers: AtomicBool::new(false),
             me: me.clone(),
         })
     }
@@ -390,14 +395,23 @@ impl Partition {
     }
 
     pub fn is_deleted(&self) -> bool {
-        self.state.lock().deleted
+        self.state.lock().deleted || self.rejects_readers.load(Ordering::Relaxed)
+    }
+
+    fn set_trashed(&self, is_trashed: bool) {
+        self.rejects_readers.store(is_trashed, Ordering::Relaxed);
+        if is_trashed {
+            let readers = self.state.lock().waiters.readers(|_, _| true);
+            readers.iter().for_each(|reader| reader.notify_one());
+        }
     }
 
     /// Notifies `waiter` once when a reader at `offset` has something to read (at once if it has already, or
     /// if the topic is deleted). One waiter may wait on many partitions; a dropped one is forgotten.
     pub fn notify_past(&self, offset: i64, isolation: Isolation, waiter: &Arc<Notify>) {
         let mut state = self.state.lock();
-        if state.deleted || state.readable(offset, isolation) {
+        if state.deleted || self.rejects_readers.load(Ordering::Relaxed) || state.readable(offset, isolation)
+        {
             waiter.notify_one();
         } else {
             state.waiters.add_reader(offset, isolation, waiter);

@@ -104,7 +104,10 @@ impl PartitionRegistry {
             for (index, held) in topic.partitions.iter().enumerate() {
                 let id = (topic.id, index as i32);
                 match open.partitions.get(&id) {
-                    Some(partition) if partition.tenure == held.tenure() => continue,
+                    Some(partition) if partition.tenure == held.tenure() => {
+                        partition.set_trashed(image.trash.contains(topic));
+                        continue;
+                    }
                     Some(_) => left.extend(open.partitions.remove(&id)),
                     None => {}
                 }

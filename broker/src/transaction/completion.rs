@@ -162,9 +162,9 @@ fn write_markers(
             indexes.iter().try_for_each(|index| inner.groups.end_transaction(*index, marker).map(drop))?;
             continue;
         }
-        // A deleted topic needs no markers.
-        let Some(topic) = image.topic(topic) else { continue };
-        for partition in indexes.iter().filter_map(|index| inner.partitions.get(topic.id, *index)) {
+        // A deleted topic needs its markers as long as it can be restored.
+        let ids = image.ids_named(topic).flat_map(|id| indexes.iter().map(move |index| (id, *index)));
+        for partition in ids.filter_map(|(id, index)| inner.partitions.get(id, index)) {
             match partition.append_marker(marker).map_err(|error| error.reason) {
                 Ok(_) | Err(Refusal::Deleted | Refusal::LinkedTransaction { .. }) => {}
                 Err(_) => return Err(ResponseError::CoordinatorNotAvailable),

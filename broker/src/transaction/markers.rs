@@ -122,11 +122,11 @@ impl Inner {
                 return;
             };
             let image = inner.metadata.image();
-            // A deleted topic needs no markers.
+            // A deleted topic needs its markers as long as it can be restored.
             let topics = prepared
                 .partitions
                 .iter()
-                .filter_map(|(name, indexes)| Some((image.topic(name)?.id, indexes)));
+                .flat_map(|(name, indexes)| image.ids_named(name).map(move |id| (id, indexes)));
             let mut missing: BTreeSet<_> =
                 topics.flat_map(|(id, indexes)| indexes.iter().map(move |index| (id, *index))).collect();
             drop(image);

@@ -9,7 +9,7 @@ use towpath_api::Progress;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::Side;
-use towpath_plans::evidence::{Body, PseudonymKind};
+use towpath_plans::evidence::{Body, PseudonymKind, format_utc};
 use towpath_plans::model::{format_count, format_size};
 use towpath_plans::readiness::{Check, Measurement, Shortfall};
 use towpath_wire::batch::Batch;
@@ -46,6 +46,9 @@ struct InStore {
     objects: u64,
     in_objects: u64,
     in_disk_wal: u64,
+    /// See `InspectStoreResponse`.
+    backups: BTreeMap<String, i64>,
+    deleted_topics: BTreeMap<String, i64>,
     unreadable: u64,
 }
 
@@ -113,6 +116,18 @@ impl ErasureCheck<'_> {
                 "searched {} of the store and the write-ahead log",
                 format_count(store.objects, "object")
             ));
+            details.extend(store.deleted_topics.iter().take(PARTITIONS_LISTED_MAX).map(
+                |(name, until_ms)| {
+                    format!(
+                        "searched the deleted topic {name}, which is kept until {}",
+                        format_utc(*until_ms)
+                    )
+                },
+            ));
+            details.extend(store.backups.iter().map(|(url, oldest_ms)| {
+                let oldest = format_utc(*oldest_ms);
+                format!("not searched: the backups in {url} since {oldest}; those from before the erasure have the key")
+            }));
             details.push("not searched: versions and soft-deleted objects of the bucket, incomplete uploads, and partly overwritten WAL entries".into());
         } else {
             details.push("Kafka does not expose its files: replicas, deleted segments and tiered copies were not searched".into());
@@ -133,6 +148,7 @@ impl ErasureCheck<'_> {
         }));
         let copies = store.in_objects + store.in_disk_wal + in_evidence;
         let observed = match (in_log, copies) {
+            (0, 0) if !store.backups.is_empty() => "no value, but backups may have some".to_owned(),
             (0, 0) => format!("no value in {}", format_size(throttle.bytes())),
             (0, _) => format!("{} outside the log", format_count(copies, "value")),
             _ => format!("{} in the log", format_count(in_log, "value")),
@@ -161,10 +177,12 @@ impl ErasureCheck<'_> {
     ) -> Result<(), LinkerError> {
         let (mut searched, mut with_wal) = (BTreeSet::new(), true);
         for listing in 0..LISTINGS_MAX {
-            let mut objects =
+            let listed =
                 inspect(client, side, &InspectStoreRequest::List { with_wal: std::mem::take(&mut with_wal) })
-                    .await?
-                    .objects;
+                    .await?;
+            found.backups = listed.backups;
+            found.deleted_topics = listed.deleted_topics;
+            let mut objects = listed.objects;
             objects.retain(|object| searched.insert(object.clone()));
             // The write-ahead log is uploaded all the time, so the first listing is never the last.
             let (total, mut is_complete) = (objects.len() as u64, listing > 0);

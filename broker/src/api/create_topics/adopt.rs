@@ -41,7 +41,7 @@ pub(super) async fn replace(
     };
     // Configs are altered by name, so a repeated request must not mark the mirror topic that the first
     // request has created.
-    if broker.metadata.refresh().await?.topic_by_id(existing).is_none() {
+    if broker.metadata.refresh().await?.visible_topic(existing).is_none() {
         return Err(exists(""));
     }
     let resource = ConfigResource::Topic(wanted.name.clone());
@@ -51,7 +51,7 @@ pub(super) async fn replace(
     ]);
     let marked = ConfigsAltered { resource: resource.clone(), set: mark.clone(), removed: Vec::new() };
     let image = broker.metadata.propose(Entry::ConfigsAltered(marked)).await?;
-    let Some(topic) = image.topic_by_id(existing) else {
+    let Some(topic) = image.visible_topic(existing) else {
         // The same request to another broker was faster.
         let restored = ConfigsAltered { resource, set: wanted.configs.clone(), removed: Vec::new() };
         broker.metadata.propose(Entry::ConfigsAltered(restored)).await?;
@@ -61,7 +61,7 @@ pub(super) async fn replace(
     let others = call_others::<BTreeSet<i32>>(broker, PeerRequest::EmptyPartitions(existing)).await;
     empty.extend(others.into_values().flatten());
     if empty.len() < topic.partitions.len() {
-        if broker.metadata.refresh().await?.topic_by_id(existing).is_some() {
+        if broker.metadata.refresh().await?.visible_topic(existing).is_some() {
             let unmarked =
                 ConfigsAltered { resource, set: BTreeMap::new(), removed: mark.into_keys().collect() };
             broker.metadata.propose(Entry::ConfigsAltered(unmarked)).await?;
@@ -78,7 +78,7 @@ pub(super) async fn replace(
 /// The partitions of a marked topic that this broker owns, and that have no records.
 pub fn empty_partitions(broker: &Shared, topic_id: Uuid) -> BTreeSet<i32> {
     let image = broker.metadata.image();
-    let Some(topic) = image.topic_by_id(topic_id).filter(|topic| topic.link().is_some()) else {
+    let Some(topic) = image.visible_topic(topic_id).filter(|topic| topic.link().is_some()) else {
         return BTreeSet::new();
     };
     let is_empty = |index: &i32| {

@@ -106,7 +106,7 @@ async fn append_on_owners(
             } else {
                 match relay(call, cluster, owner, part, records).await {
                     Ok(outcomes) => outcomes,
-                    Err(PeerError::Refused(_)) => continue,
+                    Err(PeerError::Refused(_) | PeerError::OtherStore) => continue,
                     // The owner runs a version without relays.
                     Err(PeerError::Misconfigured { .. }) => return Some(topics),
                     Err(PeerError::Unavailable(_)) => {

@@ -132,7 +132,7 @@ impl Forwarder<'_> {
 
     fn with_source_ids(&self, partitions: &PartitionSet) -> PartitionSet {
         let image = self.broker.metadata.image();
-        let source_id = |id: Uuid| Some(image.topic_by_id(id)?.mirror.as_ref()?.source_topic_id);
+        let source_id = |id: Uuid| Some(image.visible_topic(id)?.mirror.as_ref()?.source_topic_id);
         partitions.iter().map(|(id, index)| (source_id(*id).unwrap_or(*id), *index)).collect()
     }
 

@@ -2,16 +2,29 @@
 
 use std::sync::LazyLock;
 
-use super::{ConfigDef, ConfigType, TOPIC_CONFIGS};
+use super::{ConfigDef, ConfigType, Rule, TOPIC_CONFIGS};
 
 /// The broker configs that tools read: settings from the broker's own file, which are read-only, and the
 /// defaults of topic configs, which can be altered at runtime.
 pub static BROKER_CONFIGS: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
     let of_topics = TOPIC_CONFIGS.iter().filter_map(ConfigDef::on_brokers);
-    let mut all: Vec<ConfigDef> = FROM_FILE.iter().copied().chain(of_topics).collect();
+    let mut all: Vec<ConfigDef> = FROM_FILE.iter().copied().chain(CLUSTER_WIDE).chain(of_topics).collect();
     all.sort_unstable_by_key(|config| config.name);
     all
 });
+
+pub const DELETE_TOPIC_ENABLE: ConfigDef =
+    ConfigDef::new("delete.topic.enable", ConfigType::Boolean, "Whether topics can be deleted.")
+        .default("true");
+pub const DELETED_TOPIC_RETENTION: ConfigDef = ConfigDef::new(
+    "deleted.topic.retention.ms",
+    ConfigType::Long,
+    "How long a deleted topic can be restored, ms.",
+)
+.default("86400000")
+.rule(Rule::AtLeast(0));
+/// These can be altered at runtime, but not for a single broker.
+pub const CLUSTER_WIDE: [ConfigDef; 2] = [DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETENTION];
 
 const FROM_FILE: &[ConfigDef] = &[
     ConfigDef::new("advertised.listeners", ConfigType::String, "The address that clients connect to.")
@@ -32,9 +45,6 @@ const FROM_FILE: &[ConfigDef] = &[
     )
     .default("1")
     .read_only(),
-    ConfigDef::new("delete.topic.enable", ConfigType::Boolean, "Whether topics can be deleted.")
-        .default("true")
-        .read_only(),
     ConfigDef::new(
         "group.consumer.heartbeat.interval.ms",
         ConfigType::Int,

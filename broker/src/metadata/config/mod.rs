@@ -20,7 +20,7 @@ use super::image::MirrorState;
 /// Keys and values.
 pub type Configs = BTreeMap<String, String>;
 
-pub use broker::BROKER_CONFIGS;
+pub use broker::{BROKER_CONFIGS, CLUSTER_WIDE, DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETENTION};
 pub use group::{
     CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, GROUP_ATTEMPT, GROUP_CONFIGS, GROUP_LINK,
     GROUP_ROUTE,

@@ -39,14 +39,9 @@ impl TopicCreated {
     }
 
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
-        if image.topics_by_name.contains_key(&self.name) {
-            return Err(Rejection::TopicExists(self.name.clone()));
-        }
+        image.check_name_is_free(&self.name)?;
         if let Some(other) = image.topics_by_id.get(&self.id) {
             return Err(Rejection::TopicIdTaken(self.id, other.name.clone()));
-        }
-        if let Some(other) = colliding(image, &self.name) {
-            return Err(Rejection::TopicCollides { name: self.name.clone(), other });
         }
         let count = usize::try_from(self.partitions).unwrap_or(0);
         let topic = Arc::new(TopicImage {
@@ -62,6 +57,18 @@ impl TopicCreated {
         let empty = Arc::new(PartitionSegments::default());
         Arc::make_mut(&mut image.segments).insert(self.id, Arc::new(vec![empty; count]));
         Ok(())
+    }
+}
+
+impl Image {
+    pub(super) fn check_name_is_free(&self, name: &str) -> Result<(), Rejection> {
+        if self.topics_by_name.contains_key(name) {
+            return Err(Rejection::TopicExists(name.to_owned()));
+        }
+        match colliding(self, name) {
+            Some(other) => Err(Rejection::TopicCollides { name: name.to_owned(), other }),
+            None => Ok(()),
+        }
     }
 }
 

@@ -17,16 +17,19 @@ pub struct TopicDeleted {
 
 impl TopicDeleted {
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
-        if !image.topics_by_id.contains_key(&self.topic_id) {
-            return Err(Rejection::UnknownTopic(self.topic_id));
-        }
-        if let Some(topic) = Arc::make_mut(&mut image.topics_by_id).remove(&self.topic_id) {
-            Arc::make_mut(&mut image.topics_by_name).remove(&topic.name);
-            image.remember_deleted(&topic);
-        }
-        if let Some(segments) = Arc::make_mut(&mut image.segments).remove(&self.topic_id) {
-            segments.iter().for_each(|partition| image.release(partition));
-        }
+        let topic =
+            image.visible_topic(self.topic_id).cloned().ok_or(Rejection::UnknownTopic(self.topic_id))?;
+        image.release_name(&topic);
+        image.remove_partitions(topic.id);
         Ok(())
+    }
+}
+
+impl Image {
+    pub(super) fn remove_partitions(&mut self, topic_id: Uuid) {
+        Arc::make_mut(&mut self.topics_by_id).remove(&topic_id);
+        if let Some(segments) = Arc::make_mut(&mut self.segments).remove(&topic_id) {
+            segments.iter().for_each(|partition| self.release(partition));
+        }
     }
 }

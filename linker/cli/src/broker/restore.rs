@@ -26,9 +26,12 @@ pub struct Arguments {
     /// The backup's name, or the start of it, such as 2027-01-31 [default: the newest backup]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Restore this deleted topic, which needs no backup
+    /// Restore this deleted topic, given by its name or ID, which needs no backup
     #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "backup"])]
     topic: Option<String>,
+    /// If another topic now has the name, delete that topic, which then can be restored too
+    #[arg(long, requires = "topic", conflicts_with = "from")]
+    replace: bool,
     /// Print one JSON document instead of text
     #[arg(long)]
     pub json: bool,
@@ -37,7 +40,8 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     if let Some(name) = &arguments.topic {
         stores::require_existing(&arguments.store)?;
-        return topic::run(&stores::open_broker_store(&arguments.store).await?, name, output).await;
+        let store = stores::open_broker_store(&arguments.store).await?;
+        return topic::run(&store, name, arguments.replace, output).await;
     }
     let from = arguments.from.unwrap_or_default();
     stores::require_existing(&from)?;

@@ -2,6 +2,8 @@
 //! contain a key. Request and response are JSON documents, as in LinkGroup. No operation changes anything or
 //! returns a record.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +45,10 @@ pub struct InspectStoreResponse {
     /// A `towpath_shared_log::Lifecycle` for each of the broker's buckets.
     pub lifecycles: Vec<serde_json::Value>,
     pub objects: Vec<String>,
+    /// With `objects`: when the oldest backup at each destination began (UTC ms).
+    pub backups: BTreeMap<String, i64>,
+    /// With `objects`: the deleted topics that can be restored, and until when (UTC ms).
+    pub deleted_topics: BTreeMap<String, i64>,
     pub search: Option<KeySearch>,
 }
 

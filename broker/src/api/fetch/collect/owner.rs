@@ -48,7 +48,7 @@ pub(crate) async fn locate(broker: &Shared, Locate { isolation, partitions }: Lo
     let (image, advances) = (&broker.metadata.image(), broker.partitions.shared.advances.count());
     let locations = partitions.into_iter().map(|requested| async move {
         let topic = match requested.topic {
-            TopicKey::Id(id) => image.topic_by_id(id),
+            TopicKey::Id(id) => image.visible_topic(id),
             TopicKey::Name(_) => None,
         };
         let partition = topic.ok_or(ResponseError::UnknownTopicOrPartition).and_then(|topic| {
