@@ -405,6 +405,24 @@ groups:
           fix: >-
             Check the latency of the disk and of the object store, or raise `storage.wal_queue_bytes_max` or
             `storage.unuploaded_bytes_max`.
+      - alert: TowpathBrokerStoreDamaged
+        expr: max by (job) (towpath_broker_damaged_objects) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: The object store of {{ $labels.job }} has missing or corrupt objects
+          description: >-
+            Consumers stop at the offsets of these objects. Damage in an internal topic can also stop groups and transactions.
+          fix: Run `towpath broker status`, which names the offsets, and then `towpath broker audit` with `--repair-from`.
+      - alert: TowpathBrokerBackupStale
+        expr: max by (job) (towpath_broker_backup_age_seconds) > 2 * 86400
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old
+          description: >-
+            The newest backup is more than two days old. A cluster that has never had a backup does not raise this alert.
+          fix: Run `towpath broker backup`, and check why its schedule has failed.
       - alert: TowpathBrokerJobFailing
         expr: towpath_broker_job_failing_seconds > 0
         for: 5m

@@ -348,3 +348,19 @@ tests:
       - expr: ALERTS{job="east"}
         eval_time: 9m
         exp_samples: []
+  - name: Damage and a stale backup fire once for a cluster, and resolve. A cluster without backups is silent.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_broker_damaged_objects{job="east", instance="a"}', values: 1x7 0 }
+      - { series: 'towpath_broker_damaged_objects{job="east", instance="b"}', values: 1x7 0 }
+      - { series: 'towpath_broker_backup_age_seconds{job="east", instance="a"}', values: 172801+60x7 30 }
+      - { series: 'towpath_broker_backup_age_seconds{job="west", instance="c"}', values: -1x8 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing", job=~"east|west"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="TowpathBrokerStoreDamaged", job="east"}', value: 1 }
+          - { labels: '{alertname="TowpathBrokerBackupStale", job="east"}', value: 1 }
+      - expr: ALERTS{job=~"east|west"}
+        eval_time: 9m
+        exp_samples: []

@@ -40,6 +40,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
             address: advertised.map(|(host, port)| address(host, *port)),
             zone: registered.rack.clone(),
             state: match member.map(|member| member.state) {
+                Some(state) if state.is_serving() && !broker.shares_store(&image, id) => BrokerState::Down,
                 None | Some(MemberState::Up) => BrokerState::Up,
                 Some(MemberState::Draining) => BrokerState::Draining,
                 Some(MemberState::Stopped) => BrokerState::Stopped,
@@ -71,6 +72,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
     let routing = Routing::new(broker, ctx, &image);
     let transfers = image.cluster.iter().flat_map(|cluster| &cluster.transfers).cloned();
     let dead = image.dead_bytes();
+    let gaps = &image.damage.found | &broker.partitions.shared.segments.damage.confirmed();
     let store = StoreStatus {
         dead_bytes: dead.bytes,
         dead_bytes_age_ms: dead
@@ -79,6 +81,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
         dead_bytes_age_max_ms: broker.partitions.shared.config.dead_bytes_age_max.as_millis() as u64,
         has_previous_format: image.format < Format::V2,
         backup_age_ms: image.backups.age_ms(broker.env.now_ms()),
+        damaged: gaps.iter().map(|gap| gap.describe(&image)).collect(),
     };
     let status = BrokersStatus {
         cluster_id: image.cluster_id.clone(),
@@ -109,7 +112,7 @@ fn partitions(image: &Image, broker_of: impl Fn(&Placement) -> Option<i32>) -> V
     let named = image.placements().filter_map(|((topic_id, partition), placement)| {
         Some(PartitionOnBroker {
             broker: broker_of(placement)?,
-            topic: image.topic_by_id(topic_id)?.name.clone(),
+            topic: image.visible_topic(topic_id)?.name.clone(),
             partition,
         })
     });

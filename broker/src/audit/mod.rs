@@ -1,4 +1,4 @@
-//! The audit: accounts for every object in a store. Never writes to it.
+//! The audit: accounts for every object in a store. Only `repair` writes to it.
 //!
 //! Lists the store once, replays the metadata as a starting broker would, and compares the two. The broker
 //! may run meanwhile, so that each suspicion is checked again at the end, against the newest metadata: damage
@@ -6,7 +6,12 @@
 //! unreferenced.
 
 mod account;
+mod assess;
 mod index;
+mod lost_state;
+mod rebuild;
+mod repair;
+mod salvage;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -22,12 +27,15 @@ use object_store::{Error as StoreError, ObjectStoreExt};
 use serde::Serialize;
 use thiserror::Error;
 use towpath_env::{Env, Problem};
+use towpath_wire::private::DamagedOffsets;
 
 use self::account::Listing;
+use self::assess::{Assessment, assess};
 use self::index::{Unsealed, unseal_all};
+pub use self::repair::{accept_loss, repair};
 use crate::metadata::{Contents, Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
 use crate::partition::{is_snapshot, snapshot_keys};
-use crate::storage::{SegmentStore, Stores, open_by_url};
+use crate::storage::{SegmentError, SegmentStore, Stores, open_by_url};
 
 /// How thorough an audit is.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +69,18 @@ pub struct Audit {
     pub findings: Vec<Finding>,
     /// The brokers that run, or have crashed, with a disk WAL. The store may lack their latest records.
     pub open_disk_wals: Vec<i32>,
+    /// The number of missing or corrupt segments and index objects.
+    pub damaged_objects: u64,
+    /// What only a backup can bring back.
+    pub lost: Vec<DamagedOffsets>,
+    /// The number of offsets in `lost`.
+    pub lost_offsets: u64,
+    /// The losses that an operator has accepted.
+    pub accepted_gaps: Vec<DamagedOffsets>,
+    /// The objects that this command has copied from a backup or rebuilt.
+    pub repaired: Vec<String>,
+    #[serde(skip)]
+    assessment: Assessment,
 }
 
 /// Objects of one kind.
@@ -144,6 +164,12 @@ pub enum AuditError {
     Store(String),
 }
 
+impl From<SegmentError> for AuditError {
+    fn from(error: SegmentError) -> AuditError {
+        AuditError::Store(error.to_string())
+    }
+}
+
 impl AuditError {
     /// What failed, and what to do about it.
     pub fn problem(&self) -> Problem {
@@ -194,9 +220,10 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     suspects.extend(checked);
     suspects.extend(unreadable.iter().cloned());
     suspects.extend(snapshots(&store, &image).await?);
+    let mut assessment = Assessment::default();
     if !suspects.is_empty() || !orphans.is_empty() {
         // A running broker may have merged, expired or deleted them meanwhile.
-        let newer = Metadata::replay(store.clone(), env).await?;
+        let newer = Metadata::replay(store.clone(), env.clone()).await?;
         if newer.version < image.version {
             return Err(AuditError::Store("its metadata log became shorter during the audit".to_owned()));
         }
@@ -205,6 +232,7 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
                 "an index object was replaced before the audit had read it".to_owned(),
             ));
         }
+        let pages = newer.index_pages();
         let newer = unseal_all(&segments, &newer).await?.image;
         suspects.retain(|(subject, _)| subject.is_referred_to(&newer));
         for orphan in orphans {
@@ -213,7 +241,18 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
                 false => listing.settle(&orphan.object),
             }
         }
+        let damaged = suspects
+            .iter()
+            .filter_map(|(subject, finding)| match (subject, finding.kind) {
+                (_, FindingKind::Undecodable | FindingKind::Overlap) => None,
+                (Subject::Object(object), _) => Some(*object),
+                _ => None,
+            })
+            .collect();
+        assessment = assess(&segments, &env, &pages, newer, damaged).await?;
     }
+    let mut lost = Vec::from_iter(assessment.objects.values().flat_map(|object| object.gaps.clone()));
+    lost.sort();
     findings.extend(suspects.into_iter().map(|(_, finding)| finding));
     findings.sort_by(|a, b| {
         (a.kind, &a.object, &a.topic, a.offsets).cmp(&(b.kind, &b.object, &b.topic, b.offsets))
@@ -235,6 +274,12 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         accounts: listing.accounts(),
         findings,
         open_disk_wals,
+        damaged_objects: assessment.objects.len() as u64,
+        lost_offsets: lost.iter().map(|gap| (gap.last_offset - gap.first_offset + 1) as u64).sum(),
+        lost: lost.iter().map(|gap| gap.describe(&image)).collect(),
+        accepted_gaps: image.damage.accepted.iter().map(|gap| gap.describe(&image)).collect(),
+        repaired: Vec::new(),
+        assessment,
     })
 }
 

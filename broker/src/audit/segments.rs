@@ -7,7 +7,7 @@ use towpath_wire::batch::{BatchError, BatchView, views};
 
 use super::account::Listing;
 use super::{AuditError, Finding, FindingKind, Subject, Suspect};
-use crate::metadata::{Image, ObjectId, ObjectImage, SegmentRange};
+use crate::metadata::{Contents, Image, ObjectId, ObjectImage, SegmentRange};
 use crate::partition::DECOMPRESSED_BYTES_MAX;
 use crate::storage::{
     PageInfo, SegmentError, SegmentStore, byte_range, disagreement, page_chunks, split_chunk,
@@ -31,6 +31,13 @@ pub(super) async fn check(
     for range in image.partitions_in_order().into_iter().flat_map(|(_, _, held)| held.ranges()) {
         by_object.entry(range.object).or_default().push(*range);
     }
+    for (object, row) in
+        image.objects.iter().filter(|(_, row)| row.contents == Contents::Index && row.live_ranges > 0)
+    {
+        if listing.segment(*object).is_some_and(|listed| listed.size_bytes != row.size_bytes) {
+            by_object.insert(*object, Vec::new());
+        }
+    }
     for (subject, _) in missing {
         if let Subject::Object(object) = subject {
             by_object.remove(object);
@@ -39,6 +46,7 @@ pub(super) async fn check(
     let checks = by_object.into_iter().map(|(object, ranges)| {
         let checked = Checked { segments, image, object };
         let listed = listing.segment(object);
+        let checksums = checksums || image.damage.found.iter().any(|gap| gap.object == object);
         async move {
             let mut findings = Vec::new();
             let known = image.objects.get(&object).map(|held| held.size_bytes);

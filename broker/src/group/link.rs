@@ -37,6 +37,7 @@ impl Groups {
         if request.group.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
+        inner.require_all_offsets(&request.group)?;
         let found = if request.op == GroupOp::Declare {
             let partition = inner.writable_partition(&request.group).await?;
             Some(inner.find_or_create(&request.group, partition)?)

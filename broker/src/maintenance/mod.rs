@@ -6,6 +6,7 @@
 
 mod collect;
 mod compact;
+mod damage;
 mod dead_bytes;
 pub(crate) mod expiry;
 mod index;
@@ -58,6 +59,7 @@ impl Maintenance {
         tasks.spawn_until("retention", stopping.clone(), Box::pin(self.clone().retain_and_collect()));
         tasks.spawn_until("the orphan sweep", stopping.clone(), Box::pin(self.clone().sweep()));
         tasks.spawn_until("the index", stopping.clone(), Box::pin(self.clone().maintain_index()));
+        tasks.spawn_until("the damage check", stopping.clone(), Box::pin(damage::watch(self.shared.clone())));
         tasks.spawn("compaction", self.compactor().run(self.registry.clone(), stopping.clone()));
         tasks.spawn("merging", self.merger(Rules::of(&self.shared.config)).run(stopping.clone()));
     }

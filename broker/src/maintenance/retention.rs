@@ -169,7 +169,19 @@ impl Partition {
                 }
                 pages_read += 1;
             }
-            for range in self.shared.segments.ranges_of(span).await? {
+            let ranges = match self.shared.segments.ranges_of(span).await {
+                // An unreadable page expires as a whole, by its summary.
+                Err(error) if error.is_damage() => {
+                    bytes -= span.totals().bytes;
+                    if !is_too_large(bytes) && (doubts_index || span.max_timestamp_ms() >= oldest_ms) {
+                        break;
+                    }
+                    from = from.max(span.last_offset() + 1);
+                    continue;
+                }
+                ranges => ranges?,
+            };
+            for range in ranges {
                 bytes -= u64::from(range.length);
                 if range.last_offset < log_start {
                     continue;

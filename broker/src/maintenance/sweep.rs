@@ -68,8 +68,8 @@ impl Sweeper {
         self.shared.finish_round(Job::Sweep, result);
     }
 
-    /// Tombstones segments that were put longer than the grace period ago and never committed. Such snapshots
-    /// and probes are deleted at once.
+    /// Tombstones segments that were put longer than the grace period ago and never committed. Such probes
+    /// are deleted at once.
     pub(crate) async fn sweep(&mut self) -> Result<(), JobError> {
         let oldest_ms = self.shared.env.now_ms() - self.shared.config.delete_grace.as_millis() as i64;
         let mut results = vec![self.sweep_temporary("probe", oldest_ms).await];
@@ -110,7 +110,7 @@ impl Sweeper {
     }
 
     /// A snapshot's commit is that of the segment that it was taken with. While that commit can still succeed,
-    /// it must find its snapshot. An unreferenced snapshot is never read: a broker starts with the newest image.
+    /// it must find its snapshot. An old snapshot may have been replaced just now, so its grace period begins here.
     async fn sweep_snapshots(&self, oldest_ms: i64) -> Result<(), JobError> {
         let is_unreferenced = |key: &String| {
             let image = self.shared.metadata.image();
@@ -121,7 +121,7 @@ impl Sweeper {
         let segments = keys.iter().filter_map(|key| segment_of_snapshot(key)).collect();
         self.decide(segments).await?;
         keys.retain(is_unreferenced);
-        self.delete(keys, "snapshot").await
+        if self.shared.retire_snapshots(keys).await { Ok(()) } else { Err(JobError::NotDeleted) }
     }
 
     /// Tombstones the orphans among these objects. Afterwards each object is committed, or never will be.
@@ -152,23 +152,34 @@ impl Sweeper {
         let mut reads = stream::iter(pages)
             .map(|page| async move { (page, self.shared.segments.index_page_uncached(&page).await) })
             .buffered(REQUESTS_IN_FLIGHT);
+        let mut result = Ok(());
+        let mut unreadable = Vec::new();
         while !candidates.is_empty()
             && let Some((page, ranges)) = reads.next().await
         {
+            // A page that has just been replaced is missing too, and the next attempt reads its successor.
+            if let Err(error) = &ranges
+                && self.shared.segments.damage.confirmed().iter().any(|gap| gap.object == page.object.id)
+            {
+                result = Err(error.clone().into());
+                unreadable.push(page.partition);
+                continue;
+            }
             for sealed in ranges?.iter() {
                 candidates.remove(&sealed.range.object);
             }
             searched.insert((page.object.id, page.base_offset));
         }
+        let candidates = super::damage::unrelated(&self.shared.segments, candidates, &unreadable).await;
         if !candidates.is_empty() {
-            tombstone(&self.shared, Vec::from_iter(candidates.clone()), image.version).await?;
+            tombstone(&self.shared, candidates.clone(), image.version).await?;
             tracing::info!(
                 count = candidates.len(),
                 "tombstoned orphans; they are deleted after the grace period"
             );
             self.shared.metrics.maintenance.orphans.inc_by(candidates.len() as u64);
         }
-        Ok(())
+        result
     }
 
     /// The keys of at most [`ORPHANS_MAX`] objects that were written until `oldest_ms`.

@@ -330,7 +330,7 @@ pub enum ReadError {
         reason: String,
     },
     /// A segment does not hold what the metadata says it holds.
-    #[error("{partition} at offset {offset}: {reason}; fix: restore object {object} from a backup")]
+    #[error("{partition} at offset {offset}: {reason}; fix: repair {object} with `towpath broker audit`")]
     Damaged {
         /// Where.
         partition: PartitionName,

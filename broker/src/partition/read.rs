@@ -287,11 +287,29 @@ impl Partition {
         &self,
         from: i64,
         older: Older,
-        mut limits: ReadLimits,
+        limits: ReadLimits,
     ) -> Result<SegmentRead, SegmentError> {
-        let (image, segments) = (self.shared.metadata.image(), &self.shared.segments);
         let mut all = SegmentRead::default();
-        let Some(held) = image.segments(self.name.topic_id, self.name.index) else { return Ok(all) };
+        let result = self.read_ranges(from, older, limits, &mut all).await;
+        let bytes = size_bytes(&all.batches, &all.in_files);
+        match result {
+            // The next read begins at the damage, and reports it.
+            Err(error) if error.is_damage() && bytes > 0 => all.limited = true,
+            result => result?,
+        }
+        self.shared.metrics.read_bytes.with_label_values(&["segment"]).inc_by(bytes as u64);
+        Ok(all)
+    }
+
+    async fn read_ranges(
+        &self,
+        from: i64,
+        older: Older,
+        mut limits: ReadLimits,
+        all: &mut SegmentRead,
+    ) -> Result<(), SegmentError> {
+        let (image, segments) = (self.shared.metadata.image(), &self.shared.segments);
+        let Some(held) = image.segments(self.name.topic_id, self.name.index) else { return Ok(()) };
         let mut bytes = 0;
         let mut next = from;
         while let Some(range) = segments.ranges_from(held, next, 1).await?.first()
@@ -321,8 +339,7 @@ impl Partition {
                 break;
             }
         }
-        self.shared.metrics.read_bytes.with_label_values(&["segment"]).inc_by(bytes as u64);
-        Ok(all)
+        Ok(())
     }
 
     /// The first batch that ends at or after `at`, durable or not.

@@ -21,6 +21,7 @@ pub struct MaintenanceMetrics {
     pub segment_ranges: IntGaugeVec,
     pub index_pages: IntGauge,
     pub index_cache_bytes: IntGauge,
+    pub damaged_objects: IntGauge,
     pub dead_bytes: IntGauge,
     pub dead_bytes_age_seconds: IntGauge,
     pub dead_bytes_age_max_seconds: IntGauge,
@@ -60,6 +61,10 @@ impl MaintenanceMetrics {
             index_pages: names
                 .gauge("index_pages", "Number of index pages into which old offset ranges are sealed")?,
             index_cache_bytes: names.gauge("index_cache_bytes", "Size of the cache of index pages")?,
+            damaged_objects: names.gauge(
+                "damaged_objects",
+                "Number of missing or corrupt segment and index objects that the brokers have found",
+            )?,
             dead_bytes: names.gauge(
                 "dead_bytes",
                 "Bytes of deleted, expired, compacted or moved records in objects that are still in use",

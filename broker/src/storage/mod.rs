@@ -29,8 +29,8 @@ pub use wal::{
 
 pub(crate) use metrics::Names;
 pub(crate) use segment::{
-    Cover, RANGES_AHEAD_MAX, RangeRead, RangeResults, SegmentBuilder, byte_range, disagreement, is_intact,
-    is_small, page_chunks, size_bytes, split_chunk,
+    Cover, RANGES_AHEAD_MAX, RangeRead, RangeResults, SegmentBuilder, byte_range, checksum_of, disagreement,
+    footer_of, is_intact, is_small, page_chunks, size_bytes, split_chunk,
 };
 #[cfg(test)]
 pub(crate) use wal::FaultyFileSystem;

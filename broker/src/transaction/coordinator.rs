@@ -204,7 +204,7 @@ impl Inner {
         let Some(topic) = image.topic(STATE_TOPIC) else { return Ok(None) };
         let log = self.partitions.get(topic.id, index_of(id, topic.partitions.len()) as i32);
         let shard = self.shard_of(log.filter(|log| !log.is_frozen()).ok_or(ResponseError::NotCoordinator)?);
-        if shard.is_loaded() { Ok(Some(shard)) } else { Err(ResponseError::CoordinatorLoadInProgress) }
+        if shard.serves(id) { Ok(Some(shard)) } else { Err(ResponseError::CoordinatorLoadInProgress) }
     }
 
     /// As [`Inner::shard`], but creates `__transaction_state` on first use.

@@ -1,8 +1,12 @@
 //! Loads the transactional IDs from `__transaction_state` at a start and when a partition arrives from
 //! another broker, and completes the transactions that were left prepared.
+//!
+//! Each record has the whole state of its ID. While the log has a gap, the coordinator therefore serves the IDs
+//! with a later record, and the other producers wait.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::coordinator::{Inner, STATE_TOPIC};
@@ -10,7 +14,7 @@ use super::record::{decode_key, decode_value};
 use super::shard::Shard;
 use super::state::Transaction;
 use crate::jobs::Job;
-use crate::partition::DECOMPRESSED_BYTES_MAX;
+use crate::partition::{DECOMPRESSED_BYTES_MAX, ReplayItem};
 
 /// How many partitions are read at a time.
 pub(super) const READS_MAX: usize = 8;
@@ -30,13 +34,16 @@ pub(super) async fn follow_owners(inner: Arc<Inner>) {
 
 pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
     let shard = &shard;
+    let mut served = HashSet::new();
     while !shard.log.is_retired() {
         let permit = inner.reads.acquire().await;
         let states = read(shard).await;
         drop(permit);
         inner.metadata.jobs().record(Job::TransactionLoad, &states);
         match states {
-            Ok(mut states) => {
+            Ok(Replayed { mut states, last_gap }) => {
+                // The shard may have a newer state of an ID that it already serves.
+                states.retain(|id, _| served.insert(id.clone()));
                 // Every load repeats this until the ID's next state is written, so it need not be durable.
                 let restored_ms = inner.metadata.image().backups.restored_ms;
                 for state in states.values_mut() {
@@ -45,7 +52,12 @@ pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
                     }
                 }
                 shard.loaded(states);
-                break;
+                shard.has_gap.store(last_gap.is_some(), Ordering::Release);
+                for entry in shard.open() {
+                    inner.completion.recover(&inner, shard, &entry).await;
+                }
+                let Some(offset) = last_gap else { return };
+                shard.log.await_readable(offset).await;
             }
             Err(reason) => {
                 tracing::warn!(
@@ -57,26 +69,50 @@ pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
             }
         }
     }
-    for entry in shard.open() {
-        inner.completion.recover(&inner, shard, &entry).await;
-    }
+}
+
+struct Replayed {
+    /// The states that follow the last gap.
+    states: HashMap<String, Transaction>,
+    last_gap: Option<i64>,
 }
 
 /// An unreadable record fails the whole partition: skipping it could unfence a producer, or lose a decision.
-async fn read(shard: &Shard) -> Result<HashMap<String, Transaction>, String> {
+async fn read(shard: &Shard) -> Result<Replayed, String> {
     let mut states = HashMap::new();
-    let replayed = shard.log.replay(|batch| {
+    let mut last_gap = None;
+    let replayed = shard.log.replay(|item| {
+        let batch = match item {
+            ReplayItem::Batch(batch) => batch,
+            ReplayItem::Gap(offset) => {
+                last_gap = Some(offset);
+                states.clear();
+                return Ok(());
+            }
+        };
         for record in batch.records(DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             let unreadable = || format!("the record at offset {} has an unknown format", record.offset);
             let id = record.key.as_deref().and_then(decode_key).ok_or_else(unreadable)?;
             match record.value.as_deref() {
-                Some(value) => states.insert(id.to_owned(), decode_value(value).ok_or_else(unreadable)?),
+                Some(value) => {
+                    states.insert(id.to_owned(), (record.offset, decode_value(value).ok_or_else(unreadable)?))
+                }
                 None => states.remove(id),
             };
         }
         Ok(())
     });
     replayed.await?;
-    Ok(states)
+    // An accepted gap may have had any later epoch of a producer, as the original of a restored cluster may.
+    let image = shard.log.shared.metadata.image();
+    let accepted = image.damage.accepted.iter().filter(|gap| gap.partition == shard.log.id());
+    let lost_to = accepted.map(|gap| gap.last_offset).max().unwrap_or(0);
+    let states = states.into_iter().map(|(id, (offset, mut state))| {
+        if offset < lost_to && state.forwarded().is_none() {
+            state.fence_after_restore();
+        }
+        (id, state)
+    });
+    Ok(Replayed { states: states.collect(), last_gap })
 }

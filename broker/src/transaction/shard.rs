@@ -41,6 +41,8 @@ pub(super) struct Shard {
     /// Its leader epoch is the coordinator epoch.
     pub log: Arc<Partition>,
     is_loaded: AtomicBool,
+    /// An ID without an entry may have its state in a missing or corrupt segment.
+    pub has_gap: AtomicBool,
     /// Never locked while an entry is.
     entries: RwLock<HashMap<Arc<str>, Arc<Mutex<Entry>>>>,
     /// The IDs with an open transaction.
@@ -50,12 +52,25 @@ pub(super) struct Shard {
 
 impl Shard {
     pub fn new(log: Arc<Partition>, metrics: Arc<TransactionMetrics>) -> Shard {
-        let is_loaded = AtomicBool::new(log.offsets().log_end == 0);
-        Shard { log, is_loaded, entries: RwLock::default(), open: Mutex::default(), metrics }
+        let is_empty = log.offsets().log_end == 0;
+        Shard {
+            log,
+            is_loaded: AtomicBool::new(is_empty),
+            has_gap: AtomicBool::new(!is_empty),
+            entries: RwLock::default(),
+            open: Mutex::default(),
+            metrics,
+        }
     }
 
     pub fn is_loaded(&self) -> bool {
         self.is_loaded.load(Ordering::Acquire)
+    }
+
+    pub fn serves(&self, id: &str) -> bool {
+        self.is_loaded()
+            && (!self.has_gap.load(Ordering::Acquire)
+                || self.find(id).is_some_and(|entry| entry.lock().state.is_some()))
     }
 
     /// Installs the states that were read from the log, and begins to serve requests.

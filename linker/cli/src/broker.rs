@@ -89,7 +89,7 @@ pub struct Arguments {
 /// What can be done with a broker or its store.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Check the objects in a broker's store against its metadata (read-only)
+    /// Check the objects in a broker's store against its metadata, and repair damage on request
     #[command(after_help = help::AUDIT)]
     Audit(audit::Arguments),
     /// Copy a running or stopped cluster to another bucket or folder

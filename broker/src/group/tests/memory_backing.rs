@@ -63,7 +63,7 @@ impl MemoryBacking {
     pub fn batches(&self) -> Vec<Vec<Record>> {
         let record = |log_entry: &LogEntry| match log_entry {
             LogEntry::Record(record) | LogEntry::InTransaction { record, .. } => Some(record.clone()),
-            LogEntry::Marker { .. } => None,
+            LogEntry::Marker { .. } | LogEntry::Gap(_) => None,
         };
         self.log.lock().batches.iter().map(|(_, batch)| batch.iter().filter_map(record).collect()).collect()
     }

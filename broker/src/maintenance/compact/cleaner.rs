@@ -119,6 +119,8 @@ pub(super) struct Cleaner {
     /// The abort markers that stay.
     abort_markers: HashSet<i64>,
     counts: Counts,
+    /// An unreadable range may have records that a later tombstone or marker applies to.
+    pub follows_gap: bool,
 }
 
 /// What the rules say of a batch's records.
@@ -139,6 +141,7 @@ impl Cleaner {
             left: HashSet::new(),
             abort_markers: HashSet::new(),
             counts: Counts::default(),
+            follows_gap: false,
         }
     }
 
@@ -237,7 +240,7 @@ impl Cleaner {
     }
 
     fn is_past_horizon(&self, batch: &Batch) -> bool {
-        batch.has_delete_horizon() && batch.base_timestamp_ms() <= self.bounds.now_ms
+        !self.follows_gap && batch.has_delete_horizon() && batch.base_timestamp_ms() <= self.bounds.now_ms
     }
 
     /// A batch of which no record stays.

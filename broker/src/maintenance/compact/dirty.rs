@@ -78,7 +78,8 @@ pub(super) async fn candidate(
     }
     let (mut clean_bytes, mut dirty_bytes) = (0, 0);
     for span in segments.spans_from(log_start) {
-        let (clean, dirty) = split(store, span, first_dirty, bound).await?;
+        let (clean, dirty) =
+            or_if_damaged(split(store, span, first_dirty, bound).await, (0, span.totals().bytes))?;
         clean_bytes += clean;
         dirty_bytes += dirty;
     }
@@ -91,18 +92,23 @@ pub(super) async fn candidate(
         is_overdue: false,
         is_due: false,
     };
-    if dirty_bytes > 0
-        && let Some(oldest) = store.ranges_from(segments, first_dirty, 1).await?.first()
-    {
+    if dirty_bytes > 0 {
+        let oldest = or_if_damaged(store.ranges_from(segments, first_dirty, 1).await, Vec::new())?;
+        let Some(oldest) = oldest.first() else { return Ok(Some(Candidate { is_due: true, ..found })) };
         let waited_ms = now_ms - dirty_since_ms(partition, held.compacted_to, now_ms);
         found.is_overdue = waited_ms > settings.compaction_lag_max_ms
-            || is_overdue(partition, oldest, first_dirty, settings, now_ms).await?;
+            || or_if_damaged(is_overdue(partition, oldest, first_dirty, settings, now_ms).await, true)?;
         let is_worth_it = dirty_bytes >= dirty_bytes_min.min(settings.segment_bytes)
             || waited_ms >= settings.segment_ms
             || (0..=now_ms.saturating_sub(settings.segment_ms)).contains(&oldest.max_timestamp_ms);
         found.is_due = found.is_overdue || is_worth_it && found.dirty_ratio() > settings.dirty_ratio_min;
     }
     Ok(Some(found))
+}
+
+/// A pass continues around damage, so an estimate is enough.
+fn or_if_damaged<T>(result: Result<T, SegmentError>, estimate: T) -> Result<T, SegmentError> {
+    result.or_else(|error| if error.is_damage() { Ok(estimate) } else { Err(error) })
 }
 
 /// When this broker first found records to compact after `compacted_to`. By their own timestamps, records that
@@ -125,7 +131,11 @@ async fn first_too_young(
         if span.max_timestamp_ms() <= youngest_ms {
             continue;
         }
-        for range in store.ranges_of(span).await? {
+        let ranges = match store.ranges_of(span).await {
+            Err(error) if error.is_damage() => return Ok(span.base_offset()),
+            ranges => ranges?,
+        };
+        for range in ranges {
             if range.last_offset >= first_dirty && range.max_timestamp_ms > youngest_ms {
                 return Ok(range.base_offset);
             }

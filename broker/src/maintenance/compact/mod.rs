@@ -28,17 +28,27 @@ use uuid::Uuid;
 use super::rewrite_locks::RewriteLocks;
 use crate::jobs::Job;
 use crate::partition::{Partition, PartitionRegistry, Shared};
-use crate::storage::{CompactionMetrics, SegmentError};
+use crate::storage::CompactionMetrics;
 use dirty::Candidate;
 use pass::{Done, Interrupted, Pass};
+
+/// A pass that leaves the boundary would be due again at once.
+const UNCLEANABLE_REST: Duration = Duration::from_secs(3_600);
+
+/// A partition with damage, or with a segment that is too large. It is skipped until any of these changes.
+#[derive(Clone, Copy)]
+struct Uncleanable {
+    /// The log starts at or before this offset.
+    offset: i64,
+    rests_until: Duration,
+    repairs: u64,
+}
 
 /// Compacts partitions one after the other.
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
     rewrite_locks: Arc<RewriteLocks>,
-    /// Where damage or a segment that is too large was found: the partition is skipped until its log starts
-    /// after that offset.
-    uncleanable: HashMap<(Uuid, i32), i64>,
+    uncleanable: HashMap<(Uuid, i32), Uncleanable>,
     /// The store or the metadata has failed in this round.
     has_failed: bool,
 }
@@ -81,10 +91,12 @@ impl Compactor {
         let mut uncleanable = HashMap::new();
         for partition in partitions {
             let id = (partition.name.topic_id, partition.name.index);
-            if let Some(damaged_at) = self.uncleanable.get(&id)
-                && partition.offsets().log_start <= *damaged_at
+            if let Some(known) = self.uncleanable.get(&id)
+                && partition.offsets().log_start <= known.offset
+                && self.shared.env.elapsed() < known.rests_until
+                && self.shared.segments.damage.repairs() == known.repairs
             {
-                uncleanable.insert(id, *damaged_at);
+                uncleanable.insert(id, *known);
                 continue;
             }
             match dirty::candidate(partition, self.shared.config.compact_dirty_bytes_min).await {
@@ -93,12 +105,6 @@ impl Compactor {
                     dirty_ratio_max = dirty_ratio_max.max(candidate.dirty_ratio());
                     due.extend(Some(candidate).filter(|candidate| candidate.is_due));
                 }
-                Err(SegmentError::Damaged { object, reason }) => {
-                    let offset = partition.offsets().log_start;
-                    self.skip_damaged(partition, offset, format!("object {object} is corrupt: {reason}"));
-                    uncleanable.insert(id, offset);
-                }
-                // The store failed, or a merge came first: the next round tries again.
                 Err(error) => {
                     self.has_failed = true;
                     tracing::info!(partition = %partition.name, %error, "could not determine what to compact; the next round tries again");
@@ -167,13 +173,15 @@ impl Compactor {
             partition = %partition.name,
             offset,
             reason,
-            "compaction found corrupt data: this partition is not compacted until its log start offset passes it"
+            "compaction found missing or corrupt data; fix: run `towpath broker audit --checksums`"
         );
         self.skip(partition, offset);
     }
 
     fn skip(&mut self, partition: &Partition, offset: i64) {
-        self.uncleanable.insert((partition.name.topic_id, partition.name.index), offset);
+        let rests_until = self.shared.env.elapsed() + UNCLEANABLE_REST;
+        let repairs = self.shared.segments.damage.repairs();
+        self.uncleanable.insert(partition.id(), Uncleanable { offset, rests_until, repairs });
         self.shared.metrics.compaction.uncleanable.set(self.uncleanable.len() as i64);
     }
 }

@@ -11,7 +11,11 @@
 //! same key. So a pass may end anywhere; the next one begins at the same boundary and finds less to do. Runs
 //! in which nothing changes are written only where they join small ranges: merging skips the compacted
 //! part of a log.
+//!
+//! A pass skips the ranges that it cannot read. It then keeps the later tombstones and leaves the boundary, so
+//! that a repair cannot bring a deleted key back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +54,7 @@ pub(super) enum Interrupted {
         /// The bound.
         bytes_max: usize,
     },
-    /// A segment is damaged or missing: nothing of this partition may be compacted.
+    /// A segment is damaged or missing, so the boundary cannot move.
     #[error("at offset {offset}: {reason}")]
     Damaged {
         /// Where.
@@ -79,6 +83,8 @@ pub(super) struct Pass {
     ranges: Vec<SegmentRange>,
     first_dirty: i64,
     bound: i64,
+    /// The error of each unreadable range or index page, by its last offset.
+    gaps: BTreeMap<i64, Interrupted>,
 }
 
 /// Work on the bytes of pages; an error says at which offset.
@@ -107,8 +113,18 @@ impl Pass {
         let Candidate { partition, first_dirty, bound, .. } = candidate;
         let shared = partition.shared.clone();
         let log_start = partition.offsets().log_start;
-        let ranges = shared.segments.ranges_from(&partition.segments(), log_start, usize::MAX).await;
-        let ranges = ranges.map_err(|error| Interrupted::Failed(error.to_string()))?;
+        let mut ranges = Vec::new();
+        let mut gaps = BTreeMap::new();
+        for span in partition.segments().spans_from(log_start) {
+            match shared.segments.ranges_of(span).await {
+                Ok(found) => ranges.extend(found.into_iter().filter(|range| range.last_offset >= log_start)),
+                Err(error) if error.is_damage() => {
+                    let offset = span.last_offset();
+                    gaps.insert(offset, Interrupted::Damaged { offset, reason: error.to_string() });
+                }
+                Err(error) => return Err(Interrupted::Failed(error.to_string())),
+            }
+        }
         let pace = Pace::new(shared.env.clone(), shared.config.compact_bytes_per_second_max);
         Ok(Pass {
             shared,
@@ -117,11 +133,12 @@ impl Pass {
             ranges,
             first_dirty: *first_dirty,
             bound: *bound,
+            gaps,
         })
     }
 
     /// Runs the pass. May be cancelled at any point.
-    pub async fn run(self) -> Result<Done, Interrupted> {
+    pub async fn run(mut self) -> Result<Done, Interrupted> {
         let view = self.compacted_view()?;
         let known = {
             let state = self.partition.state.lock();
@@ -130,7 +147,7 @@ impl Pass {
         let scan = self.scan(known.clone()).await?;
         let (end, is_full) = (scan.end(), scan.is_full());
         let Pass { first_dirty, bound, .. } = self;
-        if end == first_dirty {
+        if end == first_dirty && self.gaps.is_empty() {
             // A gap without a batch.
             self.advance(bound).await?;
             return Ok(Done { compacted_to: bound, counts: Counts::default(), is_full: false });
@@ -141,6 +158,9 @@ impl Pass {
             delete_retention_ms: view.settings.delete_retention_ms,
         };
         let cleaner = self.clean(Cleaner::new(bounds, known, scan.into_map())).await?;
+        if let Some((_, damage)) = self.gaps.pop_first() {
+            return Err(damage);
+        }
         let counts = cleaner.counts();
         self.partition.forget_aborted(&cleaner.forgotten());
         self.shared.metrics.compaction.map_bytes.set(0);
@@ -160,9 +180,10 @@ impl Pass {
         view.ok_or(Interrupted::Changed)
     }
 
-    async fn scan(&self, known: Arc<Known>) -> Result<KeyScan, Interrupted> {
+    async fn scan(&mut self, known: Arc<Known>) -> Result<KeyScan, Interrupted> {
         let Pass { first_dirty, bound, .. } = *self;
-        let dirty = || self.ranges.iter().filter(|range| range.last_offset >= first_dirty);
+        let ranges = self.ranges.clone();
+        let dirty = || ranges.iter().filter(|range| range.last_offset >= first_dirty);
         let offsets = dirty().take_while(|range| range.base_offset < bound);
         let keys: i64 = offsets.map(|range| range.last_offset - range.base_offset + 1).sum();
         let mut hash_key = [0; blake3::KEY_LEN];
@@ -171,10 +192,10 @@ impl Pass {
         self.shared.metrics.compaction.map_bytes.set(map.bytes() as i64);
         let mut scan = KeyScan::new(known, map, first_dirty, bound);
         for range in dirty() {
-            let pages = self.pages(range).await?;
+            let Some(pages) = self.pages(range).await? else { continue };
             let from = pages.partition_point(|page| page.last_offset < first_dirty);
             for chunk in page_chunks(&pages[from..], self.shared.config.read_ahead_bytes as u64) {
-                let bytes = self.read(range, chunk).await?;
+                let Some(bytes) = self.read(range, chunk).await? else { break };
                 let goes_on;
                 (scan, goes_on) = self.work(chunk, bytes, scan, scan_pages).await?;
                 if !goes_on {
@@ -185,13 +206,19 @@ impl Pass {
         Ok(scan)
     }
 
-    async fn clean(&self, mut cleaner: Cleaner) -> Result<Cleaner, Interrupted> {
+    async fn clean(&mut self, mut cleaner: Cleaner) -> Result<Cleaner, Interrupted> {
         let end = cleaner.end();
-        let config = &self.shared.config;
+        let config = &self.shared.clone().config;
         let mut run = Run::default();
         let window_ms = retention_window_ms(&self.compacted_view()?.settings);
         let mut window = 0;
-        for range in self.ranges.iter().take_while(|range| range.base_offset < end) {
+        for range in std::mem::take(&mut self.ranges).iter().take_while(|range| range.base_offset < end) {
+            if let Some((&gap_end, _)) = self.gaps.range(..=range.last_offset).next_back() {
+                cleaner.follows_gap = true;
+                if run.ranges.last().is_some_and(|last| last.last_offset < gap_end) {
+                    self.commit(std::mem::take(&mut run)).await?;
+                }
+            }
             // With `compact,delete`, records that every pass joined with younger ones would never expire.
             if range.max_timestamp_ms / window_ms > window && run.bytes > 0 {
                 self.commit(std::mem::take(&mut run)).await?;
@@ -199,6 +226,9 @@ impl Pass {
             window = window.max(range.max_timestamp_ms / window_ms);
             let cleaned;
             (cleaner, cleaned) = self.clean_range(range, cleaner, &mut run).await?;
+            if self.gaps.contains_key(&range.last_offset) {
+                continue;
+            }
             let is_small = (range.length as usize) < config.merge_run_bytes / 2;
             let goes_along = cleaned.is_changed || is_small;
             // A run without a batch would become an empty object: it is joined with its neighbour instead.
@@ -217,18 +247,19 @@ impl Pass {
         Ok(cleaner)
     }
 
-    /// Cleans a range. Commits the run before it as soon as both together exceed the size of an object.
+    /// Cleans a range. Commits the run before it as soon as both together exceed the size of an object. The
+    /// result is incomplete if the range is among the gaps afterwards.
     async fn clean_range(
-        &self,
+        &mut self,
         range: &SegmentRange,
         mut cleaner: Cleaner,
         run: &mut Run,
     ) -> Result<(Cleaner, CleanRange), Interrupted> {
-        let config = &self.shared.config;
+        let config = &self.shared.clone().config;
         let mut whole = CleanRange::default();
-        let pages = self.pages(range).await?;
+        let Some(pages) = self.pages(range).await? else { return Ok((cleaner, whole)) };
         for chunk in page_chunks(&pages, config.read_ahead_bytes as u64) {
-            let bytes = self.read(range, chunk).await?;
+            let Some(bytes) = self.read(range, chunk).await? else { break };
             let part;
             (cleaner, part) = self.work(chunk, bytes, cleaner, clean_pages).await?;
             whole.is_changed |= part.is_changed;
@@ -266,24 +297,34 @@ impl Pass {
         Ok(worked)
     }
 
-    async fn pages(&self, range: &SegmentRange) -> Result<Arc<Pages>, Interrupted> {
+    async fn pages(&mut self, range: &SegmentRange) -> Result<Option<Arc<Pages>>, Interrupted> {
         let pages = self.shared.segments.pages(range).await;
-        pages.map_err(|error| self.unreadable(range, range.base_offset, error))
+        self.unless_damaged(range, pages)
     }
 
-    async fn read(&self, range: &SegmentRange, pages: &[PageInfo]) -> Result<Vec<Bytes>, Interrupted> {
+    async fn read(
+        &mut self,
+        range: &SegmentRange,
+        pages: &[PageInfo],
+    ) -> Result<Option<Vec<Bytes>>, Interrupted> {
         let read = self.shared.segments.pages_uncached(range, pages).await;
-        let offset = pages.first().map_or(range.base_offset, |page| page.base_offset);
-        read.map_err(|error| self.unreadable(range, offset, error))
+        self.unless_damaged(range, read)
     }
 
-    fn unreadable(&self, range: &SegmentRange, offset: i64, error: SegmentError) -> Interrupted {
-        let reason = error.to_string();
-        match error {
-            SegmentError::Store { .. } => Interrupted::Failed(reason),
-            SegmentError::Gone { .. } if !self.is_current(range) => Interrupted::Changed,
-            SegmentError::Gone { .. } | SegmentError::Damaged { .. } => {
-                Interrupted::Damaged { offset, reason }
+    /// Adds a damaged range to the gaps.
+    fn unless_damaged<T>(
+        &mut self,
+        range: &SegmentRange,
+        read: Result<T, SegmentError>,
+    ) -> Result<Option<T>, Interrupted> {
+        match read {
+            Ok(read) => Ok(Some(read)),
+            Err(error @ SegmentError::Store { .. }) => Err(Interrupted::Failed(error.to_string())),
+            Err(SegmentError::Gone { .. }) if !self.is_current(range) => Err(Interrupted::Changed),
+            Err(error) => {
+                let offset = range.last_offset;
+                self.gaps.insert(offset, Interrupted::Damaged { offset, reason: error.to_string() });
+                Ok(None)
             }
         }
     }

@@ -55,7 +55,9 @@ impl Indexer {
             }
             results.push(self.unsealer.unseal_due().await);
             // A compaction pass unseals each run before it replaces that run.
-            let scope = Scope { node_id, compacting: self.rewrite_locks.compacting(), ..Scope::default() };
+            let compacting = self.rewrite_locks.compacting();
+            let damaged = shared.segments.damage.all().iter().map(|gap| gap.object).collect();
+            let scope = Scope { node_id, compacting, damaged };
             results.push(seal::seal_settled(shared, &self.rules, &scope).await);
         }
         let image = shared.metadata.image();

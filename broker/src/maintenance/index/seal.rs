@@ -57,7 +57,7 @@ fn plan<'a>(image: &'a Image, rules: &Rules, scope: &Scope, page_ranges_max: u32
             _ if span.base_offset() < partition.log_start => false,
             // A footer has no offset for an empty range, so a rewrite could not find that range's page.
             Span::Range(range) => range.length > 0 && stays(range),
-            Span::Page(_) => true,
+            Span::Page(page) => !scope.damaged.contains(&page.object.id),
         };
         let spans: Vec<Span> = partition.segments.spans().collect();
         for mut rest in spans.split(|span| !is_sealable(span)) {

@@ -53,6 +53,7 @@ pub(crate) struct Merger {
     scope: Scope,
     /// Merges and rewrites take turns, so that a backlog of one kind does not stop the other.
     prefers_rewrite: bool,
+    repairs_seen: u64,
 }
 
 /// The result of one step.
@@ -69,7 +70,7 @@ pub(crate) enum Merged {
 impl Merger {
     pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>, rules: Rules) -> Merger {
         let scope = Scope { node_id: shared.config.node_id, ..Scope::default() };
-        Merger { shared, rewrite_locks, rules, scope, prefers_rewrite: false }
+        Merger { shared, rewrite_locks, rules, scope, prefers_rewrite: false, repairs_seen: 0 }
     }
 
     /// Merges whenever commits have left enough to merge, until the broker stops.
@@ -116,7 +117,11 @@ impl Merger {
             let generation = number.to_string();
             (generation, count.objects, count.ranges)
         }));
-        self.scope.damaged.retain(|object| image.objects.contains_key(object));
+        let repairs = self.shared.segments.damage.repairs();
+        self.scope
+            .damaged
+            .retain(|object| repairs == self.repairs_seen && image.objects.contains_key(object));
+        self.repairs_seen = repairs;
         self.prefers_rewrite = !self.prefers_rewrite;
         // The guard must not borrow `self`: a failed merge updates `self.scope` while the partitions are
         // locked.
@@ -221,14 +226,18 @@ impl Merger {
     async fn read_pages(&self, slice: &Slice, read: &RangedRead) -> Result<Pages, SegmentError> {
         let mut pages = Pages::new();
         let segments = &self.shared.segments;
-        let index = segments.index(read.object).await?;
-        let bytes = segments.read_bytes(read.object, read.start..read.end).await?;
-        for range in slice.runs.iter().flatten().filter(|range| range.object == read.object) {
-            let end = range.position + u64::from(range.length);
-            if range.position < read.start || end > read.end {
-                continue;
-            }
-            let verified = segments.verified(range, &index, read.start, &bytes)?;
+        let mut ranges: Vec<_> =
+            slice.runs.iter().flatten().filter(|range| range.object == read.object).collect();
+        ranges.retain(|range| {
+            range.position >= read.start && range.position + u64::from(range.length) <= read.end
+        });
+        let suspect_all =
+            |error: &SegmentError| ranges.iter().for_each(|range| segments.suspect(range, error));
+        let index = segments.index(read.object).await.inspect_err(suspect_all)?;
+        let bytes = segments.read_bytes(read.object, read.start..read.end).await.inspect_err(suspect_all)?;
+        for range in ranges {
+            let verified = segments.verified(range, &index, read.start, &bytes);
+            let verified = verified.inspect_err(|error| segments.suspect(range, error))?;
             pages.insert((range.topic_id, range.partition, range.object), verified);
             // Checksums of 64 MiB take a while: let other tasks run.
             tokio::task::yield_now().await;

@@ -53,7 +53,7 @@ pub use broker_state_changed::{BrokerStateChanged, StateChange};
 pub use cluster_created::ClusterCreated;
 pub use compaction_advanced::CompactionAdvanced;
 pub use configs_altered::{ConfigResource, ConfigsAltered};
-pub use damage_changed::{Damage, DamageChanged};
+pub use damage_changed::{Damage, DamageChanged, Gap};
 pub use format_raised::FormatRaised;
 pub use handoffs_absorbed::HandoffsAbsorbed;
 pub use index_sealed::IndexSealed;

@@ -161,7 +161,10 @@ async fn a_truncated_file_ends_the_connection_and_the_next_fetch_fails() {
     assert!(written.unwrap_err().to_string().contains("is corrupt"));
     assert!(sent.len() <= 300_000 && all.starts_with(&sent));
     let limits = ReadLimits { bytes_max: 1 << 20, at_least_one: true };
-    let next = world.partition().fetch(0, limits, Isolation::ReadUncommitted).await;
+    let intact =
+        world.partition().fetch(0, limits, Isolation::ReadUncommitted).await.unwrap().batches.concat();
+    let end = towpath_wire::batch::views(&intact).flatten().last().unwrap().next_offset();
+    let next = world.partition().fetch(end, limits, Isolation::ReadUncommitted).await;
     assert!(matches!(next, Err(ReadError::Damaged { .. })), "{next:?}");
 }
 

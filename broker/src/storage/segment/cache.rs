@@ -59,6 +59,14 @@ impl BlockCache {
         self.state.lock().blocks.contains_key(key)
     }
 
+    pub fn remove(&self, key: &BlockKey) {
+        let mut state = self.state.lock();
+        if let Some((_, bytes, used)) = state.blocks.remove(key) {
+            state.by_use.remove(&used);
+            state.bytes -= bytes;
+        }
+    }
+
     /// Adds a block and evicts the least recently used ones until the budget is met. A block larger than the
     /// whole budget is not cached.
     pub fn put(&self, key: BlockKey, block: Block, bytes: usize) {

@@ -244,14 +244,16 @@ impl SegmentBuilder {
     }
 }
 
+/// The footer of a whole object, unless that footer is corrupt.
+pub(crate) fn footer_of(object: &[u8]) -> Option<ObjectIndex> {
+    let (rest, trailer) = object.split_last_chunk::<TRAILER_BYTES>()?;
+    let trailer = Trailer::decode(trailer)?;
+    trailer.decode_footer(&rest[rest.len().checked_sub(trailer.footer_length as usize)?..])
+}
+
 /// Whether the footer of a whole object, and the pages of each needed partition, match their checksums.
 pub(crate) fn is_intact(object: &[u8], is_needed: impl Fn(&PartitionId) -> bool) -> bool {
-    let index = || {
-        let (rest, trailer) = object.split_last_chunk::<TRAILER_BYTES>()?;
-        let trailer = Trailer::decode(trailer)?;
-        trailer.decode_footer(&rest[rest.len().checked_sub(trailer.footer_length as usize)?..])
-    };
-    let Some(index) = index() else { return false };
+    let Some(index) = footer_of(object) else { return false };
     let mut pages =
         index.iter().filter(|(partition, _)| is_needed(partition)).flat_map(|(_, pages)| pages.iter());
     pages.all(|page| {
@@ -284,7 +286,7 @@ pub(crate) fn disagreement(range: &SegmentRange, pages: &[PageInfo]) -> Option<&
 }
 
 /// The checksum of a range, from those of its pages.
-fn checksum_of(pages: &[PageInfo]) -> u32 {
+pub(crate) fn checksum_of(pages: &[PageInfo]) -> u32 {
     pages.iter().fold(0, |sum, page| crc32c::crc32c_append(sum, &page.checksum.to_be_bytes()))
 }
 

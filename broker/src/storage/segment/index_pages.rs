@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::cache::Block;
 use super::format::SegmentBuilder;
 use super::store::{SegmentError, SegmentStore, damaged};
+use crate::metadata::entry::Gap;
 use crate::metadata::{IndexObject, IndexPage, ObjectId, PartitionSegments, SealedRange, SegmentRange, Span};
 
 /// The ranges that an [`IndexPage`] points to.
@@ -67,6 +68,12 @@ impl SegmentStore {
 
     /// For work that reads many pages once.
     pub(crate) async fn index_page_uncached(&self, page: &IndexPage) -> Result<PageRanges, SegmentError> {
+        self.read_index_page(page)
+            .await
+            .inspect_err(|error| self.damage.suspect(Gap::of(Span::Page(page)), error))
+    }
+
+    async fn read_index_page(&self, page: &IndexPage) -> Result<PageRanges, SegmentError> {
         let bytes = self.read_bytes(page.object.id, 0..u64::from(page.object.length)).await?;
         let ranges = page.object.decode(bytes).map_err(|error| damaged(page.object.id, error.to_string()))?;
         PageRanges::select(page, ranges.into())

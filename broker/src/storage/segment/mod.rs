@@ -6,6 +6,7 @@
 mod cache;
 mod chunk;
 mod content;
+mod damage;
 mod file_pages;
 mod format;
 mod index_pages;
@@ -19,7 +20,7 @@ mod store;
 pub(crate) use chunk::{byte_range, page_chunks, split_chunk};
 pub use file_pages::FilePages;
 pub use format::PageInfo;
-pub(crate) use format::{Cover, SegmentBuilder, disagreement, is_intact};
+pub(crate) use format::{Cover, SegmentBuilder, checksum_of, disagreement, footer_of, is_intact};
 pub use pages::Pages;
 pub(crate) use parallel::{RangeRead, RangeResults, is_small};
 pub(crate) use prefetch::RANGES_AHEAD_MAX;

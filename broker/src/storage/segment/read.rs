@@ -92,7 +92,8 @@ impl SegmentStore {
         let first = pages.partition_point(|page| page.last_offset < from);
         let complete = complete_pages(&pages[first..], from, end, limits.bytes_max);
         let next = first + complete.max(1);
-        let mut read = match self.in_file(files, range.object, &pages, first..first + complete).await? {
+        let in_file = self.in_file(files, range.object, &pages, first..first + complete).await;
+        let mut read = match in_file.inspect_err(|error| self.suspect(range, error))? {
             Some(in_file) => SegmentRead { in_files: vec![in_file], ..SegmentRead::default() },
             // Only up to the end of the page, so that the next fetch begins with a complete one.
             None => self.read_pages(range, &pages[..next.min(pages.len())], from, end, limits).await?,
@@ -125,7 +126,13 @@ impl SegmentStore {
         let mut read = SegmentRead::default();
         let first = pages.partition_point(|page| page.last_offset < from);
         for index in first..pages.len() {
-            let content = self.page(range, pages, index).await?;
+            let content = match self.page(range, pages, index).await {
+                // The next read begins at the damage, and reports it.
+                Err(error) if error.is_damage() && !read.batches.is_empty() => {
+                    return Ok(SegmentRead { limited: true, ..read });
+                }
+                content => content?,
+            };
             read.add(range.object, &content, from, end, &mut limits)?;
             if read.limited {
                 break;

@@ -20,12 +20,14 @@ use towpath_shared_log::disk_pace::DiskPace;
 use super::cache::{Block, BlockCache, BlockKey};
 use super::chunk::{byte_range, page_chunks, split_chunk};
 use super::content::content;
+use super::damage::KnownDamage;
 use super::file_pages::Files;
 use super::format::{ObjectIndex, PageInfo, Segment, TRAILER_BYTES, Trailer, disagreement};
 use super::pages::Pages;
 use super::parallel::Spans;
 use super::prefetch::Prefetches;
-use crate::metadata::{ObjectId, SegmentRange};
+use crate::metadata::entry::Gap;
+use crate::metadata::{ObjectId, SegmentRange, Span};
 use crate::storage::{StorageConfig, StorageMetrics};
 
 /// Bytes read from an object's end, to get trailer and footer with one request in most cases.
@@ -63,6 +65,13 @@ pub enum SegmentError {
     },
 }
 
+impl SegmentError {
+    /// A failure of the store says nothing about the object.
+    pub(crate) fn is_damage(&self) -> bool {
+        !matches!(self, SegmentError::Store { .. })
+    }
+}
+
 /// The store's segments, with their cache.
 pub struct SegmentStore {
     store: Arc<dyn ObjectStore>,
@@ -73,6 +82,7 @@ pub struct SegmentStore {
     pub(super) index_pages: BlockCache,
     pub(super) prefetches: Prefetches,
     pub(super) spans: Spans,
+    pub(crate) damage: KnownDamage,
     lanes: Vec<tokio::sync::Mutex<()>>,
     /// As `lanes`, for the indexes of objects.
     index_lanes: Vec<tokio::sync::Mutex<()>>,
@@ -103,6 +113,7 @@ impl SegmentStore {
             ),
             prefetches: Prefetches::new(config, metrics.prefetched_bytes.clone()),
             spans: Spans::new(),
+            damage: KnownDamage::default(),
             index_lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
             disk_pace: DiskPace::default(),
             lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
@@ -213,10 +224,19 @@ impl SegmentStore {
 
     /// The pages of one range, in order.
     pub async fn pages(&self, range: &SegmentRange) -> Result<Arc<Pages>, SegmentError> {
-        let index = self.index(range.object).await?;
-        index.get(&(range.topic_id, range.partition)).cloned().ok_or_else(|| {
-            damaged(range.object, format!("no batches of {}-{}", range.topic_id, range.partition))
-        })
+        let pages = self.index(range.object).await.and_then(|index| {
+            let pages = index.get(&(range.topic_id, range.partition));
+            pages.filter(|pages| disagreement(range, pages).is_none()).cloned().ok_or_else(|| {
+                // Another segment has this name, and its footer must not outlast a repair.
+                self.cache.remove(&(range.object, None));
+                damaged(range.object, "its footer differs from the metadata".to_owned())
+            })
+        });
+        pages.inspect_err(|error| self.suspect(range, error))
+    }
+
+    pub(crate) fn suspect(&self, range: &SegmentRange, error: &SegmentError) {
+        self.damage.suspect(Gap::of(Span::Range(range)), error);
     }
 
     /// The bytes of one page. The pages after it are read ahead with the same request.
@@ -243,7 +263,13 @@ impl SegmentStore {
                 let missing =
                     ahead.iter().skip(1).take_while(|next| self.is_missing(range.object, next)).count();
                 let fetched = &ahead[..ahead.len().min(1 + missing)];
-                (fetched.to_vec(), self.pages_uncached(range, fetched).await?)
+                match self.pages_uncached(range, fetched).await {
+                    // The corrupt page may be a later one.
+                    Err(SegmentError::Damaged { .. }) if fetched.len() > 1 => {
+                        (vec![*page], self.pages_uncached(range, &[*page]).await?)
+                    }
+                    contents => (fetched.to_vec(), contents?),
+                }
             }
         };
         let mut wanted = Bytes::new();
@@ -274,17 +300,20 @@ impl SegmentStore {
         range: &SegmentRange,
         pages: &[PageInfo],
     ) -> Result<Vec<Bytes>, SegmentError> {
-        let content = self.read_bytes(range.object, byte_range(pages)).await?;
-        let (object, pages) = (range.object, pages.to_vec());
+        let content = self.read_bytes(range.object, byte_range(pages)).await;
+        let content = content.inspect_err(|error| self.suspect(range, error))?;
+        let pages = pages.to_vec();
         let check = async move {
             // Something outside of the broker may have truncated the object.
-            let checked = split_chunk(&pages, &content).map(|(page, bytes)| {
-                let bytes = bytes.filter(|bytes| page.is_valid(bytes));
-                bytes.ok_or_else(|| checksum_mismatch(object, page))
-            });
-            checked.collect()
+            let checked = split_chunk(&pages, &content)
+                .map(|(page, bytes)| bytes.filter(|bytes| page.is_valid(bytes)).ok_or(*page));
+            checked.collect::<Result<_, PageInfo>>()
         };
-        self.env.bulk().run(check).await
+        self.env.bulk().run(check).await.map_err(|page| {
+            let error = checksum_mismatch(range.object, &page);
+            self.damage.suspect(Gap::within(range, page.base_offset, page.last_offset), &error);
+            error
+        })
     }
 
     pub(super) fn cached_page(&self, key: &BlockKey) -> Option<Bytes> {
@@ -380,15 +409,46 @@ impl SegmentStore {
 
     async fn get_range(&self, object: ObjectId, range: GetRange) -> Result<Bytes, SegmentError> {
         let (path, options) = range_request(object, range);
-        let get = || async { content(&self.env, self.store.get_opts(&path, options.clone()).await?).await };
-        self.with_retries(get).await.map_err(|error| failed(path.as_ref(), error))
+        let get = || async {
+            match self.get_unless_truncated(&path, &options).await? {
+                Some(found) => content(&self.env, found).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        self.with_retries(get)
+            .await
+            .map_err(|error| failed(path.as_ref(), error))?
+            .ok_or_else(|| truncated(object))
     }
 
     /// As [`SegmentStore::get_range`], without the content.
     pub(super) async fn find(&self, object: ObjectId, range: GetRange) -> Result<GetResult, SegmentError> {
         let (path, options) = range_request(object, range);
-        let find = || self.store.get_opts(&path, options.clone());
-        self.with_retries(find).await.map_err(|error| failed(path.as_ref(), error))
+        let find = || self.get_unless_truncated(&path, &options);
+        self.with_retries(find)
+            .await
+            .map_err(|error| failed(path.as_ref(), error))?
+            .ok_or_else(|| truncated(object))
+    }
+
+    /// `object_store` has one kind of error for an outage and for a range beyond the end of an object.
+    async fn get_unless_truncated(
+        &self,
+        path: &Path,
+        options: &GetOptions,
+    ) -> Result<Option<GetResult>, StoreError> {
+        let found = self.store.get_opts(path, options.clone()).await;
+        let start = match &options.range {
+            Some(GetRange::Bounded(bytes)) => bytes.start,
+            _ => 0,
+        };
+        if let Err(StoreError::Generic { source, .. }) = &found
+            && source.to_string().to_lowercase().contains("range")
+            && self.store.head(path).await?.size <= start
+        {
+            return Ok(None);
+        }
+        found.map(Some)
     }
 
     /// Retries a read until the store answers, the error is permanent, or the time of [`READ_RETRIES`] is
@@ -422,6 +482,10 @@ fn failed(key: &str, error: StoreError) -> SegmentError {
         StoreError::NotFound { .. } => SegmentError::Gone { object: key.to_owned() },
         error => SegmentError::Store { object: key.to_owned(), reason: error.to_string() },
     }
+}
+
+fn truncated(object: ObjectId) -> SegmentError {
+    damaged(object, "it is truncated".to_owned())
 }
 
 pub(super) fn checksum_mismatch(object: ObjectId, page: &PageInfo) -> SegmentError {

@@ -10,7 +10,8 @@ use towpath_plans::Side;
 use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{
-    BrokerState, BrokersStatus, DESCRIBE_BROKERS, MIRROR_APPEND, PartitionOnBroker, StoreStatus, WalStatus,
+    BrokerState, BrokersStatus, DESCRIBE_BROKERS, DamagedOffsets, MIRROR_APPEND, PartitionOnBroker,
+    StoreStatus, WalStatus,
 };
 
 use crate::error::LinkerError;
@@ -128,7 +129,34 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         }
         _ => None,
     });
-    offline.into_iter().chain(brokers).chain(wal_findings(status)).chain(job_findings(status)).collect()
+    offline
+        .into_iter()
+        .chain(damage_finding(status))
+        .chain(brokers)
+        .chain(wal_findings(status))
+        .chain(job_findings(status))
+        .collect()
+}
+
+fn damage_finding(status: &BrokersStatus) -> Option<Problem> {
+    let damaged = &status.store.as_ref()?.damaged;
+    if damaged.is_empty() {
+        return None;
+    }
+    let mut named = Vec::from_iter(damaged.iter().take(NAMED_MAX).map(offsets_text));
+    if damaged.len() > NAMED_MAX {
+        named.push(format!("and {} more", damaged.len() - NAMED_MAX));
+    }
+    Some(Problem::new(
+        format!("missing or corrupt in the store: {}", named.join("; ")),
+        "run `towpath broker audit --store URL --repair-from BACKUPS`, or the audit alone without backups",
+    ))
+}
+
+pub fn offsets_text(
+    DamagedOffsets { topic, partition, first_offset, last_offset, .. }: &DamagedOffsets,
+) -> String {
+    format!("{topic}-{partition}, offsets {first_offset} to {last_offset}")
 }
 
 /// The findings about background jobs that fail or are behind.

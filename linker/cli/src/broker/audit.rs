@@ -1,16 +1,15 @@
-//! `towpath broker audit`: accounts for every object in a broker's store.
+//! `towpath broker audit`: accounts for every object in a broker's store, and repairs damage.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
 use towpath_api::exit;
-use towpath_broker::audit::{Audit, AuditError, Finding, Options, audit};
-use towpath_env::Env;
-use towpath_shared_log::open_store;
-use url::Url;
+use towpath_broker::audit::{Audit, AuditError, Finding, Options, accept_loss, audit, repair};
+use towpath_linker_base::cluster::brokers::offsets_text;
 
 use super::status::dead_bytes_text;
+use super::stores;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::show;
@@ -23,11 +22,18 @@ const SHOWN_MAX: usize = 50;
 pub struct Arguments {
     /// The broker's object store: file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
     /// az://CONTAINER/PREFIX
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = stores::parse_url)]
     store: String,
     /// Also read every segment in full and verify its checksums
     #[arg(long)]
     checksums: bool,
+    /// Replace missing and corrupt objects with their copies at this destination of `broker backup`
+    #[arg(long, value_name = "URL", value_parser = stores::parse_url)]
+    repair_from: Option<String>,
+    /// Give up the lost offsets for good, so that consumers continue after them; COUNT is their number, as
+    /// the audit has printed it
+    #[arg(long, value_name = "COUNT", conflicts_with = "repair_from")]
+    accept_loss: Option<u64>,
     /// The broker's storage.delete_grace_ms; an object that is unreferenced for twice as long is reported as
     /// an orphan
     #[arg(long, value_name = "MS", default_value_t = 600_000)]
@@ -39,24 +45,25 @@ pub struct Arguments {
 
 /// Audits the store; findings end with the exit code of differences.
 pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
-    let url = &arguments.store;
-    // Opening a folder creates it, and an audit writes nothing.
-    let folder =
-        Url::parse(url).ok().filter(|url| url.scheme() == "file").and_then(|url| url.to_file_path().ok());
-    if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
-        let message = format!("{} is not a directory", folder.display());
-        return Err(Failure::caller(message, "specify the store that the broker was started with"));
-    }
-    let store = open_store(url).await;
-    let store = store.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
+    stores::require_existing(&arguments.store)?;
+    let store = stores::open_broker_store(&arguments.store).await?;
     let grace = Duration::from_millis(arguments.grace_ms);
     let options = Options { checksums: arguments.checksums, grace };
-    let env = Env::real();
-    let audited = audit(store, env.clone(), options).await.map_err(|error| {
-        let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
-        Failure::new(kind, error.problem(), exit::FAILED)
-    })?;
-    output.result(&text_of(&audited, env.now_ms(), output.has_colours()), &audited)?;
+    let audited = if let Some(url) = &arguments.repair_from {
+        stores::require_existing(url)?;
+        let backups = stores::open_backups(url).await?;
+        repair(&store, &backups, options).await.map_err(stores::failed)?
+    } else if let Some(count) = arguments.accept_loss {
+        accept_loss(&store, count, options).await.map_err(stores::failed)?
+    } else {
+        audit(store.store, store.env.clone(), options).await.map_err(|error| {
+            let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
+            Failure::new(kind, error.problem(), exit::FAILED)
+        })?
+    };
+    let text =
+        text_of(&audited, store.env.now_ms(), output.has_colours()) + &damage_text(&audited, &arguments);
+    output.result(&text, &audited)?;
     Ok(if audited.findings.is_empty() { exit::DONE } else { exit::DIFFERENCES })
 }
 
@@ -85,7 +92,7 @@ fn text_of(audit: &Audit, now_ms: i64, colours: bool) -> String {
         let _ = write!(
             text,
             "\n! broker {node_id} is running or has crashed, so its disk WAL may have records that this store lacks\n  \
-             fix: for a complete backup, stop the broker cleanly first"
+             fix: copy this store only with `towpath broker backup`, which includes those records"
         );
     }
     for finding in audit.findings.iter().take(SHOWN_MAX) {
@@ -96,6 +103,38 @@ fn text_of(audit: &Audit, now_ms: i64, colours: bool) -> String {
         let _ = write!(text, "\n… and {} more; --json shows all", audit.findings.len() - SHOWN_MAX);
     }
     text
+}
+
+/// What was repaired, accepted and lost, and the commands that end the remaining damage.
+fn damage_text(audit: &Audit, arguments: &Arguments) -> String {
+    let mut text = String::new();
+    if !audit.repaired.is_empty() {
+        let _ = write!(text, "\nrepaired: {}", show::counted(audit.repaired.len() as u64, "object"));
+    }
+    for (label, gaps) in [("accepted gap", &audit.accepted_gaps), ("lost", &audit.lost)] {
+        for gap in gaps.iter().take(SHOWN_MAX) {
+            let _ = write!(text, "\n{label}: {}", offsets_text(gap));
+        }
+        if gaps.len() > SHOWN_MAX {
+            let _ = write!(text, "\n… and {} more; --json shows all", gaps.len() - SHOWN_MAX);
+        }
+    }
+    if audit.damaged_objects == 0 {
+        return text;
+    }
+    let checksums = if audit.checksums { " --checksums" } else { "" };
+    let command = format!("towpath broker audit --store {}{checksums}", arguments.store);
+    let lost = show::counted(audit.lost_offsets, "offset");
+    let advice = match &arguments.repair_from {
+        _ if audit.lost_offsets == 0 => {
+            "no record is lost, and the damaged objects can be rebuilt\n  fix:".to_owned()
+        }
+        Some(url) => format!(
+            "{url} has no intact copy of the objects with {lost}\n  fix: try other backups, or accept the loss:"
+        ),
+        None => format!("{lost} cannot be read\n  fix: {command} --repair-from BACKUPS\n  without a backup:"),
+    };
+    format!("{text}\n\n{advice} {command} --accept-loss {}", audit.lost_offsets)
 }
 
 /// A finding on two lines.
@@ -115,11 +154,14 @@ fn finding_text(finding: &Finding) -> String {
 
 #[cfg(test)]
 mod tests {
+    use towpath_env::Env;
+    use towpath_shared_log::open_store;
+
     use super::*;
 
     fn arguments(folder: &std::path::Path) -> Arguments {
         let store = format!("file://{}", folder.display());
-        Arguments { store, checksums: true, grace_ms: 0, json: false }
+        Arguments { store, checksums: true, repair_from: None, accept_loss: None, grace_ms: 0, json: false }
     }
 
     #[tokio::test]

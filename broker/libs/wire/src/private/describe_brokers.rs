@@ -52,6 +52,20 @@ pub struct StoreStatus {
     pub has_previous_format: bool,
     /// The time since the newest finished backup began; `None` if there is none.
     pub backup_age_ms: Option<u64>,
+    /// What the brokers have failed to read. Only an audit finds all damage.
+    pub damaged: Vec<DamagedOffsets>,
+}
+
+/// Offsets whose segment or index object is missing or corrupt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DamagedOffsets {
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
+    pub last_offset: i64,
+    /// The object's key in the store.
+    pub object: String,
 }
 
 /// One broker.

@@ -44,6 +44,32 @@ async fn a_damaged_segment_is_not_compacted_and_nothing_is_lost() {
 }
 
 #[tokio::test]
+async fn compaction_continues_around_a_lost_segment_and_its_repair_brings_no_deleted_key_back() {
+    let world = World::with(&[EAGER[0], EAGER[1], ("delete.retention.ms", "0")], small).await;
+    for keys in [[1, 1], [2, 2], [3, 3]] {
+        produce(&world, &keys).await;
+        world.upload().await;
+    }
+    world.partition().append(keyed(None, &[(2, None)]), Origin::Client).unwrap().durable.await.unwrap();
+    world.upload().await;
+    world.partition().drop_tail_before(7);
+    let key = Path::from(SegmentStore::segment_key(world.partition().segments().ranges()[1].object));
+    let compact =
+        async || world.partitions.maintenance.compactor().round(&world.partitions.registry.all()).await;
+    let offsets = async || {
+        let (records, _) = read(&world.partition(), 0, Isolation::ReadUncommitted).await;
+        Vec::from_iter(records.iter().map(|record| record.offset))
+    };
+    world.store.rename(&key, &"aside".into()).await.unwrap();
+    compact().await;
+    compact().await;
+    world.store.rename(&"aside".into(), &key).await.unwrap();
+    assert_eq!(offsets().await, [1, 2, 3, 5, 6]);
+    compact().await;
+    assert_eq!(offsets().await, [1, 5]);
+}
+
+#[tokio::test]
 async fn a_log_whose_end_was_emptied_is_read_to_its_end_and_dated_by_what_is_there() {
     let world = World::with(&[EAGER[0], EAGER[1], ("delete.retention.ms", "0")], small).await;
     produce(&world, &[1, 2]).await;
