@@ -153,6 +153,8 @@ impl Broker {
         );
         let backups = crate::backup::controller::serve(Arc::clone(&shared));
         front.spawn_until("the controller of backups", shared.stopping.clone(), Box::pin(backups));
+        let purges = crate::trash::purge_when_due(Arc::clone(&shared));
+        front.spawn_until("the purge of deleted topics", shared.stopping.clone(), Box::pin(purges));
         let broker = Broker { shared, process, connections, listener: front };
         let Shared { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
@@ -360,15 +362,11 @@ async fn open(
     let objects = ObjectMetrics::register(registry).map_err(bug)?;
     let storage = config.storage();
     let store = objects.priced(storage.prices(None)).counted(client, env.clone());
-    let stores =
-        Stores::new(store.clone(), wal_store::counted(open_wal, objects.clone(), env.clone()), env.clone());
+    let open_wal = wal_store::counted(open_wal, objects.clone(), env.clone());
+    let stores = Stores::of_broker(store.clone(), &store_url, open_wal, env.clone());
     let report = |elapsed_s: u64| tracing::info!(store = store_url, elapsed_s, "checking the object store");
     let probe = with_progress(&env, towpath_shared_log::probe(&store, &env), report);
     probe.await.map_err(|error| error.problem())?;
-    if let Some(url) = storage.wal_store.as_deref() {
-        let probed = towpath_shared_log::probe(&stores.at(Some(url)).await?, &env).await;
-        probed.map_err(|error| error.problem().within(format!("the WAL store {url}")))?;
-    }
     let report = |elapsed_s: u64| {
         let reads = objects.requests.with_label_values(&["metadata", "get"]).get();
         tracing::info!(reads, elapsed_s, "replaying the metadata log");

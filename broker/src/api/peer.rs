@@ -34,9 +34,15 @@ pub fn start(call: Call, frame: Bytes) -> BoxFuture<'static, Answer> {
             return ready(respond(encode_failure(error))).boxed();
         }
     };
-    if let PeerRequest::Heartbeat(heartbeat) = envelope.request {
-        return ready(respond(encode_response(&cluster.respond_to_heartbeat(envelope.from, heartbeat))))
-            .boxed();
+    // A broker compares its settings with those of the others before it registers.
+    if envelope.from.epoch < 0 {
+        return ready(respond(encode_response(&cluster.heartbeat()))).boxed();
+    }
+    if let PeerRequest::Heartbeat(heartbeat) = &envelope.request
+        && let Some(Ok(())) = cluster.check_sender(&envelope).now_or_never()
+    {
+        let response = cluster.respond_to_heartbeat(envelope.from, heartbeat.clone());
+        return ready(respond(encode_response(&response))).boxed();
     }
     let (sender, response) = oneshot::channel();
     Arc::clone(&cluster).spawn("a request of another broker", async move {
@@ -50,12 +56,15 @@ async fn handle(
     cluster: &Cluster,
     envelope: Envelope,
 ) -> Result<Bytes, PeerError> {
+    cluster.check_sender(&envelope).await?;
     cluster.catch_up(envelope.version).await?;
     if !broker.metadata.image().is_live(envelope.from) {
         return Err(PeerError::Unavailable("the requesting broker has been declared down".to_owned()));
     }
     let response = match envelope.request {
-        PeerRequest::Heartbeat(_) => return Ok(encode_response(&cluster.heartbeat())),
+        PeerRequest::Heartbeat(heartbeat) => {
+            return Ok(encode_response(&cluster.respond_to_heartbeat(envelope.from, heartbeat)));
+        }
         PeerRequest::Loads => return Ok(encode_response(&cluster.partition_loads())),
         PeerRequest::Commit(entries) => {
             return Ok(encode_response(&cluster.append_in_batch(entries.bytes().unwrap_or_default()).await));

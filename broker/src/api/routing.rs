@@ -65,7 +65,7 @@ impl<'a> Routing<'a> {
         }
         self.image
             .member(node_id)
-            .filter(|member| member.state.is_serving())?
+            .filter(|member| member.state.is_serving() && self.broker.shares_store(self.image, node_id))?
             .listeners
             .get(&self.client.endpoint.name)
     }

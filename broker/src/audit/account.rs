@@ -126,8 +126,10 @@ impl Listing {
         let boundary =
             self.rest.iter().filter_map(|(name, _)| name.strip_prefix("metadata/trim/")?.parse().ok());
         let boundary: u64 = boundary.max().unwrap_or(0);
+        let has_recent_commit =
+            self.rest.iter().any(|(name, listed)| name.starts_with("metadata/") && !listed.old);
         for (name, listed) in std::mem::take(&mut self.rest) {
-            let (what, finding) = classify(&name, listed, image, boundary);
+            let (what, finding) = classify(&name, listed, image, boundary, has_recent_commit);
             self.count(what, listed);
             if what == ORPHANS {
                 self.orphans.insert(name, listed);
@@ -188,7 +190,13 @@ fn orphan_finding(name: &str) -> Finding {
 }
 
 /// Classifies an object that is not a segment.
-fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'static str, Option<Finding>) {
+fn classify(
+    name: &str,
+    listed: Listed,
+    image: &Image,
+    boundary: u64,
+    has_recent_commit: bool,
+) -> (&'static str, Option<Finding>) {
     let parts: Vec<&str> = name.split('/').collect();
     let number = |text: &str| text.parse::<u64>().ok();
     match parts.as_slice() {
@@ -210,8 +218,11 @@ fn classify(name: &str, listed: Listed, image: &Image, boundary: u64) -> (&'stat
         ["snapshots", ..] => match wal_of_snapshot(image, name) {
             Some(wal) if needs_snapshot(wal, name) => ("producer state", None),
             Some(_) => (OLD_PRODUCER_STATE, None),
+            // The grace period begins with the commit that replaces a snapshot, however old the object is.
+            None if has_recent_commit => (OLD_PRODUCER_STATE, None),
             None => orphan(name, listed),
         },
+        ["wal-claims", _] => ("identities of WAL stores", None),
         ["sources", _] => ("the addresses of source clusters", None),
         ["topic-use", _] => ("the topics that clients request", None),
         ["staging", _] if listed.old => orphan(name, listed),

@@ -36,7 +36,7 @@ pub(super) async fn check(
                     (Ok(node_id), Ok(epoch), Ok(slot)) => Some(slot_of(image, node_id, epoch, slot)),
                     _ => None,
                 },
-                ["wal-owner"] | ["wal-ids", _] => Some("identities of WAL stores"),
+                ["wal-owner" | "wal-claim"] | ["wal-ids", _] => Some("identities of WAL stores"),
                 ["probe", _, ..] => Some("start-up probes"),
                 _ => None,
             };

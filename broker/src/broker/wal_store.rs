@@ -35,6 +35,12 @@ pub(super) fn check_setting(config: &StorageConfig, store_url: &str) -> Result<(
 
 pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image) -> Result<(), Problem> {
     let Some(url) = config.wal_store.as_deref() else { return Ok(()) };
+    let in_store = || image.wals.values().filter(|wal| wal.stores.current.as_deref() == Some(url));
+    let is_known = in_store().next().is_some();
+    // After a clean stop, the previous main store needs nothing from the WAL store.
+    stores.require_original(url, is_known && in_store().all(|wal| wal.sealed_by.is_some())).await?;
+    let probed = towpath_shared_log::probe(&stores.at(Some(url)).await?, &stores.env).await;
+    probed.map_err(|error| error.problem().within(format!("the WAL store {url}")))?;
     // A broker that finds another folder or bucket under the same URL could never take over from the others.
     for (&node_id, wal) in image.wals.iter() {
         let is_in_use = wal.sealed_by.is_none() && (node_id == config.node_id || image.is_serving(node_id));
@@ -43,12 +49,12 @@ pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image
         }
     }
     // An empty mount point must not become the store, because the next mount would hide the WALs in it.
-    let is_known = image.wals.iter().any(|(_, wal)| wal.stores.current.as_deref() == Some(url));
     if is_known && !config.wal_accept_loss && !stores.is_claimed(url, image.store_id).await? {
         return Err(Problem::new(
             format!("the WAL store {url} no longer contains the objects of this cluster"),
             "mount or restore it; if it is lost, remove wal_store or set it to a new URL",
         ));
     }
-    stores.claim(url, image.store_id).await
+    stores.claim(url, image.store_id).await?;
+    stores.renew_claim(url).await
 }

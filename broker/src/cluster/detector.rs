@@ -195,7 +195,11 @@ impl Detector {
         let limit = running.map_or(cluster.config.failure_timeout(), |peer| {
             cluster.failure_timeout(&peer) + 2 * (cluster.env.elapsed() - began).min(LEASE)
         });
-        timeout(limit, responded).await.err().map(|_| challenge)
+        if timeout(limit, responded).await.is_err() {
+            return Some(challenge);
+        }
+        cluster.record_proof(watched.node_id);
+        None
     }
 
     /// Returns once the takeover is complete, or another broker or a restart has replaced it.

@@ -76,6 +76,14 @@ impl Cluster {
         read.map_err(|_| PeerError::Unavailable("cannot read the metadata log".to_owned()))
     }
 
+    pub(super) async fn await_next_read(&self) -> Result<(), PeerError> {
+        let mut reads = self.reads.began_at.subscribe();
+        let now = self.env.elapsed();
+        self.request_read();
+        let read = timeout(READ_WAIT, reads.wait_for(|began_at| *began_at >= Some(now))).await;
+        read.map(drop).map_err(|_| PeerError::Unavailable("cannot read the metadata log".to_owned()))
+    }
+
     fn is_fresh(&self) -> bool {
         let read_at = *self.reads.began_at.borrow();
         self.is_within(read_at, LEASE)

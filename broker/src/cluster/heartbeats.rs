@@ -48,6 +48,8 @@ pub struct Heartbeat {
     pub failing_jobs: Vec<FailingJob>,
     /// False from a version that stops at the metadata of a separate WAL store.
     pub knows_wal_stores: bool,
+    /// False from a version that responds to brokers on a copy of its store.
+    pub checks_tokens: bool,
 }
 
 /// What this broker has observed of another live broker. Times are those of `Env::elapsed`.
@@ -103,6 +105,7 @@ impl Cluster {
             wal,
             failing_jobs: self.metadata.jobs().failing(),
             knows_wal_stores: true,
+            checks_tokens: true,
         }
     }
 
@@ -125,6 +128,9 @@ impl Cluster {
     /// Whether a broker that does not serve has just crashed or is restarting. Connections to it fail at
     /// once, unlike those to a frozen one.
     pub fn has_just_crashed(&self, image: &Image, node_id: i32) -> bool {
+        if !self.shares_store(image, node_id) {
+            return false;
+        }
         image.member(node_id).is_some_and(|member| member.state == MemberState::Starting)
             || self.is_within(self.crashed_at.lock().get(&node_id).copied(), CRASH_RECENT_FOR)
             // The image may be newer than the list of peers.
@@ -271,10 +277,12 @@ impl Cluster {
     async fn send_heartbeats(self: Arc<Self>, peer: Incarnation) {
         let mut changes = self.metadata.changes();
         let mut warn_at = self.env.elapsed() + WARN_AFTER;
+        let mut has_warned = false;
         while self.metadata.image().is_live(peer) {
             changes.mark_unchanged();
             let (sent_at, was_up) = (self.env.elapsed(), self.metadata.image().is_up(peer.node_id));
             match self.call(peer.node_id, PeerRequest::Heartbeat(self.heartbeat())).await {
+                Ok(response) if !self.accepts_response(peer.node_id, &response) => {}
                 Ok(response) => {
                     self.heard(peer.node_id, response, Some(sent_at));
                     warn_at = sent_at + WARN_AFTER;
@@ -290,11 +298,14 @@ impl Cluster {
                             peers.get_mut(&peer.node_id).filter(|known| known.epoch == peer.epoch)
                         {
                             known.is_unreachable = was_up;
-                            known.is_closed = matches!(error, PeerError::Refused(_));
+                            known.is_closed = matches!(error, PeerError::Refused(_) | PeerError::OtherStore);
                             known.is_refusing = is_up && known.reached_at.is_some() && known.is_closed;
                         }
                     });
-                    if is_up && sent_at >= warn_at {
+                    let is_copy = matches!(error, PeerError::OtherStore)
+                        && !self.shares_store(&self.metadata.image(), peer.node_id);
+                    if is_up && (sent_at >= warn_at || (is_copy && !has_warned)) {
+                        has_warned = true;
                         warn_at = sent_at + 3 * WARN_AFTER;
                         tracing::warn!(
                             broker = peer.node_id,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::ObjectStore;
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -60,6 +61,7 @@ impl Cluster {
 
         // A broker has at least one listener.
         let (host, port) = endpoints[0].advertised.clone();
+        let token = env.uuid();
         let joined = BrokerJoined {
             broker: BrokerRegistered { node_id, host, port, rack: broker.rack.clone(), alone: false },
             listeners: endpoints
@@ -68,6 +70,7 @@ impl Cluster {
                 .collect(),
             peer_address: address(&listener.advertised.0, listener.advertised.1),
             format: Format::LATEST,
+            token: Some(token),
         };
         membership.claim(&metadata.image(), node_id)?;
         let image = metadata.propose(Entry::BrokerJoined(joined)).await;
@@ -78,7 +81,10 @@ impl Cluster {
             MemberState::Starting => other != node_id && image.broker_epoch(other) > 0,
             state => matches!(state, MemberState::Down { .. }),
         });
+        let others = image.members().filter(|(other, _)| *other != node_id);
         let cluster = Arc::new(Cluster {
+            token,
+            unproven: Mutex::new(others.map(|(other, member)| (other, member.clone())).collect()),
             lost_peer_at: is_recovering.then(|| env.elapsed()).into(),
             me: image.incarnation(node_id),
             listener: listener.name.clone(),

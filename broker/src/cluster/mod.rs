@@ -22,6 +22,7 @@ mod metrics;
 mod placement;
 mod preflight;
 mod requests;
+mod same_store;
 mod transfer;
 mod transport;
 
@@ -46,13 +47,17 @@ use crate::background::Background;
 use crate::config::ClusterConfig;
 pub(crate) use crate::config::LEASE;
 use crate::metadata::entry::{BrokerStateChanged, StateChange};
-use crate::metadata::{Entry, Image, Incarnation, Metadata, ProposeError};
+use crate::metadata::{Entry, Image, Incarnation, Member, Metadata, ProposeError};
 
 /// One broker's view of its cluster.
 pub struct Cluster {
     pub me: Incarnation,
     pub env: Env,
     pub metadata: Metadata,
+    /// Of this broker's registration.
+    token: uuid::Uuid,
+    /// The brokers that may be using another copy of the store, as they were when this one registered.
+    unproven: Mutex<BTreeMap<i32, Member>>,
     config: ClusterConfig,
     has_authorizer: bool,
     /// The name of the listener for other brokers.

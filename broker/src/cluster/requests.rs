@@ -13,6 +13,7 @@ use towpath_wire::private::LinkTopicsRequest;
 use super::Cluster;
 use super::heartbeats::Heartbeat;
 use super::load::Load;
+use super::same_store::Tokens;
 use super::transport::{Lane, Transport};
 use crate::backup::cut::Step;
 use crate::group::Notice;
@@ -95,6 +96,8 @@ pub struct Envelope {
     pub from: Incarnation,
     /// Another process may have the address by now.
     to: i32,
+    #[serde(default)]
+    pub(super) tokens: Tokens,
     /// Of the sender's metadata. The receiver reads the log up to there before it handles the request.
     pub version: u64,
     pub request: PeerRequest,
@@ -111,12 +114,18 @@ pub enum PeerError {
     Unavailable(String),
     #[error("{message}; fix: {fix}")]
     Misconfigured { message: String, fix: String },
+    #[error("its store does not have the registration of this broker, so one of the two stores is a copy")]
+    OtherStore,
 }
 
 impl PeerError {
     pub fn problem(self) -> Problem {
         match self {
             PeerError::Misconfigured { message, fix } => Problem::new(message, fix),
+            PeerError::OtherStore => Problem::new(
+                self.to_string(),
+                "unless this broker is meant to serve a copy, correct its `store`",
+            ),
             PeerError::Refused(message) | PeerError::Unavailable(message) => Problem::new(
                 message,
                 "check the advertised address of the broker's cluster.listener, and the network to it",
@@ -152,20 +161,22 @@ pub(super) async fn send<T: DeserializeOwned>(
     to: i32,
     request: PeerRequest,
 ) -> Result<T, PeerError> {
-    decode::<Result<T, PeerError>>(&send_raw(transport, image, from, to, request).await?)?
+    decode::<Result<T, PeerError>>(&send_raw(transport, image, from, None, to, request).await?)?
 }
 
 async fn send_raw(
     transport: &dyn Transport,
     image: &Image,
     from: Incarnation,
+    token: Option<uuid::Uuid>,
     to: i32,
     request: PeerRequest,
 ) -> Result<Bytes, PeerError> {
     let member = image.member(to).filter(|member| member.state.is_live()).ok_or_else(|| not_running(to))?;
     let (lane, limit) = request.lane();
+    let tokens = Tokens { from: token, to: member.token };
     let envelope =
-        Envelope { cluster_id: image.cluster_id.clone(), from, to, version: image.version, request };
+        Envelope { cluster_id: image.cluster_id.clone(), from, to, tokens, version: image.version, request };
     transport.send(&member.peer_address, lane, encode(&envelope), limit).await
 }
 
@@ -186,10 +197,15 @@ impl Cluster {
     /// Returns the encoded response, so that this function is compiled once for all response types.
     async fn call_raw(&self, node_id: i32, request: PeerRequest) -> Result<Bytes, PeerError> {
         let image = self.metadata.image();
+        if !matches!(request, PeerRequest::Heartbeat(_)) && !self.shares_store(&image, node_id) {
+            return Err(PeerError::Refused(format!(
+                "broker {node_id} has not confirmed that it uses this store"
+            )));
+        }
         let peer = image.incarnation(node_id);
         tokio::select! {
             biased;
-            response = send_raw(&*self.transport, &image, self.me, node_id, request) => response,
+            response = send_raw(&*self.transport, &image, self.me, Some(self.token), node_id, request) => response,
             () = self.metadata.wait_for(|image| !image.is_live(peer)) => Err(not_running(node_id)),
         }
     }

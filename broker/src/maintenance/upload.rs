@@ -5,7 +5,7 @@
 //! ─▶ one proposal: SegmentCommitted for each, and the state ─▶ batches become cache ─▶ trim WAL
 //! ```
 //! State that is too large for the entry (`snapshot_inline_bytes_max`) is put before the commit, and the
-//! objects that only the previous snapshot needed are deleted afterwards.
+//! objects that only the previous snapshot needed are deleted a grace period later.
 //!
 //! A crash at any point leaves either the old boundary with its WAL, or the new one with its snapshot.
 
@@ -13,6 +13,7 @@ mod objects;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -119,7 +120,9 @@ impl Uploader {
     }
 
     fn upload_due_in(&self) -> Option<Duration> {
-        if self.shared.unuploaded_bytes() >= self.shared.config.segment_bytes {
+        if self.shared.unuploaded_bytes() >= self.shared.config.segment_bytes
+            || self.shared.snapshots.is_lost.load(Ordering::Relaxed)
+        {
             return Some(Duration::ZERO);
         }
         let all = self.registry.all();
@@ -210,8 +213,8 @@ impl Uploader {
         self.shared.wal.trim(cut.trim_to);
         let mut unneeded = before.as_ref().map(snapshot_keys).unwrap_or_default();
         unneeded.retain(|key| !needed.contains(key));
-        // The orphan sweep deletes the objects that remain after a failure.
-        self.shared.segments.delete_all(unneeded).await;
+        self.shared.snapshots.is_lost.store(false, Ordering::Relaxed);
+        self.shared.retire_snapshots(unneeded).await;
         self.shared.metadata.jobs().succeeded(Job::Upload);
     }
 

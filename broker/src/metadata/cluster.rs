@@ -50,6 +50,9 @@ pub struct Member {
     /// entry's effect may depend on it.
     #[serde(default)]
     pub format: Format,
+    /// See `cluster::same_store`. As with `format`, no entry's effect may depend on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Uuid>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,7 +200,7 @@ impl Image {
 
     /// In the order of topic names and indexes; empty without a cluster.
     pub fn placements(&self) -> impl Iterator<Item = (PartitionId, &Placement)> {
-        self.topics_by_name.values().flat_map(|topic| {
+        self.stored_topics().flat_map(|topic| {
             let partitions = (0..).zip(&topic.partitions);
             partitions
                 .filter_map(|(index, partition)| Some(((topic.id, index), partition.placement.as_ref()?)))

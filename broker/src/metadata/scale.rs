@@ -37,6 +37,7 @@ fn synthetic(topics: usize, partition_bytes: u64, ranges_per_level: usize) -> Im
             listeners: Default::default(),
             peer_address: String::new(),
             format: Format::LATEST,
+            token: None,
         };
         image.apply(&Entry::BrokerJoined(joined)).unwrap();
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use prometheus::Registry;
@@ -52,11 +53,10 @@ impl Partitions {
         // metadata.
         let image = image_after_fence(&metadata, config.node_id, own.epoch).await?;
 
-        let mut logs = restore(&image, config.node_id, snapshot, wal_id)?;
-        for record in records {
-            replay(&mut logs, &image, record)?;
-        }
+        let is_rebuilt = snapshot.is_rebuilt;
+        let logs = recover(&image, config.node_id, snapshot, wal_id, records)?;
         let shared = Shared::new(config, stores, metadata, own.epoch, wal, segments, metrics);
+        shared.snapshots.is_lost.store(is_rebuilt, Ordering::Relaxed);
         let shared = Arc::new(shared);
         let partitions = logs.into_iter().filter_map(|(id, state)| {
             let topic = image.topic_by_id(id.0)?.clone();
@@ -67,6 +67,11 @@ impl Partitions {
         registry.sync(&image);
         let (tasks, stopping) = (Background::new(), CancellationToken::new());
         tasks.spawn("the follower of the metadata", registry.clone().follow_metadata(stopping.clone()));
+        tasks.spawn_until(
+            "the upkeep of snapshots",
+            stopping.clone(),
+            Box::pin(shared.clone().maintain_snapshots()),
+        );
         let maintenance = Maintenance::new(shared.clone(), registry.clone());
         maintenance.start(&tasks, &stopping);
         let partitions =
@@ -88,6 +93,32 @@ async fn image_after_fence(metadata: &Metadata, node_id: i32, epoch: i64) -> Res
 /// The metadata could not be read or written.
 pub(super) fn not_opened(error: &ProposeError) -> Problem {
     error.problem().within("the partitions can't be opened")
+}
+
+/// The partitions of a broker, with the records of its WAL.
+pub(super) fn recover(
+    image: &Image,
+    node_id: i32,
+    snapshot: Snapshot,
+    wal_id: Uuid,
+    records: Vec<Replayed>,
+) -> Result<Logs, Problem> {
+    let is_rebuilt = snapshot.is_rebuilt;
+    let mut logs = restore(image, node_id, snapshot, wal_id)?;
+    for record in records {
+        if !(is_rebuilt && is_uploaded(&logs, &record)) {
+            replay(&mut logs, image, record)?;
+        }
+    }
+    Ok(logs)
+}
+
+/// A batch that was appended during the cut of an upload is both in its segment and past the WAL's boundary.
+/// The other kinds of records can be applied twice.
+fn is_uploaded(logs: &Logs, record: &Replayed) -> bool {
+    let Some((id, WalEntry::Batch)) = WalEntry::decode(&record.head) else { return false };
+    let Ok(batch) = Batch::new(record.body.clone()) else { return false };
+    logs.get(&id).is_some_and(|state| batch.next_offset() <= state.uploaded_end)
 }
 
 /// The partitions of a broker, as its snapshot or their previous owner left them.
@@ -139,7 +170,7 @@ pub(crate) async fn merged_snapshot(image: &Image, segments: &SegmentStore) -> R
 }
 
 /// Applies one WAL record, if its topic still exists and the snapshot does not contain it.
-pub(super) fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Problem> {
+fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Problem> {
     let sequence = record.sequence;
     // It contradicts what the store holds, or a newer version wrote it.
     let refuse = |reason: String| {
@@ -236,6 +267,8 @@ mod tests {
         replay(&mut logs, &Image::default(), record(5, second.freeze())).unwrap();
         let state = &logs[&id];
         assert_eq!((state.log.log_end, state.log.applied_below, state.tail.batches().count()), (2, 6, 1));
+        assert!(is_uploaded(&logs, &record(4, batch(&["a"]).freeze())));
+        assert!(!is_uploaded(&logs, &record(5, batch(&["a", "b"]).freeze())));
         let again = record(6, batch(&["a"]).freeze());
         assert!(
             replay(&mut logs, &Image::default(), again)

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use towpath_env::Env;
 
 use super::directions::Advances;
-use super::snapshot::Base;
+use super::snapshot::{Base, SnapshotUpkeep};
 use super::{Partition, Refusal};
 use crate::metadata::{Incarnation, Metadata};
 use crate::storage::{SegmentStore, StorageConfig, StorageMetrics, Stores, Wal};
@@ -32,6 +32,7 @@ pub(crate) struct Shared {
     /// Held from the cut of an upload until its outcome is known.
     pub uploading: tokio::sync::Mutex<()>,
     pub(super) snapshot_base: Mutex<Option<Base>>,
+    pub snapshots: SnapshotUpkeep,
     pub wal: Wal,
     /// The URL of the separate store that has the WAL. After a crash, it may differ from the configured one.
     pub wal_store: Option<String>,
@@ -79,6 +80,7 @@ impl Shared {
             wal_store: metadata.image().wal_store(config.node_id).map(str::to_owned),
             unreadable_wals: Mutex::default(),
             snapshot_base: Mutex::default(),
+            snapshots: SnapshotUpkeep::default(),
             config,
             env: stores.env.clone(),
             stores,

@@ -8,7 +8,9 @@
 //! Lists begin with a count of 4 bytes.
 
 mod delta;
+mod rebuild;
 mod stored;
+mod upkeep;
 
 use std::collections::HashMap;
 
@@ -17,6 +19,7 @@ use uuid::Uuid;
 
 pub(super) use stored::{Base, load_snapshot};
 pub(crate) use stored::{SnapshotName, is_snapshot, segment_of_snapshot, snapshot_keys};
+pub(super) use upkeep::SnapshotUpkeep;
 
 use super::epochs::LeaderEpochs;
 use super::log_state::LogState;
@@ -147,6 +150,8 @@ fn put_producer(out: &mut BytesMut, id: i64, producer: &Producer) {
 pub(crate) struct Snapshot {
     pub wal_id: Uuid,
     pub partitions: HashMap<(Uuid, i32), LogState>,
+    /// It comes from the segments, and does not know which WAL records those contain.
+    pub is_rebuilt: bool,
 }
 
 impl Snapshot {
@@ -163,8 +168,7 @@ impl Snapshot {
     }
 
     fn decode_body(body: &mut &[u8]) -> Result<Snapshot, TryGetError> {
-        let mut snapshot =
-            Snapshot { wal_id: Uuid::from_u128(body.try_get_u128()?), partitions: HashMap::new() };
+        let mut snapshot = Snapshot { wal_id: Uuid::from_u128(body.try_get_u128()?), ..Snapshot::default() };
         for _ in 0..body.try_get_u32()? {
             let id = (Uuid::from_u128(body.try_get_u128()?), body.try_get_i32()?);
             snapshot.partitions.insert(id, get_log(body)?);

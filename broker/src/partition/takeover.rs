@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use towpath_env::Problem;
 
-use super::open::{replay, restore};
+use super::open::recover;
 use super::snapshot::{SnapshotBuilder, SnapshotName, load_snapshot};
 use super::wal_location::{Opening, WalResources};
 use super::{HANDED_BYTES_MAX, Partitions};
@@ -70,10 +70,7 @@ impl Partitions {
                 lease_expiry: Duration::ZERO,
             },
         };
-        let mut logs = restore(&image, node_id, known, wal.wal_id)?;
-        for record in fenced.records {
-            replay(&mut logs, &image, record)?;
-        }
+        let logs = recover(&image, node_id, known, wal.wal_id, fenced.records)?;
         let logs: BTreeMap<_, _> = logs.into_iter().collect();
 
         let runs = logs

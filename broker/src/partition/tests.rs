@@ -32,6 +32,7 @@ mod replace;
 mod requests;
 mod rules;
 mod sealed;
+mod snapshots;
 mod stops;
 mod takeover;
 mod uploads;

@@ -202,6 +202,7 @@ impl Opening<'_> {
         match resources.stores.require_wal(url, self.config.node_id, wal.wal_id).await {
             Err(problem) if self.config.wal_accept_loss => {
                 tracing::error!(error = problem.message, "continuing after an accepted data loss");
+                resources.stores.renounce(url).await?;
                 let lease = self.config.wal_lease.max(std::time::Duration::from_millis(position.lease_ms));
                 resources.env.sleep(lease + lease / 16).await;
                 Ok(false)

@@ -32,6 +32,7 @@ impl Partitions {
         let (shared, stopping) = (&self.shared, &self.stopping);
         let spawn = |name: &'static str, task| self.tasks.spawn_until(name, stopping.clone(), task);
         if let Some(url) = shared.wal_store.clone() {
+            spawn("the claim of the WAL store", renew_claim(shared.clone(), url.clone()).boxed());
             spawn("the watcher of the WAL store", detach_when_lost(shared.clone(), url).boxed());
         }
         if shared.wal_store.is_some() || shared.is_clustered {
@@ -113,6 +114,13 @@ impl Shared {
     fn lose_wal_store(&self, url: &str, request: &'static str, reason: String, waited: Duration) {
         let last = Some(Box::new(StoreFailure { request, object: url.to_owned(), reason, fix: LOST_FIX }));
         self.wal.detach(&WalError::Unavailable { waited_ms: waited.as_millis() as u64, last });
+    }
+}
+
+/// A copy from between the first claim of this start and the binding of the WAL still shows a clean stop.
+async fn renew_claim(shared: Arc<Shared>, url: String) {
+    while shared.stores.renew_claim(&url).await.is_err() {
+        shared.env.sleep(CHECK_INTERVAL).await;
     }
 }
 

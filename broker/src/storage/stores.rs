@@ -5,11 +5,14 @@
 //! wal/NODE/EPOCH/SLOT   as in the main store
 //! wal-ids/WAL_ID        written before the WAL is bound, and never deleted
 //! wal-owner             the ID of the main store
+//! wal-claim             distinguishes the main store from its copies
 //! ```
 //!
 //! An empty WAL has no slots. Only its ID therefore tells it apart from an unmounted file system, a folder
 //! that is not shared, or a bucket that was created again. A fence in such a place would stop no writer, and
 //! recovery would lose its records.
+
+mod claim;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +30,7 @@ use towpath_env::{Env, Problem};
 use towpath_shared_log::{advice, open_store_in, wal_store_environment};
 use uuid::Uuid;
 
+use self::claim::{Relation, belongs_to_original};
 use super::SegmentError;
 
 const OWNER: &str = "wal-owner";
@@ -62,21 +66,45 @@ pub struct Stores {
     pub main: Client,
     open: OpenWalStore,
     opened: Mutex<BTreeMap<String, Client>>,
+    /// The main store's URL, or empty for a folder. `None` in a command that only reads.
+    main_bucket: Option<String>,
+    /// The WAL stores that belonged to another main store at their last check.
+    foreign: Mutex<BTreeMap<String, Relation>>,
     pub(crate) env: Env,
 }
 
 impl Stores {
     pub fn new(main: Client, open: OpenWalStore, env: Env) -> Arc<Stores> {
-        Arc::new(Stores { main, open, opened: Mutex::default(), env })
+        Arc::new(Stores {
+            main,
+            open,
+            opened: Mutex::default(),
+            main_bucket: None,
+            foreign: Mutex::default(),
+            env,
+        })
+    }
+
+    /// For a broker, a WAL store that belongs to another main store does not exist.
+    pub fn of_broker(main: Client, url: &str, open: OpenWalStore, env: Env) -> Arc<Stores> {
+        let bucket = if url.starts_with("file:") { "" } else { url.trim_end_matches('/') };
+        let main_bucket = Some(bucket.to_owned());
+        Arc::new(Stores { main, open, opened: Mutex::default(), main_bucket, foreign: Mutex::default(), env })
     }
 
     async fn find(&self, url: &str) -> Result<Option<Client>, Problem> {
         if let Some(known) = self.opened.lock().get(url) {
             return Ok(Some(known.clone()));
         }
-        let found = (self.open)(url.to_owned()).await?;
-        self.opened.lock().extend(found.clone().map(|store| (url.to_owned(), store)));
-        Ok(found)
+        let Some(store) = (self.open)(url.to_owned()).await? else { return Ok(None) };
+        let relation = self.relation(url, &store).boxed().await?;
+        if !matches!(relation, Relation::Original) {
+            self.foreign.lock().insert(url.to_owned(), relation);
+            return Ok(None);
+        }
+        self.foreign.lock().remove(url);
+        self.opened.lock().insert(url.to_owned(), store.clone());
+        Ok(Some(store))
     }
 
     /// The WAL store with this URL, or the main store.
@@ -119,6 +147,7 @@ impl Stores {
     pub async fn require_wal(&self, url: &str, node_id: i32, wal_id: Uuid) -> Result<(), Problem> {
         let cause = match self.has_wal(url, wal_id).await {
             Ok(true) => return Ok(()),
+            Ok(false) if self.foreign.lock().contains_key(url) => return Err(belongs_to_original(url)),
             Ok(false) => format!("{url} does not contain {}", id_key(wal_id)),
             Err(problem) => problem.message,
         };
@@ -142,6 +171,16 @@ impl Stores {
 
     async fn read(&self, url: &str, key: &str, limit: Duration) -> Result<Option<Bytes>, Problem> {
         let Some(store) = self.find(url).await? else { return Ok(None) };
+        self.read_from(&store, url, key, limit).await
+    }
+
+    async fn read_from(
+        &self,
+        store: &Client,
+        url: &str,
+        key: &str,
+        limit: Duration,
+    ) -> Result<Option<Bytes>, Problem> {
         let path = Path::from(key);
         let read = || async {
             match store.get(&path).await {
@@ -154,7 +193,17 @@ impl Stores {
 
     /// Creates an object unless it exists, and returns what it contains.
     async fn create(&self, url: &str, key: &str, content: Bytes) -> Result<Bytes, Problem> {
-        let (store, path) = (self.at(Some(url)).await?, Path::from(key));
+        self.create_in(&self.at(Some(url)).await?, url, key, content).await
+    }
+
+    async fn create_in(
+        &self,
+        store: &Client,
+        url: &str,
+        key: &str,
+        content: Bytes,
+    ) -> Result<Bytes, Problem> {
+        let path = Path::from(key);
         let create = || async {
             match store.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
                 Err(StoreError::AlreadyExists { .. }) => store.get(&path).await?.bytes().await,

@@ -65,8 +65,13 @@ mod tests {
 
     fn join(image: &mut Image, node_id: i32, format: Format) {
         let broker = BrokerRegistered { node_id, host: String::new(), port: 0, rack: None, alone: false };
-        let joined =
-            BrokerJoined { broker, listeners: Default::default(), peer_address: String::new(), format };
+        let joined = BrokerJoined {
+            broker,
+            listeners: Default::default(),
+            peer_address: String::new(),
+            format,
+            token: None,
+        };
         image.apply(&Entry::BrokerJoined(joined)).unwrap();
     }
 

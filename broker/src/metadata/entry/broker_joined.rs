@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{BrokerRegistered, Rejection};
 use crate::metadata::{Format, Image, Member, MemberState};
@@ -16,6 +17,9 @@ pub struct BrokerJoined {
     /// The latest format that the broker can read.
     #[serde(default)]
     pub format: Format,
+    /// Random, so that it distinguishes this registration from one in a copy of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Uuid>,
 }
 
 impl BrokerJoined {
@@ -38,6 +42,7 @@ impl BrokerJoined {
             challenge: None,
             has_stopped: false,
             format: self.format,
+            token: self.token,
         };
         Arc::make_mut(image.cluster.get_or_insert_default()).members.insert(node_id, member);
         for topic_id in image.topics_by_id.keys().copied().collect::<Vec<_>>() {

@@ -12,14 +12,15 @@
 //! Each key names a piece, except that a base in a single object is a plain snapshot.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use towpath_env::Problem;
 
 use super::delta::{self, Indexed};
+use super::rebuild::rebuild;
 use super::{Encoded, Snapshot, checked_body, list, with_crc};
 use crate::metadata::{Format, Image, ObjectId, SnapshotAt};
 use crate::partition::{PARALLEL_REQUESTS_MAX, Shared};
-use crate::storage::SegmentStore;
+use crate::storage::{SegmentError, SegmentStore};
 
 const MANIFEST_MAGIC: [u8; 8] = *b"TOWPSNM1";
 const PIECE_MAGIC: [u8; 8] = *b"TOWPSNC1";
@@ -146,13 +147,16 @@ impl Shared {
     }
 }
 
-/// The state at the boundary of a broker's WAL.
+/// The state at the boundary of a broker's WAL. It is rebuilt if one of its objects is missing or corrupt.
 pub(crate) async fn load_snapshot(
     image: &Image,
     node_id: i32,
     segments: &SegmentStore,
 ) -> Result<Snapshot, Problem> {
-    let corrupt = || unreadable(&format!("in the metadata, of broker {node_id}"), "it is corrupt");
+    let corrupt = || {
+        let message = format!("cannot decode the producer state of broker {node_id} in the metadata");
+        Problem::new(message, "run the version of Towpath that has written it")
+    };
     let manifest = match image.wal(node_id).and_then(|wal| wal.snapshot.as_ref()) {
         None => return Ok(Snapshot::default()),
         Some(SnapshotAt::Object(key)) => Manifest { base_keys: vec![key.clone()], ..Manifest::default() },
@@ -161,6 +165,21 @@ pub(crate) async fn load_snapshot(
             None => return Snapshot::decode(content).ok_or_else(corrupt),
         },
     };
+    match read_objects(&manifest, segments).await {
+        Ok(snapshot) => Ok(snapshot),
+        Err(error @ (SegmentError::Gone { .. } | SegmentError::Damaged { .. })) => {
+            tracing::warn!(broker = node_id, %error, "rebuilding the producer state from the segments");
+            rebuild(image, node_id, segments).boxed().await
+        }
+        Err(error) => Err(Problem::new(
+            format!("cannot read the producer state of broker {node_id}: {error}"),
+            "check the store and the network to it",
+        )),
+    }
+}
+
+async fn read_objects(manifest: &Manifest, segments: &SegmentStore) -> Result<Snapshot, SegmentError> {
+    let corrupt = || mismatch(&manifest.base_keys.join(", "));
     let mut content = read_joined(&manifest.base_keys, segments).await?;
     let mut delta = read_joined(&manifest.delta_keys, segments).await?;
     delta.extend_from_slice(&manifest.inline_delta);
@@ -170,24 +189,23 @@ pub(crate) async fn load_snapshot(
     Snapshot::decode(&content).ok_or_else(corrupt)
 }
 
-async fn read_joined(keys: &[String], segments: &SegmentStore) -> Result<Vec<u8>, Problem> {
+pub(super) async fn read_joined(keys: &[String], segments: &SegmentStore) -> Result<Vec<u8>, SegmentError> {
     let gets: Vec<_> = keys.iter().map(|key| async move { (key, segments.get(key).await) }).collect();
     let mut objects = futures::stream::iter(gets).buffered(PARALLEL_REQUESTS_MAX);
     let mut joined = Vec::new();
     while let Some((key, object)) = objects.next().await {
-        let object = object.map_err(|error| unreadable(key, &error.to_string()))?;
+        let object = object?;
         match checked_body(&object, PIECE_MAGIC) {
             Some(part) => joined.extend_from_slice(part),
             None if checked_body(&object, super::MAGIC).is_some() => joined.extend_from_slice(&object),
-            None => return Err(unreadable(key, "it is corrupt")),
+            None => return Err(mismatch(key)),
         }
     }
     Ok(joined)
 }
 
-fn unreadable(key: &str, reason: &str) -> Problem {
-    let fix = "restore the object from a backup of the store";
-    Problem::new(format!("snapshot {key} can't be read: {reason}"), fix)
+fn mismatch(key: &str) -> SegmentError {
+    SegmentError::Damaged { object: key.to_owned(), reason: "its checksum does not match".to_owned() }
 }
 
 /// Every object that this snapshot needs, beginning with those of its base.

@@ -131,6 +131,8 @@ async fn assert_stored_exactly(world: &World) {
     let loaded = snapshot::load_snapshot(&world.metadata.image(), 1, segments).await.unwrap();
     assert!(loaded.partitions[&(TOPIC, 0)] == world.partition().state.lock().log);
     let keys = snapshot_keys(&committed_snapshot(world));
+    world.env.sleep(world.config.delete_grace).await;
+    world.partitions.shared.retire_snapshots(Vec::new()).await;
     let listed: Vec<_> = segments.list("snapshots").try_collect().await.unwrap();
     assert_eq!(listed.len(), keys.len());
     for key in keys {

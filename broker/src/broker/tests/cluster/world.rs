@@ -109,6 +109,11 @@ impl World {
     }
 
     pub fn start(&mut self, node_id: i32) {
+        self.start_at(node_id, node_id);
+    }
+
+    /// The network and the other methods know the broker as `host`.
+    pub fn start_at(&mut self, host: i32, node_id: i32) {
         let (runtime, terminate) = (runtime(), CancellationToken::new());
         let (seed, wall_ms) = (self.network.below(u64::MAX), NOW_MS + self.now.as_millis() as i64);
         let env = runtime.block_on(async { Env::seeded(seed, wall_ms) });
@@ -116,11 +121,19 @@ impl World {
         let wal_store = FaultyStore::new(self.wal_objects.clone(), env.clone(), NEAR);
         let config = BrokerConfig { node_id, ..self.config.clone() };
         let main = runtime.spawn(
-            main(config, store.clone(), wal_store.clone(), self.network.clone(), env, terminate.clone())
-                .boxed(),
+            main(
+                host,
+                config,
+                store.clone(),
+                wal_store.clone(),
+                self.network.clone(),
+                env,
+                terminate.clone(),
+            )
+            .boxed(),
         );
         self.processes.insert(
-            node_id,
+            host,
             Process {
                 store,
                 wal_store,
@@ -260,6 +273,7 @@ impl Drop for World {
 }
 
 async fn main(
+    host: i32,
     config: BrokerConfig,
     store: Arc<FaultyStore>,
     wal_store: Arc<FaultyStore>,
@@ -267,17 +281,16 @@ async fn main(
     env: Env,
     terminate: CancellationToken,
 ) -> Exit {
-    let node_id = config.node_id;
-    let endpoints = vec![Arc::new(Endpoint::plaintext(([127, 0, 0, 1], node_id as u16).into()))];
-    let peers: Arc<dyn Transport> = Arc::new(Peers { network: network.clone(), from: node_id });
+    let endpoints = vec![Arc::new(Endpoint::plaintext(([127, 0, 0, 1], host as u16).into()))];
+    let peers: Arc<dyn Transport> = Arc::new(Peers { network: network.clone(), from: host });
     let wal_store: Arc<dyn object_store::ObjectStore> =
-        Arc::new(StoreClient::new(wal_store, network.clone(), node_id));
+        Arc::new(StoreClient::new(wal_store, network.clone(), host));
     let (wal_client, open_wal) = (config.wal_store.is_some().then(|| wal_store.clone()), opening(wal_store));
     let (peers, store) = (
         config.cluster.is_some().then_some(peers),
         OpenStore {
             url: String::new(),
-            client: Arc::new(StoreClient::new(store, network.clone(), node_id)),
+            client: Arc::new(StoreClient::new(store, network.clone(), host)),
             wal_client,
             open_wal,
         },
@@ -285,12 +298,12 @@ async fn main(
     let started = process::Process::new(config, store, peers, env, endpoints).start().boxed();
     let mut broker = started.await.map_err(|failed| failed.problem())?;
     let failed = loop {
-        network.hosts.lock().insert(node_id, (Handle::current(), broker.shared.clone()));
+        network.hosts.lock().insert(host, (Handle::current(), broker.shared.clone()));
         let failed = terminate.run_until_cancelled(broker.failed()).await;
         if !failed.as_ref().is_some_and(Failed::is_recoverable) {
             break failed;
         }
-        network.hosts.lock().remove(&node_id);
+        network.hosts.lock().remove(&host);
         let Some(rejoined) = broker.rejoin(terminate.clone()).await else { return Ok(None) };
         broker = rejoined.map_err(|failed| failed.problem())?;
     };
