@@ -114,7 +114,7 @@ async fn an_unreferenced_object_is_a_finding_once_it_is_older_than_two_grace_per
     let (world, _) = world(0).await;
     let paths = orphans(&world).await;
     let young = audited(&world, LONG).await;
-    assert_eq!((young.findings.len(), objects(&young, "orphans within the grace")), (0, 2));
+    assert_eq!((young.findings.len(), objects(&young, "orphans within the grace")), (0, 1));
     assert_eq!(objects(&young, "start-up probes"), 1);
     let old = audited(&world, NONE).await;
     let found: Vec<_> = old.findings.iter().map(|finding| (finding.kind, finding.object.clone())).collect();
