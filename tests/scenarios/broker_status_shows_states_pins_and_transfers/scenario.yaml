@@ -21,4 +21,4 @@ steps:
   - towpath: { run: "broker unpin cart --bootstrap ${target.bootstrap}", exit: 1, says: ["topic cart"] }
   - kill: target/3
   - towpath: { run: "broker status --bootstrap ${target.bootstrap}", exit: 5, says: [2 of 3 brokers, broker 3 is down, "takeover of broker 3"], within_s: 30 }
-  - page: { of: service, path: /console/brokers, says: [2 of 3 brokers, Broker 3 is down, zone-2, reassignment, carts-1], within_s: 30 }
+  - page: { of: service, path: /console/brokers, says: [2 of 3 brokers, Broker 3 is down, zone-2, reassignment, carts-1, "Last backup: none"], within_s: 30 }

@@ -52,11 +52,16 @@ fn cards(name: &str, observed: &ObservedBrokers, now_ms: i64) -> Vec<Card> {
     let facts = Facts::list()
         .with("Traffic between zones", brokers::zone_traffic(status))
         .with("Pinned partitions", brokers::listed(&status.pins));
+    let last_backup = status
+        .store
+        .as_ref()
+        .map(|store| Notice::new(Tone::Plain, capitalized(&brokers::last_backup(store))));
     let card = card
         .badge(badge)
         .note(format!("Reported by broker {} {}.", status.reported_by, age(now_ms, *at_ms)))
         .maybe(notices)
         .with(table)
+        .maybe(last_backup)
         .maybe(status.is_cluster.then_some(facts));
     [card].into_iter().chain((!status.transfers.is_empty()).then(|| transfers(name, status))).collect()
 }

@@ -6,6 +6,7 @@ mod omitted;
 mod overrides;
 mod readers;
 mod retention;
+mod single_disk;
 pub(super) mod source_lost;
 mod when_ready;
 

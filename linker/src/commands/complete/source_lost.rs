@@ -24,6 +24,7 @@ use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 use super::checks::has_moved;
 use super::completed_outcome;
 use super::overrides::override_notes;
+use super::single_disk::single_disk_warning;
 use crate::commands::tables::move_tables;
 use crate::runner::{self, requested};
 use crate::service::Service;
@@ -132,6 +133,7 @@ impl SourceLost<'_> {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
         notes.extend(override_notes(None, &target, &topics).await);
+        notes.extend(Box::pin(single_disk_warning(&target)).await);
         notes.iter().for_each(|note| operation.step(None, note));
         if let Some(blocked) = move_tables(service, family, Side::Target, request, operation).await {
             return Ok(blocked);
