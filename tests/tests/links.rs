@@ -58,6 +58,8 @@ mod record_fields;
 mod recreated_topics;
 #[path = "links/replicators.rs"]
 mod replicators;
+#[path = "links/restores.rs"]
+mod restores;
 #[path = "links/second_migration.rs"]
 mod second_migration;
 #[path = "links/start/mod.rs"]

@@ -205,7 +205,18 @@ impl Forwarding {
             });
             Ok(source)
         };
-        let sources = sources.iter().map(open).collect::<Result<_, Problem>>()?;
+        let sources = match topic_linked_to_original(image) {
+            Some(topic) => {
+                tracing::warn!(
+                    topic,
+                    "this restored cluster ignores `sources`, because it has topics that were linked to the \
+                     original cluster; fix: delete those topics or their config towpath.mirror.link, and restart \
+                     the brokers"
+                );
+                Vec::new()
+            }
+            None => sources.iter().map(open).collect::<Result<_, Problem>>()?,
+        };
         Ok(Forwarding { producers, members: ForwardedClients::default(), sources, tasks, stop })
     }
 
@@ -239,6 +250,14 @@ impl Forwarding {
         let all_known = self.sources.iter().all(|source| source.cluster_id.get().is_some());
         Err(if all_known { NotForwarded::Unknown } else { NotForwarded::NotYet })
     }
+}
+
+/// A restored cluster has the mirror topics, routes and open transactions of the original, which may still run.
+/// By forwarding, it would write to the source, take partitions from the source's consumers, and abort the
+/// original's transactions there.
+fn topic_linked_to_original(image: &Image) -> Option<&str> {
+    let mut linked = image.topics_by_name.values().filter(|topic| topic.active_link().is_some());
+    linked.find(|topic| image.backups.linked_at_restore.contains(&topic.id)).map(|topic| topic.name.as_str())
 }
 
 impl Source {

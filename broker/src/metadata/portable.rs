@@ -55,6 +55,8 @@ impl Image {
         self.cluster_id = URL_SAFE_NO_PAD.encode(env.uuid().as_bytes());
         self.next_producer_id += PRODUCER_IDS_SKIPPED;
         Arc::make_mut(&mut self.backups).restored_ms = Some(env.now_ms());
+        let linked = self.topics_by_name.values().filter(|topic| topic.active_link().is_some());
+        Arc::make_mut(&mut self.backups).linked_at_restore = linked.map(|topic| topic.id).collect();
         self.change_partitions(|partition| {
             partition.leader_epoch = partition.leader_epoch.saturating_add(LEADER_EPOCHS_SKIPPED);
         });

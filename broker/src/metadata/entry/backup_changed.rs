@@ -20,6 +20,9 @@ pub struct Backups {
     pub kept: BTreeMap<String, KeptBackups>,
     /// When this store was restored as a new cluster (UTC ms).
     pub restored_ms: Option<i64>,
+    /// The IDs of the topics that were linked at that time. Their links belong to the original cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub linked_at_restore: Vec<Uuid>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
