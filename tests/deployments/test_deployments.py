@@ -180,6 +180,17 @@ class Deployments(unittest.TestCase):
         self.check(pods(f"{values},walStore=s3://near/p"), {1: "a", 101: "b"}, "SASL_SSL")
         self.assertEqual(len(list((self.folder / "wal/wal-ids").iterdir())), 2)
 
+    def test_the_chart_schedules_a_backup(self) -> None:
+        render = ["helm", "template", "t", *HELM, "--set=env[0].name=A,backup.env[0].name=TOWPATH_BACKUP_A"]
+        self.assertNotIn("CronJob", output(*render))
+        job = yaml.safe_load(output(*render, "--set=backup.to=s3://far/p", "--show-only=templates/backup.yaml"))
+        (container,) = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+        self.assertEqual(container["env"], [{"name": "A"}, {"name": "TOWPATH_BACKUP_A"}])
+        status = ["towpath", "broker", "status", f"--bootstrap={SOURCE}"]
+        self.until("the broker serves", lambda: subprocess.run(status, capture_output=True).returncode == 0)
+        line = " ".join(container["args"]).replace("s3://b/p", f"{self.folder}/source/store")
+        self.assertIn("backed up", output("towpath", *line.replace("s3://far/p", f"{self.folder}/far").split()))
+
     def test_the_chart_rejects_unsafe_values(self) -> None:
         fixes = {
             "external.host=kafka": "set tlsSecret",
@@ -189,6 +200,7 @@ class Deployments(unittest.TestCase):
             "linker.workers.replicas=1,linker.workers.secret=w": "set tlsSecret",
             "linker.workers.replicas=1,tlsSecret=tls": "set linker.workers.secret",
             "linker.workers.replicas=1,tlsSecret=tls,linker.workers.secret=s": "set linker.workers.secret",
+            "backup.to=/backups": "set backup.to",
             "store=": "set it to s3:",
             "walStore=file:///tmp": "set it to s3:",
             "brokers.config.store=file:///tmp": "set it to s3:",

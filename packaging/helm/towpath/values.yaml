@@ -37,6 +37,17 @@ brokers:
   # Keys of docs/reference/broker-config.md, which override those of the chart.
   config: {}
 
+# See docs/guides/backup.md#scheduling-backups.
+backup:
+  # A prefix in another bucket. Setting it creates a CronJob.
+  to: ""
+  schedule: "0 * * * *"
+  keep: 7d
+  # Added to `env`. TOWPATH_BACKUP_NAME overrides the variable NAME for the destination.
+  env: []
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+
 # A listener for clients outside Kubernetes, with one Service for each broker and one for bootstrapping. It needs tlsSecret.
 external:
   # The host name that each broker advertises, in which {id} stands for the broker ID. Setting it enables the listener.

@@ -1,0 +1,47 @@
+{{- /* `helm upgrade --reuse-values` does not take the defaults from values.yaml. */}}
+{{- $backup := mergeOverwrite (dict "schedule" "0 * * * *" "keep" "7d") (.Values.backup | default dict) }}
+{{- if $backup.to }}
+{{- if not (regexMatch "^(s3|gs|az)://." $backup.to) }}
+{{- fail "a backup in a folder would be lost with its pod; fix: set backup.to to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
+{{- end }}
+{{- $labels := include "towpath.labels" (dict "root" . "component" "backup") }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ .Release.Name }}-backup
+  labels: {{- $labels | nindent 4 }}
+spec:
+  schedule: {{ quote $backup.schedule }}
+  # A second backup to the same destination would replace the one in progress.
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata:
+          labels: {{- $labels | nindent 12 }}
+        spec:
+          restartPolicy: Never
+          serviceAccountName: {{ .Values.serviceAccountName }}
+          imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+          enableServiceLinks: false
+          {{- include "towpath.securityAndSpread" (dict "root" . "component" "backup") | nindent 10 }}
+          # The environment can name a file of this Secret as a store's credentials.
+          volumes:
+            - name: secrets
+              secret: { secretName: {{ .Values.secret }}, defaultMode: 0440 }
+          containers:
+            - name: backup
+              {{- include "towpath.image" . | nindent 14 }}
+              args:
+                - broker
+                - backup
+                - --store={{ .Values.brokers.config.store | default .Values.store }}
+                - --to={{ $backup.to }}
+                - --keep={{ $backup.keep }}
+              env: {{ concat (.Values.env | default list) ($backup.env | default list) | default list | toJson }}
+              envFrom: {{ toJson .Values.envFrom }}
+              resources: {{ $backup.resources | default dict | toJson }}
+              volumeMounts:
+                - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }
+{{- end }}
