@@ -76,7 +76,9 @@ pub async fn accept_loss(store: &Location, count: u64, options: Options) -> Resu
     }
     let image = metadata.image();
     let snapshot = match merged_snapshot(&image, &segments).await {
-        Ok(merged) => Snapshot::decode(&merged).ok_or_else(|| interrupted("the producer state is corrupt"))?,
+        Ok(merged) => {
+            Snapshot::decode(&merged).ok_or_else(|| interrupted("the producer state is corrupt"))?
+        }
         Err(_) => {
             let gaps = assessment.objects.values().flat_map(|object| &object.gaps);
             let partitions = gaps.map(|gap| gap.partition).collect();

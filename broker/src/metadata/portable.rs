@@ -13,7 +13,7 @@ use towpath_shared_log::{LogError, SharedLog};
 use super::entry::codec::{decode_slot, encode_group, encode_slot};
 use super::service::LOG_PREFIX;
 use super::varint::Unreadable;
-use super::{Entry, Image, PartitionImage, SnapshotAt, WalImage, checkpoint};
+use super::{Entry, Image, SnapshotAt, TopicImage, WalImage, checkpoint};
 
 /// The node ID of a command, and of the state that no broker has claimed yet.
 pub(super) const NO_BROKER: i32 = -1;
@@ -37,7 +37,9 @@ impl Image {
         let backups = Arc::make_mut(&mut image.backups);
         backups.running.clear();
         backups.kept.clear();
-        image.change_partitions(|partition| partition.placement = None);
+        image.change_topics(|topic| {
+            topic.partitions.iter_mut().for_each(|partition| partition.placement = None)
+        });
         image
     }
 
@@ -57,14 +59,19 @@ impl Image {
         Arc::make_mut(&mut self.backups).restored_ms = Some(env.now_ms());
         let linked = self.topics_by_name.values().filter(|topic| topic.active_link().is_some());
         Arc::make_mut(&mut self.backups).linked_at_restore = linked.map(|topic| topic.id).collect();
-        self.change_partitions(|partition| {
-            partition.leader_epoch = partition.leader_epoch.saturating_add(LEADER_EPOCHS_SKIPPED);
+        self.change_topics(|topic| {
+            // A mirror has the source's epochs, and a new link would wait for the source to reach a higher one.
+            if topic.link().is_none() {
+                for partition in &mut topic.partitions {
+                    partition.leader_epoch = partition.leader_epoch.saturating_add(LEADER_EPOCHS_SKIPPED);
+                }
+            }
         });
     }
 
-    fn change_partitions(&mut self, change: impl Fn(&mut PartitionImage)) {
+    fn change_topics(&mut self, change: impl Fn(&mut TopicImage)) {
         for topic_id in self.topics_by_id.keys().copied().collect::<Vec<_>>() {
-            self.change_topic(topic_id, |topic| topic.partitions.iter_mut().for_each(&change));
+            self.change_topic(topic_id, &change);
         }
     }
 }

@@ -433,7 +433,7 @@ fn find<'a>(
             image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)
         }
         TopicKey::Id(id) => {
-            let topic = image.topic_by_id(*id).ok_or(ResponseError::UnknownTopicId)?;
+            let topic = image.visible_topic(*id).ok_or(ResponseError::UnknownTopicId)?;
             access.check(Operation::Read, Resource::topic(&topic.name))?;
             Ok(topic)
         }

@@ -83,7 +83,7 @@ fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored,
                     "the migration of {} was not complete, such as {first}",
                     format_count(links.len(), "link")
                 ),
-                "if the original cluster is lost, run `towpath rollback FAMILY --target-lost`",
+                "if the original cluster is lost, run `towpath rollback FAMILY --target-lost --target-is-stopped`",
             )
         }));
     }
@@ -99,6 +99,6 @@ fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored,
         )
     }));
     paragraphs.extend(problems.iter().map(|problem| format!("{problem:#}")));
-    paragraphs.push(format!("next: start the brokers with --store {store}"));
+    paragraphs.push(format!("next: start the brokers with empty data folders and --store {store}"));
     paragraphs.iter().map(|text| sanitized(text)).collect::<Vec<_>>().join("\n\n")
 }
