@@ -161,7 +161,7 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
         Ok(_) => Ok(TopicRestore::Restored { topic, replaced: replaced.map(|newer| newer.id) }),
         Err(ProposeError::Rejected(Rejection::TopicExists(name))) => blocked(
             format!("another topic now has the name '{name}'"),
-            "stop its consumers and add --replace, which deletes that topic and keeps it restorable",
+            "stop its clients and add --replace, which deletes that topic and keeps it restorable",
         ),
         Err(ProposeError::Rejected(collision @ Rejection::TopicCollides { .. })) => {
             blocked(collision.to_string(), "delete the existing topic first")

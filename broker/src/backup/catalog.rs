@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! backup-of          the ID of the store that is backed up here
+//! moved              the stopped brokers whose cluster a restore has moved to another store
 //! backups/NAME       a summary as JSON; it is written last, and deleted first
 //! checkpoints/NAME   the metadata
 //! contents/NAME      the objects and files that the backup needs
@@ -28,6 +29,8 @@ pub struct Backup {
     pub name: String,
     /// The backup has everything that was acknowledged before this time (UTC ms).
     pub began_ms: i64,
+    /// Of the metadata. Unlike the clocks of the commands, this orders the backups reliably.
+    pub version: u64,
     pub cluster_id: String,
     /// The URL of the original store.
     pub store: String,
@@ -61,7 +64,7 @@ impl Backup {
         at.get(key).await?.as_ref().and_then(without_digest).ok_or_else(|| {
             Problem::new(
                 format!("{}/{key} is missing or corrupt", at.url),
-                format!("delete that object and {}, and use another backup", self.key("backups")),
+                format!("that backup is unusable; delete {}, and run the command again", self.key("backups")),
             )
         })
     }
@@ -94,7 +97,7 @@ pub(super) struct Catalog {
 impl Catalog {
     /// Reserves the destination for one store. Otherwise the scheduled backups of an empty cluster, which a
     /// supervisor has started after the loss of the store, would expire the only copy.
-    pub async fn open(at: &Location, image: &Image) -> Result<Catalog, Problem> {
+    pub async fn open(at: &Location, store_url: &str, image: &Image) -> Result<Catalog, Problem> {
         let owner = Bytes::from(image.store_id.to_string());
         let taken =
             |what| Problem::new(format!("{} has {what}", at.url), "pass an empty folder or prefix to --to");
@@ -104,20 +107,43 @@ impl Catalog {
             None if at.is_empty().await? => at.put_verified(OWNER, owner).await?,
             None => return Err(taken("objects that are not backups")),
         }
+        let backups = list_backups(at, "").await?;
+        // A plain copy of the store, or a disk that was rolled back, has the same ID.
+        if let Some(newest) = backups.last()
+            && (newest.store != store_url || newest.version > image.version)
+        {
+            return Err(Problem::new(
+                format!("{} has backups of {}, of which this store may be an old copy", at.url, newest.store),
+                "pass the original to --store, or an empty folder or prefix to --to",
+            ));
+        }
         let mut sizes = HashMap::new();
         for folder in FOLDERS {
             sizes.extend(
                 at.list(folder).await?.into_iter().map(|object| (object.location.into(), object.size)),
             );
         }
-        Ok(Catalog { backups: list_backups(at).await?, sizes })
+        Ok(Catalog { backups, sizes })
+    }
+
+    /// The keys that a backup at `now_ms` need not read again. All backups share an object, so its corruption
+    /// would spoil them all. Each key therefore has one moment in every period at which it is due.
+    pub async fn verified_keys(&self, at: &Location, now_ms: i64, period_ms: i64) -> HashSet<String> {
+        let Some(previous) = self.backups.last() else { return HashSet::new() };
+        let mut keys = needed_keys(at, std::slice::from_ref(previous)).await.unwrap_or_default();
+        keys.retain(|key| {
+            let phase = f64::from(crc32c::crc32c(key.as_bytes())) / f64::from(u32::MAX);
+            let period_at = |ms: i64| (ms as f64 / period_ms.max(1) as f64 + phase) as i64;
+            period_at(previous.began_ms) == period_at(now_ms)
+        });
+        keys
     }
 
     /// Deletes the backups that began before `oldest_ms`, and returns the others. It deletes only objects that
     /// were listed before the newest backup began, so it cannot harm a backup that begins meanwhile.
     pub async fn expire(&self, at: &Location, oldest_ms: i64) -> Result<Vec<Backup>, Problem> {
-        let mut kept = list_backups(at).await?;
-        for expired in kept.drain(..kept.partition_point(|backup| backup.began_ms < oldest_ms)) {
+        let mut kept = list_backups(at, "").await?;
+        for expired in kept.extract_if(.., |backup| backup.began_ms < oldest_ms) {
             expired.remove(at).await?;
         }
         let needed = needed_keys(at, &kept).await?;
@@ -127,7 +153,7 @@ impl Catalog {
     }
 }
 
-pub(super) async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String>, Problem> {
+async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String>, Problem> {
     let mut keys = HashSet::new();
     for backup in backups {
         let Contents { objects, files } = backup.contents(at).await?;
@@ -137,30 +163,33 @@ pub(super) async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<Has
     Ok(keys)
 }
 
-async fn list_backups(at: &Location) -> Result<Vec<Backup>, Problem> {
+async fn list_backups(at: &Location, prefix: &str) -> Result<Vec<Backup>, Problem> {
     let mut backups = Vec::<Backup>::new();
     for object in at.list("backups").await? {
-        if let Some(content) = at.get(object.location.as_ref()).await? {
+        if object.location.filename().is_some_and(|name| name.starts_with(prefix))
+            && let Some(content) = at.get(object.location.as_ref()).await?
+        {
             backups.push(from_json(at, object.location.as_ref(), &content)?);
         }
     }
-    backups.sort_by_key(|backup| backup.began_ms);
+    backups.sort_by_key(|backup| (backup.version, backup.began_ms));
     Ok(backups)
 }
 
 /// The newest backup whose name begins with `prefix`.
 pub async fn find_backup(at: &Location, prefix: &str) -> Result<Backup, Problem> {
-    let backups = list_backups(at).await?;
+    if let Some(backup) = list_backups(at, prefix).await?.pop() {
+        return Ok(backup);
+    }
+    let backups = list_backups(at, "").await?;
     let (Some(oldest), Some(newest)) = (backups.first(), backups.last()) else {
         let fix = "pass the URL that `towpath broker backup --to` had";
         return Err(Problem::new(format!("{} has no finished backup", at.url), fix));
     };
-    backups.iter().rfind(|backup| backup.name.starts_with(prefix)).cloned().ok_or_else(|| {
-        Problem::new(
-            format!("{} has no backup whose name begins with {prefix}", at.url),
-            format!("choose a name in its folder `backups`, from {} to {}", oldest.name, newest.name),
-        )
-    })
+    Err(Problem::new(
+        format!("{} has no backup whose name begins with {prefix}", at.url),
+        format!("choose a name in its folder `backups`, from {} to {}", oldest.name, newest.name),
+    ))
 }
 
 pub(super) fn with_digest(content: &[u8]) -> Bytes {

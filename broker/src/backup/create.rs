@@ -10,7 +10,7 @@ use towpath_env::Problem;
 use towpath_shared_log::Polling;
 use uuid::Uuid;
 
-use super::catalog::{Catalog, Contents, needed_keys};
+use super::catalog::{Catalog, Contents};
 use super::controller::ABANDONED_AFTER;
 use super::copy::Copier;
 use super::segments::{self, Direction};
@@ -66,7 +66,7 @@ pub async fn create(
             "stop the brokers with SIGTERM, or upgrade all of them and wait a minute",
         ));
     }
-    let catalog = Catalog::open(destination, &image).await?;
+    let catalog = Catalog::open(destination, &store.url, &image).await?;
     let run = Run { store, destination, metadata, id: store.env.uuid(), is_recorded };
     run.record(BackupStep::Begun).await.map_err(|error| error.problem())?;
     let result = tokio::select! {
@@ -113,12 +113,12 @@ impl Run<'_> {
         options: BackupOptions,
     ) -> Result<Created, Problem> {
         let (image, stopped_brokers) = self.cut().await?;
-        let previous = &catalog.backups[catalog.backups.len().saturating_sub(1)..];
+        let keep_ms = i64::try_from(options.keep.as_millis()).unwrap_or(i64::MAX);
         let copier = Arc::new(Copier {
             from: self.store.clone(),
             to: self.destination.clone(),
             existing: catalog.sizes.clone(),
-            verified: needed_keys(self.destination, previous).await?,
+            verified: catalog.verified_keys(self.destination, began_ms, keep_ms).await,
             progress: options.progress,
         });
         // First, so that the journal is only seconds newer than the cut.
@@ -140,6 +140,7 @@ impl Run<'_> {
         let backup = Backup {
             name: options.name,
             began_ms,
+            version: image.version,
             cluster_id: image.cluster_id.clone(),
             store: self.store.url.clone(),
             stopped_brokers,
@@ -151,7 +152,6 @@ impl Run<'_> {
             backup.remove(self.destination).await?;
             return Err(error.problem());
         }
-        let keep_ms = i64::try_from(options.keep.as_millis()).unwrap_or(i64::MAX);
         let kept = catalog.expire(self.destination, began_ms.saturating_sub(keep_ms)).await;
         let kept =
             kept.map_err(|problem| problem.within("the backup is complete, but old ones could not expire"))?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -15,6 +16,8 @@ use super::{Backup, Location, Progress};
 use crate::metadata::entry::FormatRaised;
 use crate::metadata::portable::RestoringLog;
 use crate::metadata::{Entry, Format, Metadata};
+
+const MOVED: &str = "moved";
 
 #[derive(Debug, Serialize)]
 pub struct Restored {
@@ -66,7 +69,9 @@ pub async fn restore(
         FormatRaised { format: Format::LATEST, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
     image.apply(&Entry::FormatRaised(raised)).map_err(|rejection| rejection.problem())?;
     image.store_id = store.env.uuid();
-    if !is_last_state(&backup, original).await {
+    let is_move =
+        damaged.is_empty() && is_last_state(&backup, original).await && claim_move(from, &backup).await;
+    if !is_move {
         image.become_new_cluster(&store.env);
     }
     log.finish(&image).await.map_err(|error| error.problem())?;
@@ -99,4 +104,11 @@ async fn is_last_state(backup: &Backup, original: Option<&Location>) -> bool {
     image.is_ok_and(|image| {
         image.cluster_id == backup.cluster_id && stopped_brokers(&image) == backup.stopped_brokers
     })
+}
+
+/// Only the first restore continues the cluster. A second one would lack what the first has stored since.
+async fn claim_move(from: &Location, backup: &Backup) -> bool {
+    let claim = Bytes::from(serde_json::json!(backup.stopped_brokers).to_string());
+    from.get(MOVED).await.is_ok_and(|found| found.as_ref() != Some(&claim))
+        && from.put_verified(MOVED, claim).await.is_ok()
 }

@@ -21,7 +21,8 @@ pub(super) const NO_BROKER: i32 = -1;
 pub(super) const RESTORING: &str = "restoring ";
 /// These are more than the original cluster can have used since the backup.
 const LEADER_EPOCHS_SKIPPED: i32 = 100_000;
-const PRODUCER_IDS_SKIPPED: i64 = 1 << 40;
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+const PRODUCER_IDS_PER_MS: i64 = 1 << 16;
 
 impl Image {
     /// `snapshot` has the state of every partition, all of whose records are in segments.
@@ -55,8 +56,10 @@ impl Image {
     /// consumers validate their offsets against the new leader epochs.
     pub(crate) fn become_new_cluster(&mut self, env: &Env) {
         self.cluster_id = URL_SAFE_NO_PAD.encode(env.uuid().as_bytes());
-        self.next_producer_id += PRODUCER_IDS_SKIPPED;
-        Arc::make_mut(&mut self.backups).restored_ms = Some(env.now_ms());
+        // The time keeps two restores of one backup apart.
+        let by_time = super::PRODUCER_ID_FIRST + env.now_ms() * PRODUCER_IDS_PER_MS;
+        self.next_producer_id = self.next_producer_id.max(by_time) + PRODUCER_IDS_SKIPPED;
+        Arc::make_mut(&mut self.backups).restored_producer_id = Some(self.next_producer_id);
         let linked = self.topics_by_name.values().filter(|topic| topic.active_link().is_some());
         Arc::make_mut(&mut self.backups).linked_at_restore = linked.map(|topic| topic.id).collect();
         self.change_topics(|topic| {

@@ -68,6 +68,13 @@ impl OpenError {
     /// What failed, and what to do about it.
     pub fn problem(&self) -> Problem {
         match self {
+            OpenError::Log(
+                error @ (LogError::Corrupt { .. } | LogError::Hole { .. } | LogError::Trimmed { .. }),
+            ) => Problem::new(
+                error.problem().message,
+                "restore the object from a version or a plain copy of the bucket, or make a new cluster from a backup with \
+                 `towpath broker restore`",
+            ),
             OpenError::Log(error) => error.problem(),
             OpenError::Restoring => Problem::new(
                 "the restore of this store has not finished",

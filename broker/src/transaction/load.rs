@@ -44,10 +44,10 @@ pub(super) async fn load(inner: Arc<Inner>, shard: Arc<Shard>) {
             Ok(Replayed { mut states, last_gap }) => {
                 // The shard may have a newer state of an ID that it already serves.
                 states.retain(|id, _| served.insert(id.clone()));
-                // Every load repeats this until the ID's next state is written, so it need not be durable.
-                let restored_ms = inner.metadata.image().backups.restored_ms;
+                // Every load repeats this until the ID has a new producer, so it need not be durable.
+                let first_new = inner.metadata.image().backups.restored_producer_id;
                 for state in states.values_mut() {
-                    if restored_ms.is_some_and(|ms| state.updated_ms < ms) && state.forwarded().is_none() {
+                    if first_new.is_some_and(|id| state.producer.id < id) && state.forwarded().is_none() {
                         state.fence_after_restore();
                     }
                 }

@@ -18,8 +18,8 @@ pub struct Backups {
     pub running: BTreeMap<String, RunningBackup>,
     /// By the URL of the destination.
     pub kept: BTreeMap<String, KeptBackups>,
-    /// When this store was restored as a new cluster (UTC ms).
-    pub restored_ms: Option<i64>,
+    /// The first producer ID since this store was restored as a new cluster.
+    pub restored_producer_id: Option<i64>,
     /// The IDs of the topics that were linked at that time. Their links belong to the original cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub linked_at_restore: Vec<Uuid>,

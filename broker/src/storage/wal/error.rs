@@ -251,7 +251,7 @@ impl From<WalOpenError> for Problem {
 }
 
 /// The fix for a slot that does not hold what was written.
-const RESTORE: &str = "restore the object from a backup or an earlier object version, or accept the loss of its records with \
+const RESTORE: &str = "restore an earlier version of the object, or accept the loss of its records with \
      --accept-wal-loss";
 
 fn io_fix(source: &io::Error) -> &'static str {

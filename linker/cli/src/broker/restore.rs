@@ -94,7 +94,7 @@ fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored,
                 format_count(damaged.len(), "object")
             ),
             format!(
-                "restore another backup, or run `towpath broker audit --store {store}` for the lost offsets"
+                "if the original store exists, back it up to a new destination; or run `towpath broker audit --store {store}` for the lost offsets"
             ),
         )
     }));

@@ -97,6 +97,7 @@ fn a_backup_copies_only_new_objects_and_old_backups_expire_with_their_objects() 
     assert_has(&mut restored, 0..100);
     assert_eq!(get(&restored.objects, "evidence/a%b"), "first");
 
+    keys(&backups.objects, "objects").iter().for_each(|key| corrupt(&backups.objects, key));
     world.run_for(ms(61_000));
     let last = backups.take(&mut world).unwrap();
     assert_eq!((last.expired, last.kept.len()), (3, 1));
@@ -166,9 +167,12 @@ fn only_a_cluster_that_has_not_run_since_its_backup_keeps_its_id() {
     backups.take(&mut world).unwrap();
     let mut moved = backups.restore(&mut world, "", 3);
     assert_eq!(moved.image().cluster_id, original.cluster_id);
+    assert_ne!(backups.restore(&mut world, "", 1).image().cluster_id, original.cluster_id);
     produce(&mut moved, 3..5);
     assert_has(&mut moved, 0..5);
     assert!(backups.take(&mut moved).unwrap_err().message.contains("the backups of another store"));
+    let backups = Backups::default();
+    backups.take(&mut world).unwrap();
     world.start_all(1..=1);
     assert_ne!(backups.restore(&mut world, "", 1).image().cluster_id, original.cluster_id);
     let in_use = world.objects.clone();
@@ -229,4 +233,14 @@ fn a_running_producer_cannot_commit_a_transaction_that_the_backup_may_have_only_
         assert_eq!(client.send(7, 3, &commit(new)).await.unwrap().error_code, 0);
         assert_eq!(client.read_all("v1", 1).await, [2]);
     });
+}
+
+#[test]
+fn an_old_copy_of_the_store_cannot_expire_the_backups_of_the_original() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    let old = world.objects.fork();
+    produce(&mut world, 0..3);
+    backups.take(&mut world).unwrap();
+    world.objects = Arc::new(old);
+    assert!(backups.take(&mut world).unwrap_err().message.contains("may be an old copy"));
 }
