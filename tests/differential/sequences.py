@@ -87,6 +87,7 @@ def log(session: Session, name: str, random: Random) -> None:
         topic.produce("good", data, version)
         topic.produce("unknown partition", data, version, 9)
         topic.produce("invalid acks", data, version, Acks=2)
+    session.send("ListOffsets", "largest timestamp", ReplicaId=-1, Topics=topic.at(Timestamp=-3))
     for version in session.versions["DeleteRecords"]:
         for offset in (version, 999, -5):
             session.send("DeleteRecords", f"to {offset}", version, Topics=topic.at(Offset=offset), TimeoutMs=TIMEOUT_MS)

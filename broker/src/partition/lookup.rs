@@ -2,7 +2,7 @@
 //! one batch is decoded.
 
 use bytes::Bytes;
-use towpath_wire::batch::{Batch, split, views};
+use towpath_wire::batch::{Batch, split};
 
 use super::{DECOMPRESSED_BYTES_MAX, Isolation, OffsetAndTime, Partition, ReadError};
 use crate::metadata::{SegmentRange, Span};
@@ -29,8 +29,7 @@ impl Partition {
             let state = self.state.lock();
             let end = state.read_end(Isolation::ReadUncommitted);
             let visible = state.tail.batches().filter(|batch| batch.next_offset() <= end);
-            let with_records = visible.filter(|batch| batch.record_count() > 0);
-            with_records.map(Batch::max_timestamp_ms).fold(-1, i64::max)
+            visible.map(|batch| largest_timestamp(batch, state.log.log_start)).fold(-1, i64::max)
         };
         let segments = self.segments();
         let mut spans: Vec<Span> = segments.spans_from(self.offsets().log_start).collect();
@@ -45,6 +44,7 @@ impl Partition {
 
     /// The largest timestamp of a record in the span, or `newest` if that is larger.
     async fn newest_in(&self, span: Span<'_>, mut newest: i64) -> Result<i64, SegmentError> {
+        let log_start = self.offsets().log_start;
         let mut ranges = self.retained_ranges(span).await?;
         ranges.sort_by_key(|range| std::cmp::Reverse(range.max_timestamp_ms));
         for range in ranges {
@@ -61,9 +61,8 @@ impl Partition {
                     break;
                 }
                 let bytes = self.shared.segments.page(&range, &pages, index).await?;
-                let with_records =
-                    views(&bytes).filter_map(Result::ok).filter(|batch| batch.record_count() > 0);
-                newest = with_records.map(|batch| batch.max_timestamp_ms()).fold(newest, i64::max);
+                let batches = split(bytes).filter_map(Result::ok);
+                newest = batches.map(|batch| largest_timestamp(&batch, log_start)).fold(newest, i64::max);
             }
         }
         Ok(newest)
@@ -118,6 +117,20 @@ impl Partition {
         ranges.retain(|range| range.last_offset >= log_start);
         Ok(ranges)
     }
+}
+
+/// Of the batch's records that are neither deleted nor compacted away; -1 if there are none.
+fn largest_timestamp(batch: &Batch, log_start: i64) -> i64 {
+    if batch.record_count() == 0 || batch.last_offset() < log_start {
+        return -1;
+    }
+    if batch.base_offset() < log_start
+        && let Ok(records) = batch.records(DECOMPRESSED_BYTES_MAX)
+    {
+        let retained = records.map_while(Result::ok).filter(|record| record.offset >= log_start);
+        return retained.map(|record| record.timestamp_ms).fold(-1, i64::max);
+    }
+    batch.max_timestamp_ms()
 }
 
 /// The first record of a batch with a timestamp of at least `timestamp_ms`. For a batch that does not decode,

@@ -213,6 +213,14 @@ async fn offsets_are_found_by_time_in_memory_and_in_segments() {
         assert_eq!(partition.max_timestamp().await.unwrap().unwrap().offset, 3);
         partition.delete_records(2).await.unwrap();
         assert_eq!(find(0).await, Some(2));
+        let mut builder = BatchBuilder::new(0);
+        [90, 60].iter().for_each(|ms| builder.append(NOW_MS + ms, None, Some(b"v"), &[]));
+        append(&world, builder.build().unwrap()).unwrap().durable.await.unwrap();
+        if upload {
+            world.upload().await;
+        }
+        partition.delete_records(7).await.unwrap();
+        assert_eq!(partition.max_timestamp().await.unwrap().unwrap().offset, 7, "the later time is deleted");
     }
 }
 
