@@ -15,7 +15,9 @@ use crate::{LogError, SharedLog};
 /// Concurrent requests while catching up.
 const READS_IN_FLIGHT: u64 = 32;
 /// The same while the entries are small: then round trips, and not bytes, determine the time.
-const SMALL_READS_IN_FLIGHT: u64 = 128;
+const SMALL_READS_IN_FLIGHT: u64 = 256;
+/// A reader that finds this many small entries in one round is catching up, and not following the log's end.
+const CATCHING_UP_FROM: u64 = 4;
 /// The largest average size of entries that count as small.
 const SMALL_ENTRY_BYTES: usize = 64 << 10;
 /// One call returns no more entries than this (or slightly more).
@@ -32,7 +34,7 @@ impl SharedLog {
     pub async fn read_from(&self, index: u64) -> Result<Vec<(u64, Bytes)>, LogError> {
         let mut entries = Vec::new();
         let (mut next, mut bytes) = (index, 0);
-        // Begins with the entries that are known to exist, then doubles the concurrency with each round.
+        // Begins with the entries that are known to exist, then raises the concurrency with each round.
         let mut width = (self.known_end().saturating_sub(index)).clamp(1, READS_IN_FLIGHT);
         'all: while entries.len() < READ_ENTRIES_MAX && bytes < READ_BYTES_MAX {
             let mut window = futures::stream::iter(next..next + width)
@@ -45,7 +47,8 @@ impl SharedLog {
                 next += 1;
             }
             let small = bytes <= entries.len() * SMALL_ENTRY_BYTES;
-            width = (width * 2).min(if small { SMALL_READS_IN_FLIGHT } else { READS_IN_FLIGHT });
+            let growth = if small && width >= CATCHING_UP_FROM { 4 } else { 2 };
+            width = (width * growth).min(if small { SMALL_READS_IN_FLIGHT } else { READS_IN_FLIGHT });
         }
         // After the reads: no slot that was read, or found empty, can have been trimmed before.
         let boundary = self.proved_boundary(index).await?;

@@ -28,7 +28,7 @@ async fn restart(bucket: &Bucket, records: u32) -> (Distant, Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_just_before_an_upload_and_a_checkpoint_takes_the_lease_and_at_most_1300_ms() {
+async fn a_restart_just_before_an_upload_and_a_checkpoint_takes_the_lease_and_at_most_a_second() {
     let bucket = Bucket::new();
     let metadata = Metadata::open(bucket.objects.clone(), bucket.env.clone(), 1).await.unwrap();
     for _ in 0..990 {
@@ -39,7 +39,7 @@ async fn a_restart_just_before_an_upload_and_a_checkpoint_takes_the_lease_and_at
     metadata.close().await;
     let records = crash(&bucket, "", 59).await;
     let (_, took) = restart(&bucket, records).await;
-    assert!((LEASE..=LEASE + Duration::from_millis(1_300)).contains(&took), "{took:?}");
+    assert!((LEASE..=LEASE + Duration::from_secs(1)).contains(&took), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]

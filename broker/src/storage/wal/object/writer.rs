@@ -34,6 +34,8 @@ const HOLD_AFTER_REQUESTS: u32 = 2;
 const GIVE_UP_AFTER_REQUESTS: u32 = 5;
 /// A put is repeated once it has taken this many times as long as the median put.
 const HEDGE_AFTER_PUTS: u32 = 4;
+/// Takes the place of the median until a put has finished.
+const FIRST_PUT_TIME: Duration = Duration::from_millis(100);
 /// A shorter delay may come from this machine's scheduler, which a second request would not avoid.
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The median may be that of small slots, so a slot also gets the time to send its bytes at this rate.
@@ -222,7 +224,7 @@ impl Writer {
         if self.bounds.is_folder {
             return None;
         }
-        let usual = self.budget.lock().put_time()?;
+        let usual = self.budget.lock().put_time().unwrap_or(FIRST_PUT_TIME);
         let transfer = Duration::from_secs_f64(bytes as f64 / HEDGE_BYTES_PER_SECOND);
         Some((usual * HEDGE_AFTER_PUTS).max(HEDGE_DELAY_MIN) + transfer)
     }

@@ -113,3 +113,14 @@ async fn a_put_without_a_response_is_repeated_after_a_few_round_trips() {
         assert_eq!(world.start().await.replayed, one.appended);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_put_after_a_start_is_repeated_early_too() {
+    let world = World::new(1);
+    let mut one = world.start().await;
+    world.store.set_faults(Faults { silences: 1_000, ..Faults::NONE });
+    one.append(&world.env);
+    world.env.sleep(ROUND_TRIP).await;
+    world.store.set_faults(Faults::NONE);
+    tokio::time::timeout(Duration::from_millis(500), one.all_durable()).await.expect("acknowledged");
+}
