@@ -419,13 +419,13 @@ async fn open(
     initial_defaults::apply(&config.initial_defaults, &metadata).boxed().await?;
     let own = Registration { epoch, address };
     let partitions =
-        Partitions::open(wal, storage, metadata.clone(), own, stores, env.clone(), registry).await?;
+        Partitions::open(wal, storage, metadata.clone(), own, stores.clone(), env.clone(), registry).await?;
     let metrics = ServerMetrics::new(registry, &config.limits).map_err(bug)?;
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
     let handover = Arc::new(Handover::new(env.clone(), cluster.is_some().then(|| metadata.clone())));
-    let forwarding = Arc::new(Forwarding::open(&config.sources, &metadata.image(), store.clone(), &env)?);
+    let forwarding = Arc::new(Forwarding::open(&config.sources, &metadata.image(), stores, &env)?);
     let transactions = Transactions::open(
         partitions.clone(),
         cluster.clone(),

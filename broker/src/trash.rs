@@ -1,14 +1,16 @@
 //! Decides which deleted topics are kept and for how long, and restores them. `group/trashed_offsets` keeps
 //! their committed offsets.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
+use tokio::time::timeout;
 use towpath_env::Problem;
 use uuid::Uuid;
 
-use crate::backup::Location;
+use crate::backup::{COMMAND_POLLING, Location, stopped_brokers};
 use crate::metadata::config::{ConfigDef, DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETENTION};
 use crate::metadata::entry::PARTITIONS_MAX;
 use crate::metadata::entry::trash_changed::{TrashChanged, TrashStep};
@@ -16,6 +18,8 @@ use crate::metadata::{Entry, Format, Image, Metadata, ProposeError, Rejection, T
 use crate::shared::Shared;
 
 const PURGE_INTERVAL: Duration = Duration::from_secs(5);
+/// Longer than a takeover of the controller, and than the poll interval of an idle broker.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The topics of `towpath drill` have only generated records, and can be large.
 const DRILL_PREFIX: &str = "towpath-drill-";
 
@@ -82,9 +86,9 @@ pub(crate) fn list(image: &Image) -> Vec<DeletedTopic> {
 
 /// A kept partition costs as much as an idle one, so a client that keeps creating and deleting topics needs a
 /// limit. That limit has room for all topics of the cluster, because one mistake can delete them all.
-pub(crate) fn due(image: &Image, now_ms: i64) -> Vec<DeletedTopic> {
+pub(crate) fn due(image: &Image, mut now_ms: impl FnMut(&DeletedTopic) -> i64) -> Vec<DeletedTopic> {
     let (mut due, mut kept): (Vec<_>, Vec<_>) =
-        list(image).into_iter().partition(|topic| topic.expires_ms <= now_ms.max(topic.deleted_ms));
+        list(image).into_iter().partition(|topic| topic.expires_ms <= now_ms(topic).max(topic.deleted_ms));
     let limit = image.trash.iter().map(|it| it.cluster_partitions).fold(PARTITIONS_MAX as usize, usize::max);
     let mut partitions: usize = kept.iter().map(|topic| topic.partitions).sum();
     kept.sort_by_key(|topic| topic.uploaded_bytes > 0);
@@ -97,22 +101,46 @@ pub(crate) fn due(image: &Image, now_ms: i64) -> Vec<DeletedTopic> {
     due
 }
 
+/// Keeps a jump of the wall clock from purging a topic early. The time that has passed since this broker first saw
+/// a deletion comes from the monotonic clock.
+#[derive(Default)]
+struct SteadyClock {
+    /// The wall clock minus the monotonic clock, when the broker first saw each deletion of a topic ID.
+    offsets_ms: HashMap<(Uuid, i64), i64>,
+}
+
+impl SteadyClock {
+    fn due(&mut self, image: &Image, now_ms: i64, elapsed: Duration) -> Vec<DeletedTopic> {
+        let known = std::mem::take(&mut self.offsets_ms);
+        let elapsed_ms = elapsed.as_millis() as i64;
+        due(image, |topic| {
+            let deletion = (topic.id, topic.deleted_ms);
+            let offset_ms =
+                known.get(&deletion).copied().unwrap_or(now_ms.max(topic.deleted_ms) - elapsed_ms);
+            self.offsets_ms.insert(deletion, offset_ms);
+            now_ms.min(offset_ms + elapsed_ms)
+        })
+    }
+}
+
 pub(crate) async fn purge_when_due(broker: Arc<Shared>) {
+    let mut clock = SteadyClock::default();
     loop {
         broker.env.sleep(PURGE_INTERVAL).await;
         let image = broker.metadata.image();
-        if image.is_controller(broker.config.node_id)
-            && !due(&image, broker.env.now_ms()).is_empty()
-            && let Err(error) = purge(&broker).await
+        if !clock.due(&image, broker.env.now_ms(), broker.env.elapsed()).is_empty()
+            && image.is_controller(broker.config.node_id)
+            && let Err(error) = purge(&broker, &mut clock).await
         {
             tracing::warn!(%error, "cannot purge deleted topics; retrying");
         }
     }
 }
 
-async fn purge(broker: &Shared) -> Result<(), ProposeError> {
+async fn purge(broker: &Shared, clock: &mut SteadyClock) -> Result<(), ProposeError> {
     // An operator may just have extended the retention.
-    let topics = due(&*broker.metadata.refresh().await?, broker.env.now_ms());
+    let image = broker.metadata.refresh().await?;
+    let topics = clock.due(&image, broker.env.now_ms(), broker.env.elapsed());
     broker.metadata.propose_all(topics.iter().map(|topic| topic.entry(TrashStep::Purged)).collect()).await?;
     for topic in topics {
         tracing::info!(topic = topic.name, id = %topic.id, "the deleted topic can no longer be restored");
@@ -120,11 +148,27 @@ async fn purge(broker: &Shared) -> Result<(), ProposeError> {
     Ok(())
 }
 
+/// Reports to the command that every broker serves the topics that are restored in `image`.
+pub(crate) async fn confirm_restores(broker: &Shared, image: &Image) -> Result<(), ProposeError> {
+    if let Some(cluster) = &broker.cluster {
+        cluster.propagate().await;
+    }
+    let confirmed =
+        |&topic_id| Entry::TrashChanged(TrashChanged { topic_id, deleted_ms: 0, step: TrashStep::Confirmed });
+    broker
+        .metadata
+        .propose_all(image.backups.unconfirmed_topics.iter().map(confirmed).collect())
+        .await
+        .map(drop)
+}
+
 #[derive(Debug)]
 pub enum TopicRestore {
     Restored {
         topic: DeletedTopic,
         replaced: Option<Uuid>,
+        /// False if the brokers are stopped, or have not responded.
+        is_served: bool,
     },
     /// With all topics that can be restored.
     Unknown(Vec<DeletedTopic>),
@@ -158,7 +202,10 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
     let mut entries = Vec::from_iter(replaced.map(|newer| deletion(&image, newer, store.env.now_ms())));
     entries.push(topic.entry(TrashStep::Restored));
     match metadata.propose_all(entries).await {
-        Ok(_) => Ok(TopicRestore::Restored { topic, replaced: replaced.map(|newer| newer.id) }),
+        Ok(_) => {
+            let is_served = await_confirmation(&metadata, topic.id).await;
+            Ok(TopicRestore::Restored { topic, replaced: replaced.map(|newer| newer.id), is_served })
+        }
         Err(ProposeError::Rejected(Rejection::TopicExists(name))) => blocked(
             format!("another topic now has the name '{name}'"),
             "stop its clients and add --replace, which deletes that topic and keeps it restorable",
@@ -167,5 +214,36 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
             blocked(collision.to_string(), "delete the existing topic first")
         }
         Err(error) => Err(error.problem()),
+    }
+}
+
+/// Until a broker has read the entry, it appends to the replaced topic.
+async fn await_confirmation(metadata: &Metadata, topic_id: Uuid) -> bool {
+    let confirmed = metadata.wait_for(|image| !image.backups.unconfirmed_topics.contains(&topic_id));
+    stopped_brokers(&metadata.image()).is_none()
+        && metadata.set_polling(COMMAND_POLLING).await.is_ok()
+        && timeout(CONFIRMATION_TIMEOUT, confirmed).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::tests::topic;
+
+    #[test]
+    fn a_jump_of_the_clock_does_not_purge_a_topic_early() {
+        let mut image = Image::default();
+        image.format = Format::V2;
+        let created = topic("events", 1, 1);
+        let topic_id = created.id;
+        image.apply(&created.into()).unwrap();
+        image
+            .apply(&Entry::TrashChanged(TrashChanged { topic_id, deleted_ms: 0, step: TrashStep::Deleted }))
+            .unwrap();
+        let mut clock = SteadyClock::default();
+        let mut due = |wall_hours: i64, elapsed_hours| {
+            clock.due(&image, wall_hours * 3_600_000, Duration::from_hours(elapsed_hours)).len()
+        };
+        assert_eq!([due(1, 0), due(1_000, 22), due(1_001, 23)], [0, 0, 1]);
     }
 }

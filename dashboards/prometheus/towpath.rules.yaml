@@ -392,8 +392,8 @@ groups:
             {{ $labels.instance }} cannot compact {{ $value }} partitions
           description: Compaction has stopped for a partition because a segment is damaged or too large.
           fix: >-
-            The broker's log names the partition and the cause. Restore a damaged object from a backup of the store, or raise
-            `storage.compact_range_bytes_max` for a large segment. Then restart the broker.
+            The broker's log names the partition and the cause. Repair a damaged object with `towpath broker audit --repair-from`.
+            For a large segment, raise `storage.compact_range_bytes_max`, and restart the broker.
       - alert: TowpathBrokerHoldsProducersBack
         expr: sum by (instance, bound) (rate(towpath_broker_appends_held_back_total[5m])) > 0
         for: 10m

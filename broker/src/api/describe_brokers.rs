@@ -81,6 +81,7 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
         dead_bytes_age_max_ms: broker.partitions.shared.config.dead_bytes_age_max.as_millis() as u64,
         has_previous_format: image.format < Format::V2,
         backup_age_ms: image.backups.age_ms(broker.env.now_ms()),
+        separate_backup_age_ms: image.backups.separate_age_ms(broker.env.now_ms()),
         damaged: gaps.iter().map(|gap| gap.describe(&image)).collect(),
     };
     let status = BrokersStatus {

@@ -84,7 +84,10 @@ async fn handle(
         PeerRequest::LinkReport(request) => encode_response(&owners::report(broker, &request)),
         PeerRequest::LinkSettle(topics) => encode_response(&owners::settle(broker, &topics)),
         PeerRequest::TopicUse(request) => encode_response(&broker.topic_uses.report(&request)),
-        PeerRequest::FamilyClaims(claims) => encode_response(&broker.topic_uses.claim(&claims, None)),
+        PeerRequest::FamilyClaims(claims) => {
+            broker.forwarding.claimed_by(&claims);
+            encode_response(&broker.topic_uses.claim(&claims, None))
+        }
         PeerRequest::EmptyPartitions(topic_id) => encode_response(&empty_partitions(broker, topic_id)),
         PeerRequest::Forward(request) => encode_response(&broker.transactions.own_counterpart(request).await),
         PeerRequest::ForwardedGroup(notice) => {

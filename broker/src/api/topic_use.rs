@@ -16,6 +16,7 @@ use crate::topic_use::agreed_owners;
 /// Responds to one TopicUse request.
 pub async fn handle(broker: &Shared, request: TopicUseRequest) -> TopicUseResponse {
     if let Some(claims) = &request.claims {
+        broker.forwarding.claimed_by(claims);
         let mut reports = broker.topic_uses.claim(claims, request.family.as_deref());
         let others = call_others::<Vec<FamilyOwner>>(broker, PeerRequest::FamilyClaims(claims.clone())).await;
         reports.extend(others.into_values().flatten());

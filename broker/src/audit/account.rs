@@ -223,6 +223,7 @@ fn classify(
             None => orphan(name, listed),
         },
         ["wal-claims", _] => ("identities of WAL stores", None),
+        ["identity", _] => ("identity of the store", None),
         ["sources", _] => ("the addresses of source clusters", None),
         ["topic-use", _] => ("the topics that clients request", None),
         ["staging", _] if listed.old => orphan(name, listed),

@@ -1,8 +1,9 @@
-//! Chooses the abort markers of a gap if the producer state is lost too. The gap may have had the abort marker
-//! of any transaction that was open there, so each of those gets one.
+//! Finds the aborted transactions whose markers were in a gap. If the producer state is lost too, the gap may
+//! have had the abort marker of any transaction that was open there, so each of those gets one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
+use towpath_env::Problem;
 use towpath_wire::batch::split;
 
 use super::assess::content;
@@ -10,29 +11,45 @@ use super::salvage::{Salvaged, salvage};
 use crate::metadata::entry::Gap;
 use crate::metadata::{Image, PartitionId, SegmentRange};
 use crate::partition::log_state::LogState;
-use crate::partition::snapshot::Snapshot;
+use crate::partition::stored_states;
 use crate::storage::{SegmentError, SegmentStore};
 
-pub(super) async fn assume_aborts(
+pub(super) type States = HashMap<PartitionId, LogState>;
+
+pub(super) async fn states_of(
     image: &Image,
     segments: &SegmentStore,
     partitions: BTreeSet<PartitionId>,
-) -> Result<Snapshot, SegmentError> {
-    let mut snapshot = Snapshot::default();
+) -> Result<States, Problem> {
+    let mut stored = stored_states(image, segments).await?;
+    let mut states = States::new();
     for id in partitions {
-        let Some(stored) = image.segments(id.0, id.1) else { continue };
-        let log = snapshot.partitions.entry(id).or_default();
-        for range in segments.ranges_from(stored, 0, usize::MAX).await? {
-            let Salvaged { batches, mut gaps, .. } = read(image, segments, range).await?;
-            for batch in batches {
-                gaps.extract_if(.., |gap| gap.last_offset < batch.base_offset())
-                    .for_each(|gap| abort_open(log, gap));
-                log.append(&batch);
-            }
-            gaps.into_iter().for_each(|gap| abort_open(log, gap));
-        }
+        let state = match stored.remove(&id) {
+            Some(state) => state,
+            None => assume_aborts(image, segments, id).await.map_err(super::repair::interrupted)?,
+        };
+        states.insert(id, state);
     }
-    Ok(snapshot)
+    Ok(states)
+}
+
+async fn assume_aborts(
+    image: &Image,
+    segments: &SegmentStore,
+    id: PartitionId,
+) -> Result<LogState, SegmentError> {
+    let mut log = LogState::default();
+    let Some(stored) = image.segments(id.0, id.1) else { return Ok(log) };
+    for range in segments.ranges_from(stored, 0, usize::MAX).await? {
+        let Salvaged { batches, mut gaps, .. } = read(image, segments, range).await?;
+        for batch in batches {
+            gaps.extract_if(.., |gap| gap.last_offset < batch.base_offset())
+                .for_each(|gap| abort_open(&mut log, gap));
+            log.append(&batch);
+        }
+        gaps.into_iter().for_each(|gap| abort_open(&mut log, gap));
+    }
+    Ok(log)
 }
 
 fn abort_open(log: &mut LogState, gap: Gap) {

@@ -10,6 +10,7 @@ mod assess;
 mod index;
 mod lost_state;
 mod rebuild;
+mod refill;
 mod repair;
 mod salvage;
 mod segments;
@@ -83,6 +84,15 @@ pub struct Audit {
     assessment: Assessment,
 }
 
+impl Audit {
+    fn count_losses(&mut self, image: &Image) {
+        let mut lost = Vec::from_iter(self.assessment.objects.values().flat_map(|object| &object.gaps));
+        lost.sort();
+        self.lost_offsets = lost.iter().map(|gap| (gap.last_offset - gap.first_offset + 1) as u64).sum();
+        self.lost = lost.iter().map(|gap| gap.describe(image)).collect();
+    }
+}
+
 /// Objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Account {
@@ -122,6 +132,8 @@ pub enum FindingKind {
     LogHole,
     /// A batch is stored as its producer sent it, but consumers cannot decode its records.
     Undecodable,
+    /// A checkpoint of the metadata is corrupt, so a start depends on the only other one.
+    Checkpoint,
 }
 
 /// One thing that is wrong.
@@ -215,6 +227,9 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     findings.extend(image_findings(&image));
     findings.retain(|finding| is_complete || finding.kind != FindingKind::Count);
     findings.extend(wal_stores::check(stores, &image, &mut listing).await?);
+    for key in Metadata::corrupt_checkpoints(store.clone(), env.clone()).await? {
+        findings.push(Finding::of(FindingKind::Checkpoint, key, "the checkpoint of the metadata is corrupt"));
+    }
     let mut suspects = missing(&store, &image, &listing).await?;
     let checked = segments::check(&segments, &image, &listing, &suspects, options.checksums).await?;
     suspects.extend(checked);
@@ -251,8 +266,6 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
             .collect();
         assessment = assess(&segments, &env, &pages, newer, damaged).await?;
     }
-    let mut lost = Vec::from_iter(assessment.objects.values().flat_map(|object| object.gaps.clone()));
-    lost.sort();
     findings.extend(suspects.into_iter().map(|(_, finding)| finding));
     findings.sort_by(|a, b| {
         (a.kind, &a.object, &a.topic, a.offsets).cmp(&(b.kind, &b.object, &b.topic, b.offsets))
@@ -263,7 +276,7 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         .iter()
         .filter(|(_, wal)| !wal.wal_id.is_nil() && wal.position.is_none() && wal.sealed_by.is_none());
     let open_disk_wals = open.map(|(node_id, _)| *node_id).collect();
-    Ok(Audit {
+    let mut audit = Audit {
         cluster_id: image.cluster_id.clone(),
         metadata_version: image.version,
         checksums: options.checksums,
@@ -275,12 +288,14 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         findings,
         open_disk_wals,
         damaged_objects: assessment.objects.len() as u64,
-        lost_offsets: lost.iter().map(|gap| (gap.last_offset - gap.first_offset + 1) as u64).sum(),
-        lost: lost.iter().map(|gap| gap.describe(&image)).collect(),
+        lost_offsets: 0,
+        lost: Vec::new(),
         accepted_gaps: image.damage.accepted.iter().map(|gap| gap.describe(&image)).collect(),
         repaired: Vec::new(),
         assessment,
-    })
+    };
+    audit.count_losses(&image);
+    Ok(audit)
 }
 
 /// Whether an object still exists and is still unreferenced.

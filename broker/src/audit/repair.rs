@@ -7,102 +7,205 @@ use towpath_env::Problem;
 use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 
 use super::assess::{DamagedObject, content};
-use super::salvage::salvage;
-use super::{Audit, Options, audit};
+use super::lost_state::{States, states_of};
+use super::refill::Backups;
+use super::salvage::{Salvaged, salvage};
+use super::{Audit, FindingKind, Options, audit};
 use crate::backup::{Location, backup_key};
 use crate::metadata::entry::{DamageChanged, Entry, Gap, IndexUnsealed, SegmentsMerged};
-use crate::metadata::{Format, Metadata, ObjectId, SegmentRange, Span};
+use crate::metadata::{Format, Image, Metadata, ObjectId, SegmentRange, Span};
 use crate::partition::log_state::LogState;
-use crate::partition::merged_snapshot;
-use crate::partition::snapshot::Snapshot;
 use crate::storage::{Cover, SegmentBuilder, SegmentStore, disagreement, footer_of, is_intact};
 
-/// Copies the damaged objects that the backups have intact, rebuilds index pages, and returns the audit of
-/// the result.
+struct Repair<'a> {
+    store: &'a Location,
+    segments: SegmentStore,
+    backups: Option<Backups<'a>>,
+    options: Options,
+    /// The keys of the objects that were copied, rebuilt or replaced without a loss.
+    repaired: Vec<String>,
+}
+
+/// Ends the damage that loses no offset, with the help of the backups, and returns the audit of the result.
 pub async fn repair(store: &Location, backups: &Location, options: Options) -> Result<Audit, Problem> {
-    let mut repaired = Vec::new();
+    let mut repair = Repair::open(store, Some(backups), options).await?;
     // A repaired index page can reveal damaged segments.
     loop {
-        let audit = audit_at(store, options).await?;
-        let repaired_before = repaired.len();
-        for (id, object) in &audit.assessment.objects {
-            let key = SegmentStore::segment_key(*id);
-            if !repaired.contains(&key)
-                && let Some(copy) = backups.get(&backup_key(*id)).await?
-                && object.matches(&copy)
-            {
-                store.put_verified(&key, copy).await?;
-                repaired.push(key);
-            }
+        let audit = repair.audit().await?;
+        let repaired_before = repair.repaired.len();
+        repair.replace_checkpoints(&audit).await?;
+        repair.copy_back(backups, &audit).await?;
+        if repair.repaired.len() == repaired_before {
+            repair.rebuild(&audit).await?;
         }
-        let complete =
-            Vec::from_iter(audit.assessment.pages.iter().filter(|page| page.placeholders.is_empty()));
-        if repaired.len() == repaired_before && !complete.is_empty() {
-            let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
-            for page in complete {
-                metadata.propose(Entry::IndexUnsealed(page.entry.clone())).await.map_err(interrupted)?;
-                repaired.push(SegmentStore::segment_key(page.entry.page.object.id));
-            }
-        }
-        if repaired.len() == repaired_before {
-            return Ok(Audit { repaired, ..audit });
+        if repair.repaired.len() == repaired_before {
+            return Ok(audit);
         }
     }
 }
 
-/// Rebuilds index pages, and replaces each damaged segment with its intact batches, if exactly `count` offsets
-/// are lost. Returns the audit of the result.
-pub async fn accept_loss(store: &Location, count: u64, options: Options) -> Result<Audit, Problem> {
-    let Audit { assessment, lost_offsets, .. } = audit_at(store, options).await?;
-    if lost_offsets != count {
+/// Rebuilds index pages, and replaces each damaged segment with its intact batches and those of the backups, if
+/// exactly `count` offsets are lost. Returns the audit of the result.
+pub async fn accept_loss(
+    store: &Location,
+    backups: Option<&Location>,
+    count: u64,
+    options: Options,
+) -> Result<Audit, Problem> {
+    let mut repair = Repair::open(store, backups, options).await?;
+    let mut audit = repair.audit().await?;
+    if let Some(backups) = backups {
+        repair.copy_back(backups, &audit).await?;
+    }
+    if !repair.repaired.is_empty() {
+        audit = repair.audit().await?;
+    }
+    if audit.lost_offsets != count {
         return Err(Problem::new(
-            format!("the number of lost offsets is {lost_offsets}, not {count}; nothing was changed"),
+            format!("the number of lost offsets is {}, not {count}; none was given up", audit.lost_offsets),
             "run the audit without --accept-loss, and check the offsets that it lists",
         ));
     }
-    let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
+    repair.replace_checkpoints(&audit).await?;
+    let assessment = audit.assessment;
+    if assessment.objects.is_empty() && assessment.pages.is_empty() {
+        return repair.audit().await;
+    }
+    let metadata = repair.open_metadata().await?;
     if metadata.image().format < Format::V2 {
         return Err(Problem::new(
             "the store's previous format cannot record a loss",
             "upgrade every broker first",
         ));
     }
-    let segments = SegmentStore::uncached(&store.store, &store.env)?;
     for page in assessment.pages {
-        if segments.index_page_uncached(&page.entry.page).await.is_ok() {
+        if repair.segments.index_page_uncached(&page.entry.page).await.is_ok() {
             return Err(interrupted("an index object has become readable"));
         }
         metadata.propose(Entry::IndexUnsealed(page.entry)).await.map_err(interrupted)?;
     }
-    let image = metadata.image();
-    let snapshot = match merged_snapshot(&image, &segments).await {
-        Ok(merged) => {
-            Snapshot::decode(&merged).ok_or_else(|| interrupted("the producer state is corrupt"))?
-        }
-        Err(_) => {
-            let gaps = assessment.objects.values().flat_map(|object| &object.gaps);
-            let partitions = gaps.map(|gap| gap.partition).collect();
-            super::lost_state::assume_aborts(&image, &segments, partitions).await.map_err(interrupted)?
-        }
-    };
-    for (id, object) in assessment.objects {
-        replace(store, &metadata, &snapshot, id, object).await?;
+    let gaps = assessment.objects.values().flat_map(|object| &object.gaps);
+    let states =
+        states_of(&metadata.image(), &repair.segments, gaps.map(|gap| gap.partition).collect()).await?;
+    for (id, object) in &assessment.objects {
+        replace(&repair, &metadata, &states, *id, object).await?;
     }
-    audit_at(store, options).await
+    repair.audit().await
+}
+
+impl<'a> Repair<'a> {
+    async fn open(
+        store: &'a Location,
+        backups: Option<&'a Location>,
+        options: Options,
+    ) -> Result<Repair<'a>, Problem> {
+        let backups = match backups {
+            Some(location) => Some(Backups::open(location, &store.url).await?),
+            None => None,
+        };
+        let segments = SegmentStore::uncached(&store.store, &store.env)?;
+        Ok(Repair { store, segments, backups, options, repaired: Vec::new() })
+    }
+
+    async fn open_metadata(&self) -> Result<Metadata, Problem> {
+        Metadata::open_existing(self.store.store.clone(), self.store.env.clone()).await
+    }
+
+    /// An offset that the backups have does not count as lost.
+    async fn audit(&self) -> Result<Audit, Problem> {
+        let audited = audit(self.store.store.clone(), self.store.env.clone(), self.options).await;
+        let mut audit = audited.map_err(|error| error.problem())?;
+        audit.repaired = self.repaired.clone();
+        if self.backups.is_some() && audit.lost_offsets > 0 {
+            let image = self.open_metadata().await?.image();
+            for (id, object) in &mut audit.assessment.objects {
+                let salvaged = self.salvage(&image, *id, &object.ranges).await?;
+                object.gaps = salvaged.into_iter().flat_map(|left| left.gaps).collect();
+            }
+            audit.count_losses(&image);
+        }
+        Ok(audit)
+    }
+
+    async fn salvage(
+        &self,
+        image: &Image,
+        object: ObjectId,
+        ranges: &[SegmentRange],
+    ) -> Result<Vec<Salvaged>, Problem> {
+        let mut salvaged =
+            salvage(image, ranges, &content(&self.segments, object).await.map_err(interrupted)?);
+        if let Some(backups) = &self.backups {
+            backups.refill(image, &mut salvaged).await?;
+        }
+        Ok(salvaged)
+    }
+
+    async fn replace_checkpoints(&mut self, audit: &Audit) -> Result<(), Problem> {
+        let corrupt = audit.findings.iter().filter(|finding| finding.kind == FindingKind::Checkpoint);
+        let keys =
+            Vec::from_iter(corrupt.map(|it| it.object.clone()).filter(|key| !self.repaired.contains(key)));
+        if !keys.is_empty() {
+            let replaced =
+                Metadata::replace_corrupt_checkpoints(self.store.store.clone(), self.store.env.clone());
+            replaced.await.map_err(|error| error.problem())?;
+            self.repaired.extend(keys);
+        }
+        Ok(())
+    }
+
+    async fn copy_back(&mut self, backups: &Location, audit: &Audit) -> Result<(), Problem> {
+        for (id, object) in &audit.assessment.objects {
+            let key = SegmentStore::segment_key(*id);
+            if !self.repaired.contains(&key)
+                && let Some(copy) = backups.get(&backup_key(*id)).await?
+                && object.matches(&copy)
+            {
+                self.store.put_verified(&key, copy).await?;
+                self.repaired.push(key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Rebuilds the index pages whose segments all exist. Once no page is unreadable, replaces the segments whose
+    /// batches are all available.
+    async fn rebuild(&mut self, audit: &Audit) -> Result<(), Problem> {
+        let assessment = &audit.assessment;
+        if assessment.objects.is_empty() && assessment.pages.is_empty() {
+            return Ok(());
+        }
+        let metadata = self.open_metadata().await?;
+        for page in assessment.pages.iter().filter(|page| page.placeholders.is_empty()) {
+            metadata.propose(Entry::IndexUnsealed(page.entry.clone())).await.map_err(interrupted)?;
+            self.repaired.push(SegmentStore::segment_key(page.entry.page.object.id));
+        }
+        if !assessment.pages.is_empty() || metadata.image().format < Format::V2 {
+            return Ok(());
+        }
+        for (id, object) in &assessment.objects {
+            let key = SegmentStore::segment_key(*id);
+            if object.gaps.is_empty() && !self.repaired.contains(&key) {
+                replace(self, &metadata, &States::new(), *id, object).await?;
+                self.repaired.push(key);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Moves every reference away from a damaged object, which the brokers then delete.
 async fn replace(
-    store: &Location,
+    repair: &Repair<'_>,
     metadata: &Metadata,
-    snapshot: &Snapshot,
+    states: &States,
     object: ObjectId,
-    damaged: DamagedObject,
+    damaged: &DamagedObject,
 ) -> Result<(), Problem> {
-    let DamagedObject { ranges, gaps, unlisted, .. } = damaged;
-    let segments = SegmentStore::uncached(&store.store, &store.env)?;
+    let Repair { store, segments, .. } = repair;
+    let DamagedObject { ranges, gaps, unlisted, .. } = damaged.clone();
     let image = metadata.refresh().await.map_err(interrupted)?;
-    let salvaged = salvage(&image, &ranges, &content(&segments, object).await.map_err(interrupted)?);
+    let salvaged = repair.salvage(&image, object, &ranges).await?;
     if !salvaged.iter().flat_map(|left| &left.gaps).eq(&gaps) {
         return Err(interrupted(format!("the lost offsets of segment {object} have changed")));
     }
@@ -112,7 +215,7 @@ async fn replace(
             topic_id, partition, base_offset, last_offset, max_timestamp_ms: written_ms, ..
         } = left.range;
         for gap in left.gaps {
-            let log = snapshot.partitions.get(&gap.partition);
+            let log = states.get(&gap.partition);
             for batch in stand_ins(gap, log.unwrap_or(&LogState::default()), written_ms) {
                 let built = batch.leader_epoch(-1).build().and_then(|bytes| Batch::new(bytes.freeze()));
                 left.batches.push(built.map_err(interrupted)?);
@@ -186,18 +289,12 @@ impl DamagedObject {
                 .is_some_and(|pages| disagreement(range, pages).is_none())
         };
         copy.len() as u64 == self.size_bytes
-            && self.index.is_none_or(|index| {
-                copy.get(..index.length as usize).map(crc32c::crc32c) == Some(index.checksum)
-            })
+            && self.index.is_none_or(|index| index.is_in(copy))
             && self.ranges.iter().all(agrees)
             && is_intact(copy, |id| self.ranges.iter().any(|range| (range.topic_id, range.partition) == *id))
     }
 }
 
-async fn audit_at(store: &Location, options: Options) -> Result<Audit, Problem> {
-    audit(store.store.clone(), store.env.clone(), options).await.map_err(|error| error.problem())
-}
-
-fn interrupted(cause: impl std::fmt::Display) -> Problem {
+pub(super) fn interrupted(cause: impl std::fmt::Display) -> Problem {
     Problem::new(format!("some damage remains: {cause}"), "run the audit again, and follow its fix")
 }

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! backup-of          the ID of the store that is backed up here
+//! running            the ID of the command that has begun last
 //! moved              the stopped brokers whose cluster a restore has moved to another store
-//! backups/NAME       a summary as JSON; it is written last, and deleted first
+//! backups/NAME       a summary; it is written last, and deleted first
 //! checkpoints/NAME   the metadata
 //! contents/NAME      the objects and files that the backup needs
 //! objects/ID         a segment or an index object
@@ -17,11 +18,13 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
+use uuid::Uuid;
 
 use super::{Location, backup_key};
 use crate::metadata::{Image, Incarnation, ObjectId, portable};
 
 const OWNER: &str = "backup-of";
+const RUNNING: &str = "running";
 const FOLDERS: [&str; 4] = ["checkpoints", "contents", "objects", "files"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,8 @@ pub struct Backup {
     /// The registrations of the brokers, if all of them had stopped cleanly.
     pub stopped_brokers: Option<Vec<Incarnation>>,
     pub topics: usize,
+    /// False if the store had missing or corrupt objects, of which no earlier backup had a copy.
+    pub is_complete: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -51,7 +56,7 @@ impl Backup {
         format!("{folder}/{}", self.name)
     }
 
-    pub(super) async fn image(&self, at: &Location) -> Result<Image, Problem> {
+    pub(crate) async fn image(&self, at: &Location) -> Result<Image, Problem> {
         portable::decode_image(self.read(at, &self.key("checkpoints")).await?)
     }
 
@@ -61,12 +66,8 @@ impl Backup {
 
     /// Reads an object that was written [`with_digest`].
     async fn read(&self, at: &Location, key: &str) -> Result<Bytes, Problem> {
-        at.get(key).await?.as_ref().and_then(without_digest).ok_or_else(|| {
-            Problem::new(
-                format!("{}/{key} is missing or corrupt", at.url),
-                format!("that backup is unusable; delete {}, and run the command again", self.key("backups")),
-            )
-        })
+        let content = at.get(key).await?;
+        content.as_ref().and_then(without_digest).ok_or_else(|| unusable(at, key, &self.key("backups")))
     }
 
     pub(super) async fn write(
@@ -77,7 +78,7 @@ impl Backup {
     ) -> Result<(), Problem> {
         at.put_verified(&self.key("checkpoints"), with_digest(&portable::encode_image(image))).await?;
         at.put_verified(&self.key("contents"), with_digest(&to_json(contents)?)).await?;
-        at.put_verified(&self.key("backups"), to_json(self)?).await
+        at.put_verified(&self.key("backups"), with_digest(&to_json(self)?)).await
     }
 
     /// The next backup deletes the objects.
@@ -92,12 +93,18 @@ pub(super) struct Catalog {
     pub backups: Vec<Backup>,
     /// By key.
     pub sizes: HashMap<String, u64>,
+    run_id: Bytes,
 }
 
 impl Catalog {
     /// Reserves the destination for one store. Otherwise the scheduled backups of an empty cluster, which a
     /// supervisor has started after the loss of the store, would expire the only copy.
-    pub async fn open(at: &Location, store_url: &str, image: &Image) -> Result<Catalog, Problem> {
+    pub async fn open(
+        at: &Location,
+        store_url: &str,
+        image: &Image,
+        run_id: Uuid,
+    ) -> Result<Catalog, Problem> {
         let owner = Bytes::from(image.store_id.to_string());
         let taken =
             |what| Problem::new(format!("{} has {what}", at.url), "pass an empty folder or prefix to --to");
@@ -117,13 +124,27 @@ impl Catalog {
                 "pass the original to --store, or an empty folder or prefix to --to",
             ));
         }
+        let run_id = Bytes::from(run_id.to_string());
+        at.put(RUNNING, run_id.clone()).await?;
         let mut sizes = HashMap::new();
         for folder in FOLDERS {
             sizes.extend(
                 at.list(folder).await?.into_iter().map(|object| (object.location.into(), object.size)),
             );
         }
-        Ok(Catalog { backups, sizes })
+        Ok(Catalog { backups, sizes, run_id })
+    }
+
+    /// Fails once another backup has begun. That backup deletes the objects that it has listed, unless it finds a
+    /// summary that needs them. The metadata cannot decide this, because a destination can have several URLs.
+    pub async fn require_latest(&self, at: &Location) -> Result<(), Problem> {
+        if at.get(RUNNING).await?.as_ref() == Some(&self.run_id) {
+            return Ok(());
+        }
+        Err(Problem::new(
+            format!("another backup to {} has begun", at.url),
+            "run one backup at a time; the next one continues where this one has stopped",
+        ))
     }
 
     /// The keys that a backup at `now_ms` need not read again. All backups share an object, so its corruption
@@ -153,6 +174,13 @@ impl Catalog {
     }
 }
 
+fn unusable(at: &Location, key: &str, summary_key: &str) -> Problem {
+    Problem::new(
+        format!("{}/{key} is missing or corrupt", at.url),
+        format!("that backup is unusable; delete {summary_key}, and run the command again"),
+    )
+}
+
 async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String>, Problem> {
     let mut keys = HashSet::new();
     for backup in backups {
@@ -163,13 +191,16 @@ async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String
     Ok(keys)
 }
 
-async fn list_backups(at: &Location, prefix: &str) -> Result<Vec<Backup>, Problem> {
+/// The backups whose names begin with `prefix`, oldest first.
+pub(crate) async fn list_backups(at: &Location, prefix: &str) -> Result<Vec<Backup>, Problem> {
     let mut backups = Vec::<Backup>::new();
     for object in at.list("backups").await? {
         if object.location.filename().is_some_and(|name| name.starts_with(prefix))
             && let Some(content) = at.get(object.location.as_ref()).await?
         {
-            backups.push(from_json(at, object.location.as_ref(), &content)?);
+            let key = object.location.as_ref();
+            let summary = without_digest(&content).ok_or_else(|| unusable(at, key, key))?;
+            backups.push(from_json(at, key, &summary)?);
         }
     }
     backups.sort_by_key(|backup| (backup.version, backup.began_ms));

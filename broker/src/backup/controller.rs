@@ -1,5 +1,5 @@
-//! The controller's work for backups: it takes the cut that a command has requested, and ends a backup whose
-//! command has disappeared.
+//! The controller's work for commands: it takes the cut that a backup has requested, ends a backup whose command
+//! has disappeared, and confirms the restore of a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +51,12 @@ pub async fn serve(broker: Arc<Shared>) {
                 tracing::warn!(destination, error = problem.message, "cannot serve a backup yet; retrying");
                 broker.env.sleep(RETRY_DELAY).await;
             }
+        }
+        if !image.backups.unconfirmed_topics.is_empty()
+            && image.is_controller(broker.config.node_id)
+            && let Err(error) = crate::trash::confirm_restores(&broker, &image).await
+        {
+            tracing::warn!(%error, "cannot confirm the restore of a topic yet; retrying");
         }
         drop(image);
         // Nothing else makes an idle single broker read the entries of a command.

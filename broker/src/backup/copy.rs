@@ -54,9 +54,7 @@ impl Item {
             Kind::Segment { live } => {
                 is_intact(content, |id| live.as_ref().is_none_or(|live| live.contains(id)))
             }
-            Kind::Index(index) => {
-                content.get(..index.length as usize).map(crc32c::crc32c) == Some(index.checksum)
-            }
+            Kind::Index(index) => index.is_in(content),
         }
     }
 }

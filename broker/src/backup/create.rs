@@ -10,12 +10,12 @@ use towpath_env::Problem;
 use towpath_shared_log::Polling;
 use uuid::Uuid;
 
-use super::catalog::{Catalog, Contents};
+use super::catalog::{Catalog, Contents, list_backups};
 use super::controller::ABANDONED_AFTER;
 use super::copy::Copier;
 use super::segments::{self, Direction};
 use super::{Backup, Location, Progress, cut, service_files};
-use crate::metadata::entry::{BackupChanged, BackupStep, KeptBackups};
+use crate::metadata::entry::{BackupChanged, BackupStep, KeptBackups, RunningBackup};
 use crate::metadata::{Entry, Format, Image, Incarnation, Metadata, ProposeError, portable};
 use crate::partition::merged_snapshot;
 use crate::storage::SegmentStore;
@@ -23,12 +23,16 @@ use crate::storage::SegmentStore;
 /// Long enough for a takeover, and for each broker to put a full backlog.
 const CUT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How a command follows the metadata log while it waits for the brokers.
+pub(crate) const COMMAND_POLLING: Polling = Polling::Adaptive { first: POLL_INTERVAL, max: POLL_INTERVAL };
 
 pub struct BackupOptions {
     /// Unique at the destination.
     pub name: String,
     /// Older backups are deleted once this one has finished.
     pub keep: Duration,
+    /// Both are folders of one file system, so the loss of a disk destroys the backups too.
+    pub shares_disk: bool,
     pub progress: watch::Sender<Progress>,
 }
 
@@ -40,6 +44,17 @@ pub struct Created {
     /// The names of the backups that the destination has now, oldest first.
     pub kept: Vec<String>,
     pub expired: usize,
+    /// The store's missing or corrupt objects, which the backup lacks. No backup expires while there are any.
+    pub damaged: Vec<String>,
+}
+
+/// What a backup copies.
+struct Cut {
+    image: Image,
+    /// See [`stopped_brokers`].
+    stopped_brokers: Option<Vec<Incarnation>>,
+    /// By the controller's clock, if a broker runs.
+    time_ms: Option<i64>,
 }
 
 struct Run<'a> {
@@ -66,8 +81,8 @@ pub async fn create(
             "stop the brokers with SIGTERM, or upgrade all of them and wait a minute",
         ));
     }
-    let catalog = Catalog::open(destination, &store.url, &image).await?;
     let run = Run { store, destination, metadata, id: store.env.uuid(), is_recorded };
+    let catalog = Catalog::open(destination, &store.url, &image, run.id).await?;
     run.record(BackupStep::Begun).await.map_err(|error| error.problem())?;
     let result = tokio::select! {
         biased;
@@ -81,8 +96,37 @@ pub async fn create(
     result
 }
 
+/// Records that an operator has deleted the backups at this URL. `opened` is `None` if it cannot be opened any more.
+pub async fn forget(store: &Location, destination: &str, opened: Option<&Location>) -> Result<(), Problem> {
+    let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
+    let mut others = metadata.image().backups.kept.clone();
+    if others.remove(destination).is_none() {
+        let known = Vec::from_iter(others.into_keys());
+        let fix = if known.is_empty() {
+            "check --store".to_owned()
+        } else {
+            format!("pass one of these to --to: {}", known.join(", "))
+        };
+        return Err(Problem::new(format!("the store has no record of backups in {destination}"), fix));
+    }
+    // A deleted bucket cannot be listed. The same backups may also be recorded under another URL.
+    if let Some(opened) = opened
+        && let Ok(backups) = list_backups(opened, "").await
+        && let Some(oldest_ms) = backups.iter().map(|backup| backup.began_ms).min()
+        && others.values().all(|other| other.oldest_ms != oldest_ms)
+    {
+        return Err(Problem::new(
+            format!("{destination} still has backups"),
+            "delete all of its objects first",
+        ));
+    }
+    let entry =
+        BackupChanged { destination: destination.to_owned(), id: Uuid::nil(), step: BackupStep::Forgotten };
+    metadata.propose(Entry::BackupChanged(entry)).await.map(drop).map_err(|error| error.problem())
+}
+
 /// `None` if a broker runs or has crashed, so that its WAL may have records.
-pub(super) fn stopped_brokers(image: &Image) -> Option<Vec<Incarnation>> {
+pub(crate) fn stopped_brokers(image: &Image) -> Option<Vec<Incarnation>> {
     let is_sealed = image.wals.values().all(|wal| wal.wal_id.is_nil() || wal.sealed_by.is_some());
     is_sealed.then(|| image.brokers.keys().map(|node_id| image.incarnation(*node_id)).collect())
 }
@@ -106,13 +150,19 @@ impl Run<'_> {
         }
     }
 
+    /// Succeeds only if the objects are still pinned, and no other backup has begun at the destination.
+    async fn renew_once(&self, catalog: &Catalog) -> Result<(), Problem> {
+        self.record(BackupStep::Renewed).await.map_err(|error| error.problem())?;
+        catalog.require_latest(self.destination).await
+    }
+
     async fn copy(
         &self,
         catalog: &Catalog,
         began_ms: i64,
         options: BackupOptions,
     ) -> Result<Created, Problem> {
-        let (image, stopped_brokers) = self.cut().await?;
+        let Cut { image, stopped_brokers, time_ms } = self.cut().await?;
         let keep_ms = i64::try_from(options.keep.as_millis()).unwrap_or(i64::MAX);
         let copier = Arc::new(Copier {
             from: self.store.clone(),
@@ -124,19 +174,7 @@ impl Run<'_> {
         // First, so that the journal is only seconds newer than the cut.
         let files = service_files::back_up(&copier).await?;
         let copied = segments::copy(&copier, &image, Direction::Backup).await?;
-        self.record(BackupStep::Renewed).await.map_err(|error| error.problem())?;
-        if let Some(first) = copied.damaged.first() {
-            return Err(Problem::new(
-                format!(
-                    "the store has missing or corrupt objects ({}), such as {first}",
-                    copied.damaged.len()
-                ),
-                format!(
-                    "run `towpath broker audit --checksums --store {}`, and then back up again",
-                    self.store.url
-                ),
-            ));
-        }
+        self.renew_once(catalog).await?;
         let backup = Backup {
             name: options.name,
             began_ms,
@@ -145,31 +183,39 @@ impl Run<'_> {
             store: self.store.url.clone(),
             stopped_brokers,
             topics: image.topics_by_name.values().filter(|topic| !topic.internal).count(),
+            is_complete: copied.damaged.is_empty(),
         };
-        backup.write(self.destination, &image, &Contents { objects: copied.needed, files }).await?;
+        backup.write(self.destination, &image, &Contents { objects: copied.intact, files }).await?;
         // A backup that has replaced this one may have found no summary, and deleted this one's objects.
-        if let Err(error) = self.record(BackupStep::Renewed).await {
+        if let Err(problem) = self.renew_once(catalog).await {
             backup.remove(self.destination).await?;
-            return Err(error.problem());
+            return Err(problem);
         }
-        let kept = catalog.expire(self.destination, began_ms.saturating_sub(keep_ms)).await;
+        // One fast clock must not expire every earlier backup, so a stopped cluster's backup expires none.
+        let now_ms = time_ms.map_or(began_ms, |time_ms| time_ms.min(began_ms));
+        // An earlier backup may have the only intact copy of damaged records.
+        let expires = time_ms.is_some() && backup.is_complete;
+        let expiry_ms = if expires { now_ms.saturating_sub(keep_ms) } else { i64::MIN };
+        let kept = catalog.expire(self.destination, expiry_ms).await;
         let kept =
             kept.map_err(|problem| problem.within("the backup is complete, but old ones could not expire"))?;
-        let oldest_ms = kept.first().map_or(began_ms, |oldest| oldest.began_ms);
-        let finished = BackupStep::Finished(KeptBackups { oldest_ms, newest_ms: began_ms });
-        self.record(finished).await.map_err(|error| error.problem())?;
+        let finished = KeptBackups {
+            oldest_ms: kept.iter().map(|kept| kept.began_ms).fold(began_ms, i64::min),
+            newest_ms: kept.iter().rfind(|kept| kept.is_complete).map(|newest| newest.began_ms.min(now_ms)),
+            shares_disk: options.shares_disk,
+        };
+        self.record(BackupStep::Finished(finished)).await.map_err(|error| error.problem())?;
         Ok(Created {
             backup,
             progress: *copier.progress.borrow(),
             expired: catalog.backups.iter().filter(|old| !kept.contains(old)).count(),
             kept: kept.into_iter().map(|backup| backup.name).collect(),
+            damaged: copied.damaged,
         })
     }
 
-    /// Returns the metadata to back up, and [`stopped_brokers`].
-    async fn cut(&self) -> Result<(Image, Option<Vec<Incarnation>>), Problem> {
-        let polling = Polling::Adaptive { first: POLL_INTERVAL, max: POLL_INTERVAL };
-        self.metadata.set_polling(polling).await.map_err(|error| error.problem())?;
+    async fn cut(&self) -> Result<Cut, Problem> {
+        self.metadata.set_polling(COMMAND_POLLING).await.map_err(|error| error.problem())?;
         let own = |image: &Image| {
             image.backups.running.get(&self.destination.url).filter(|it| it.id == self.id).cloned()
         };
@@ -181,9 +227,10 @@ impl Run<'_> {
         let image = self.metadata.image();
         let segments = SegmentStore::uncached(&self.store.store, &self.store.env)?;
         if let Some(stopped) = stopped_brokers(&image) {
-            return Ok((image.without_brokers(merged_snapshot(&image, &segments).await?), Some(stopped)));
+            let image = image.without_brokers(merged_snapshot(&image, &segments).await?);
+            return Ok(Cut { image, stopped_brokers: Some(stopped), time_ms: None });
         }
-        let Some(checkpoint) = own(&image).and_then(|own| own.checkpoint) else {
+        let Some(RunningBackup { checkpoint: Some(checkpoint), cut_ms, .. }) = own(&image) else {
             self.record(BackupStep::Renewed).await.map_err(|error| error.problem())?;
             return Err(Problem::new(
                 format!(
@@ -193,6 +240,7 @@ impl Run<'_> {
                 "start the brokers, or check `towpath broker status` and the log of the controller",
             ));
         };
-        Ok((portable::decode_image(cut::read(&segments, checkpoint).await?)?, None))
+        let image = portable::decode_image(cut::read(&segments, checkpoint).await?)?;
+        Ok(Cut { image, stopped_brokers: None, time_ms: cut_ms })
     }
 }

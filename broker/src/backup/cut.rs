@@ -91,12 +91,15 @@ async fn take_part(broker: &Shared, mut requests: mpsc::Receiver<StepRequest>) -
     let reply = expect(&mut requests, Step::Cut, PREPARED_MAX).await?;
     let pause = Safeguard::BackupPause.is_on().then(|| storage.wal.pause());
     let cut = uploader.cut_for_backup();
+    let end_sequence = storage.wal.next_sequence();
     reply.send(response(None)).ok()?;
 
     let reply = expect(&mut requests, Step::Finish, PAUSE_MAX).await?;
     drop(pause);
     drop(uploading);
     let entries = put(broker, portable::encode_entries(&cut.await)).await;
+    // After a crash, other records would get the offsets of those that are not durable, and a repair would mix them.
+    timeout(PREPARED_MAX, storage.wal.durable().wait_for(|below| *below >= end_sequence)).await.ok()?.ok()?;
     reply.send(response(Some(entries))).ok()
 }
 
@@ -148,7 +151,7 @@ pub(super) async fn take(broker: &Arc<Shared>) -> Result<BackupStep, Problem> {
     let checkpoint =
         put(broker, encoded.await.map_err(|error| Problem::without_fix(error.to_string()))?).await;
     temporary.push(checkpoint.id);
-    Ok(BackupStep::Cut { checkpoint, temporary })
+    Ok(BackupStep::Cut { checkpoint, temporary, time_ms: broker.env.now_ms() })
 }
 
 impl Attempt<'_> {

@@ -32,9 +32,13 @@ impl Location {
         .await
     }
 
+    pub(super) async fn put(&self, key: &str, content: Bytes) -> Result<(), Problem> {
+        self.request(|| async { self.store.put(&path(key), content.clone().into()).await }).await.map(drop)
+    }
+
     /// Puts an object, and reads it back.
     pub(crate) async fn put_verified(&self, key: &str, content: Bytes) -> Result<(), Problem> {
-        self.request(|| async { self.store.put(&path(key), content.clone().into()).await }).await?;
+        self.put(key, content.clone()).await?;
         if self.get(key).await? == Some(content) {
             return Ok(());
         }

@@ -13,9 +13,11 @@ mod restore;
 mod segments;
 mod service_files;
 
+pub(crate) use catalog::list_backups;
 pub use catalog::{Backup, find_backup};
 pub use copy::Progress;
-pub use create::{BackupOptions, Created, create};
+pub use create::{BackupOptions, Created, create, forget};
+pub(crate) use create::{COMMAND_POLLING, stopped_brokers};
 pub use location::Location;
 pub use restore::{Restored, restore};
 pub use segments::backup_key;

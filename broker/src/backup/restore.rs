@@ -13,7 +13,7 @@ use super::copy::{Copier, OBJECTS_IN_FLIGHT};
 use super::create::stopped_brokers;
 use super::segments::{self, Direction};
 use super::{Backup, Location, Progress};
-use crate::metadata::entry::FormatRaised;
+use crate::metadata::entry::{FormatRaised, KeptBackups};
 use crate::metadata::portable::RestoringLog;
 use crate::metadata::{Entry, Format, Metadata};
 
@@ -69,6 +69,9 @@ pub async fn restore(
         FormatRaised { format: Format::LATEST, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
     image.apply(&Entry::FormatRaised(raised)).map_err(|rejection| rejection.problem())?;
     image.store_id = store.env.uuid();
+    // These backups keep erased records until an operator deletes them, and `erasure check` must know that.
+    let kept = KeptBackups { oldest_ms: backup.began_ms, newest_ms: None, shares_disk: false };
+    Arc::make_mut(&mut image.backups).kept.entry(from.url.clone()).or_insert(kept);
     let is_move =
         damaged.is_empty() && is_last_state(&backup, original).await && claim_move(from, &backup).await;
     if !is_move {

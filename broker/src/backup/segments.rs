@@ -22,17 +22,23 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    fn item(self, object: ObjectId, size_bytes: u64, kind: Kind) -> Item {
-        let (from_key, to_key) = match self {
+    /// The keys of the original and of the copy.
+    fn keys(self, object: ObjectId) -> (String, String) {
+        match self {
             Direction::Backup => (SegmentStore::segment_key(object), backup_key(object)),
             Direction::Restore => (backup_key(object), SegmentStore::segment_key(object)),
-        };
+        }
+    }
+
+    fn item(self, object: ObjectId, size_bytes: u64, kind: Kind) -> Item {
+        let (from_key, to_key) = self.keys(object);
         Item { from_key, to_key, size_bytes, kind }
     }
 }
 
 pub(super) struct Copied {
-    pub needed: Vec<ObjectId>,
+    /// The objects that have an intact copy now.
+    pub intact: Vec<ObjectId>,
     /// The keys of the objects that are missing or corrupt at the origin.
     pub damaged: Vec<String>,
 }
@@ -47,7 +53,7 @@ pub(super) async fn copy(
         |page: &IndexPage| direction.item(page.object.id, size_of(page.object.id), Kind::Index(page.object));
     let indexes: BTreeMap<_, _> =
         image.index_pages().iter().map(|page| (page.object.id, index_item(page))).collect();
-    let mut needed: Vec<_> = indexes.keys().copied().collect();
+    let mut intact: Vec<_> = indexes.keys().copied().collect();
     let mut damaged = copier.copy_all(indexes.into_values().collect()).await?;
 
     let mut segments = BTreeMap::new();
@@ -77,19 +83,18 @@ pub(super) async fn copy(
     while let Some(ranges) = pages.try_next().await? {
         ranges.iter().for_each(|sealed| add(&sealed.range, sealed.object.size_bytes));
     }
-    needed.extend(segments.keys());
+    intact.extend(segments.keys());
     damaged.extend(copier.copy_all(segments.into_values().collect()).await?);
-    Ok(Copied { needed, damaged })
+    let damaged_keys: HashSet<_> = damaged.iter().collect();
+    intact.retain(|object| !damaged_keys.contains(&direction.keys(*object).0));
+    Ok(Copied { intact, damaged })
 }
 
 /// Reads the copy, because the original may have been lost since an earlier backup.
 async fn read_page(copier: &Copier, page: IndexPage, item: Item) -> Result<Vec<SealedRange>, Problem> {
-    let mut content = copier.to.get(&item.to_key).await?.unwrap_or_default();
-    content.truncate(page.object.length as usize);
-    let mut ranges = page.object.decode(content).map_err(|_| {
+    let content = copier.to.get(&item.to_key).await?.unwrap_or_default();
+    page.decode_whole(content).map_err(|_| {
         let message = format!("{}/{} is corrupt", copier.to.url, item.to_key);
         Problem::new(message, "delete that object, and run the command again")
-    })?;
-    ranges.retain(|sealed| (page.base_offset..=page.last_offset).contains(&sealed.range.last_offset));
-    Ok(ranges)
+    })
 }

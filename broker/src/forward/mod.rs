@@ -17,6 +17,7 @@ mod connect;
 mod coordinator;
 mod gaps;
 pub mod group;
+mod identity;
 mod leader;
 mod permissions;
 mod pool;
@@ -32,7 +33,6 @@ use futures::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
-use object_store::ObjectStore;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -40,10 +40,12 @@ use towpath_env::{Env, Problem};
 use towpath_wire::client::{
     Capability, Client, ClientConfig, ClientError, ClientProperties, Records, Sasl, Security, TopicMetadata,
 };
+use towpath_wire::private::FamilyClaim;
 
 use self::connect::Connector;
 pub use self::coordinator::SourceCoordinator;
 use self::gaps::Gaps;
+use self::identity::Identity;
 use self::leader::Leader;
 use self::pool::{ConnectionPool, Usage};
 use self::producers::RecentProducers;
@@ -53,6 +55,7 @@ use crate::group::ForwardedClients;
 use crate::handover::Passing;
 use crate::metadata::Image;
 use crate::partition::mirror::InFlight;
+use crate::storage::Stores;
 
 /// A cluster that topics are mirrored from, as the broker's file names it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,7 @@ pub struct Forwarding {
     pub producers: Arc<RecentProducers>,
     pub members: ForwardedClients,
     sources: Vec<Arc<Source>>,
+    identity: Identity,
     tasks: Background,
     stop: CancellationToken,
 }
@@ -163,10 +167,11 @@ impl Forwarding {
     pub fn open(
         sources: &BTreeMap<String, SourceConfig>,
         image: &Image,
-        store: Arc<dyn ObjectStore>,
+        stores: Arc<Stores>,
         env: &Env,
     ) -> Result<Forwarding, Problem> {
-        let connector = Connector::new(image, store, env.clone());
+        let connector = Connector::new(image, stores.main.clone(), env.clone());
+        let identity = Identity::default();
         let (tasks, stop) = (Background::new(), CancellationToken::new());
         let producers = Arc::new(RecentProducers::default());
         let open = |(name, config): (&String, &SourceConfig)| {
@@ -197,15 +202,13 @@ impl Forwarding {
             });
             let saving = connector.clone().keep_saved(name.clone(), client.clone());
             tasks.spawn_until("saving a source's addresses", stop.clone(), saving.boxed());
-            let (run, stopped) =
-                (Arc::clone(&source).run(client, connector.clone(), queued, tasks.clone()), stop.clone());
-            tasks.spawn("forwarding", async move {
-                // Its queues to the leaders end with it.
-                stopped.run_until_cancelled(run).await;
-            });
+            let run = Arc::clone(&source).run(client, connector.clone(), queued, tasks.clone());
+            let confirmed = identity.confirmed.clone().cancelled_owned();
+            // Its queues to the leaders end with it.
+            tasks.spawn_until("forwarding", stop.clone(), confirmed.then(|()| run).boxed());
             Ok(source)
         };
-        let sources = match topic_linked_to_original(image) {
+        let sources: Vec<_> = match topic_linked_to_original(image) {
             Some(topic) => {
                 tracing::warn!(
                     topic,
@@ -217,7 +220,19 @@ impl Forwarding {
             }
             None => sources.iter().map(open).collect::<Result<_, Problem>>()?,
         };
-        Ok(Forwarding { producers, members: ForwardedClients::default(), sources, tasks, stop })
+        if !sources.is_empty() {
+            let has_links = crate::topic_use::linked_sources(image).next().is_some();
+            let confirming = identity.clone().confirm(stores, has_links);
+            tasks.spawn_until("the check for a copied store", stop.clone(), confirming.boxed());
+        }
+        Ok(Forwarding { producers, members: ForwardedClients::default(), sources, identity, tasks, stop })
+    }
+
+    /// A linking service runs families on this broker, so the store is not an unused copy.
+    pub fn claimed_by(&self, claims: &[FamilyClaim]) {
+        if claims.iter().any(|claim| !claim.is_released) {
+            self.identity.claimed.cancel();
+        }
     }
 
     /// Whatever is still queued is dropped. Call it once no client waits any more.

@@ -192,6 +192,9 @@ pub struct WalImage {
     /// The WAL that was bound before this one, if it was sealed: its remains are not needed.
     #[serde(default)]
     pub replaced: Option<Uuid>,
+    /// The previous WAL is lost, and the snapshot may have open transactions whose markers were in that WAL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_loss: bool,
     /// The producer state exactly at `trimmed_to`.
     pub snapshot: Option<SnapshotAt>,
     /// The key of the previous snapshot, if it was an object. It is deleted after the grace period.

@@ -58,6 +58,11 @@ impl IndexObject {
         (IndexObject { id, length: out.len() as u32, checksum: crc32c::crc32c(&out) }, out.freeze())
     }
 
+    /// Whether the content of a whole object begins with these bytes. A footer follows them.
+    pub fn is_in(&self, content: &[u8]) -> bool {
+        content.get(..self.length as usize).map(crc32c::crc32c) == Some(self.checksum)
+    }
+
     pub fn decode(&self, bytes: Bytes) -> Result<Vec<SealedRange>, Unreadable> {
         if crc32c::crc32c(&bytes) != self.checksum {
             return Err(Unreadable("the checksum of its index page does not match"));
@@ -71,6 +76,14 @@ impl IndexObject {
 }
 
 impl IndexPage {
+    /// The ranges of this page, from the content of its whole object.
+    pub fn decode_whole(&self, mut content: Bytes) -> Result<Vec<SealedRange>, Unreadable> {
+        content.truncate(self.object.length as usize);
+        let mut ranges = self.object.decode(content)?;
+        ranges.retain(|sealed| (self.base_offset..=self.last_offset).contains(&sealed.range.last_offset));
+        Ok(ranges)
+    }
+
     /// The pointer to these consecutive ranges of `object`; `None` if there are none.
     pub fn of(object: IndexObject, sealed: &[SealedRange]) -> Option<IndexPage> {
         let first = sealed.first()?.range;

@@ -37,7 +37,7 @@ impl Image {
         };
         let backups = Arc::make_mut(&mut image.backups);
         backups.running.clear();
-        backups.kept.clear();
+        backups.kept.values_mut().for_each(|kept| kept.newest_ms = None);
         image.change_topics(|topic| {
             topic.partitions.iter_mut().for_each(|partition| partition.placement = None)
         });

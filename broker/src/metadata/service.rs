@@ -160,6 +160,25 @@ impl Metadata {
         Writer::replayed(log, env).await
     }
 
+    /// The keys of the corrupt checkpoints, which a replay skips.
+    pub(crate) async fn corrupt_checkpoints(
+        store: Arc<dyn ObjectStore>,
+        env: Env,
+    ) -> Result<Vec<String>, OpenError> {
+        Ok(SharedLog::open(store, LOG_PREFIX, env).await?.corrupt_checkpoints().await?)
+    }
+
+    /// Writes a checkpoint at the end of the log, and deletes the corrupt ones.
+    pub(crate) async fn replace_corrupt_checkpoints(
+        store: Arc<dyn ObjectStore>,
+        env: Env,
+    ) -> Result<(), OpenError> {
+        let log = SharedLog::open(store, LOG_PREFIX, env.clone()).await?;
+        let image = Writer::replayed(log.clone(), env).await?;
+        log.checkpoint(image.version, super::checkpoint::encode(&image)).await?;
+        Ok(log.delete_corrupt_checkpoints().await?)
+    }
+
     /// The background task that writes the log.
     pub(crate) fn tasks(&self) -> &Background {
         &self.tasks

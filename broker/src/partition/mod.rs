@@ -40,6 +40,7 @@ mod validate;
 mod waiters;
 mod wal_entry;
 mod wal_location;
+mod wal_loss;
 mod wal_store;
 
 use std::collections::BTreeMap;
@@ -62,7 +63,7 @@ pub use wal_location::WalLocation;
 
 pub(crate) use handoff::HANDED_BYTES_MAX;
 pub(crate) use marker::CoordinatorOrder;
-pub(crate) use open::merged_snapshot;
+pub(crate) use open::{merged_snapshot, stored_states};
 pub(crate) use registry::PartitionRegistry;
 pub(crate) use replay::ReplayItem;
 pub(crate) use shared::{PARALLEL_REQUESTS_MAX, Shared};

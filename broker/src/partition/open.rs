@@ -13,18 +13,20 @@ use towpath_wire::batch::Batch;
 use uuid::Uuid;
 
 use super::log_state::LogState;
-use super::snapshot::{Snapshot, SnapshotBuilder, load_snapshot};
+use super::snapshot::{Snapshot, SnapshotBuilder, load_snapshot, read_snapshot};
 use super::wal_location::WalResources;
+use super::wal_loss::WalLoss;
 use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
 use crate::background::Background;
 use crate::maintenance::{Maintenance, successor};
-use crate::metadata::{Image, Metadata, ProposeError};
+use crate::metadata::entry::WalBound;
+use crate::metadata::{Image, Metadata, PartitionId, ProposeError};
 use crate::partition::mirror::Halt;
 use crate::storage::{
     Registration, Replayed, SegmentStore, StorageConfig, StorageMetrics, Stores, WalOpenError,
 };
 
-type Logs = HashMap<(Uuid, i32), State>;
+pub(super) type Logs = HashMap<PartitionId, State>;
 
 impl Partitions {
     /// Opens all partitions of the image with the WAL at `location`, and starts the background work: uploads,
@@ -54,7 +56,13 @@ impl Partitions {
         let image = image_after_fence(&metadata, config.node_id, own.epoch).await?;
 
         let is_rebuilt = snapshot.is_rebuilt;
-        let logs = recover(&image, config.node_id, snapshot, wal_id, records)?;
+        let mut loss = WalLoss::of_replaced_wal(&image, config.node_id);
+        if config.wal_accept_loss {
+            let trimmed_to = image.wal(config.node_id).map_or(0, |bound| bound.trimmed_to);
+            loss.find_holes(&records, trimmed_to..wal.next_sequence());
+        }
+        let mut logs = recover(&image, config.node_id, snapshot, wal_id, records, &mut loss)?;
+        loss.finish(&mut logs, &image, resources.env.now_ms())?;
         let shared = Shared::new(config, stores, metadata, own.epoch, wal, segments, metrics);
         shared.snapshots.is_lost.store(is_rebuilt, Ordering::Relaxed);
         let shared = Arc::new(shared);
@@ -65,6 +73,10 @@ impl Partitions {
         let registry = Arc::new(PartitionRegistry::new(shared.clone(), partitions.collect()));
         shared.wal.ready().await;
         registry.sync(&image);
+        let maintenance = Maintenance::new(shared.clone(), registry.clone());
+        if loss.has_holes() {
+            Box::pin(settle(&loss, &shared, &maintenance)).await?;
+        }
         let (tasks, stopping) = (Background::new(), CancellationToken::new());
         tasks.spawn("the follower of the metadata", registry.clone().follow_metadata(stopping.clone()));
         tasks.spawn_until(
@@ -72,13 +84,28 @@ impl Partitions {
             stopping.clone(),
             Box::pin(shared.clone().maintain_snapshots()),
         );
-        let maintenance = Maintenance::new(shared.clone(), registry.clone());
         maintenance.start(&tasks, &stopping);
         let partitions =
             Partitions { shared, registry, maintenance, stopping, tasks, wal_resources: resources };
         partitions.start_wal_store_tasks();
         Ok(partitions)
     }
+}
+
+/// Makes the consequences of a loss durable, before a client or a coordinator can act on them.
+async fn settle(loss: &WalLoss, shared: &Shared, maintenance: &Maintenance) -> Result<(), Problem> {
+    let (metadata, node_id) = (&shared.metadata, shared.config.node_id);
+    let entry = loss.entry(&metadata.image(), node_id, shared.epoch);
+    metadata.propose_all(Vec::from_iter(entry)).await.map_err(|error| not_opened(&error))?;
+    maintenance.uploader().upload_once().await;
+    if shared.unuploaded_bytes() > 0 {
+        return Err(Problem::new(
+            "the upload after the loss of WAL records was not committed",
+            "start the broker again with --accept-wal-loss",
+        ));
+    }
+    let settled = WalBound::again(node_id, shared.epoch, shared.wal.id());
+    metadata.propose(settled.into()).await.map(drop).map_err(|error| not_opened(&error))
 }
 
 /// The newest metadata, if this broker is still the newest of its id: then its snapshot is the newest, too.
@@ -102,12 +129,14 @@ pub(super) fn recover(
     snapshot: Snapshot,
     wal_id: Uuid,
     records: Vec<Replayed>,
+    loss: &mut WalLoss,
 ) -> Result<Logs, Problem> {
     let is_rebuilt = snapshot.is_rebuilt;
     let mut logs = restore(image, node_id, snapshot, wal_id)?;
     for record in records {
+        loss.advance_to(record.sequence, &logs, image);
         if !(is_rebuilt && is_uploaded(&logs, &record)) {
-            replay(&mut logs, image, record)?;
+            replay(&mut logs, image, record, loss)?;
         }
     }
     Ok(logs)
@@ -153,14 +182,36 @@ pub(super) fn restore(
     Ok(logs)
 }
 
+/// The brokers whose snapshots have the state of any partition.
+fn owners(image: &Image) -> BTreeSet<i32> {
+    let known = image.brokers.keys().chain(image.wals.keys()).copied();
+    known.filter(|node_id| image.cluster.is_none() || image.owned_by(*node_id).next().is_some()).collect()
+}
+
+/// The state of each partition at the boundary of its owner's WAL, unless it is in a missing or corrupt object.
+pub(crate) async fn stored_states(
+    image: &Image,
+    segments: &SegmentStore,
+) -> Result<HashMap<PartitionId, LogState>, Problem> {
+    let mut states = HashMap::new();
+    for node_id in owners(image) {
+        let snapshot = read_snapshot(image, node_id, segments).await?;
+        let is_lost = snapshot.is_none();
+        for (id, state) in restore(image, node_id, snapshot.unwrap_or_default(), Uuid::nil())? {
+            if !is_lost || image.placement(id).is_some_and(|placement| !placement.handed.is_empty()) {
+                states.insert(id, state.log);
+            }
+        }
+    }
+    Ok(states)
+}
+
 /// One snapshot of the partitions of all brokers, at the boundaries of their WALs.
 pub(crate) async fn merged_snapshot(image: &Image, segments: &SegmentStore) -> Result<Bytes, Problem> {
     let mut logs = BTreeMap::new();
-    for &node_id in image.brokers.keys().chain(image.wals.keys()).collect::<BTreeSet<_>>() {
-        if image.cluster.is_none() || image.owned_by(node_id).next().is_some() {
-            let snapshot = load_snapshot(image, node_id, segments).await?;
-            logs.extend(restore(image, node_id, snapshot, Uuid::nil())?);
-        }
+    for node_id in owners(image) {
+        let snapshot = load_snapshot(image, node_id, segments).await?;
+        logs.extend(restore(image, node_id, snapshot, Uuid::nil())?);
     }
     let mut merged = SnapshotBuilder::new(Uuid::nil());
     for ((topic_id, index), state) in &logs {
@@ -170,7 +221,7 @@ pub(crate) async fn merged_snapshot(image: &Image, segments: &SegmentStore) -> R
 }
 
 /// Applies one WAL record, if its topic still exists and the snapshot does not contain it.
-fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Problem> {
+fn replay(logs: &mut Logs, image: &Image, record: Replayed, loss: &mut WalLoss) -> Result<(), Problem> {
     let sequence = record.sequence;
     // It contradicts what the store holds, or a newer version wrote it.
     let refuse = |reason: String| {
@@ -187,6 +238,7 @@ fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Proble
         return Ok(());
     };
     match entry {
+        WalEntry::Batch | WalEntry::Advance { .. } if loss.has_truncated(id) => {}
         WalEntry::Batch => {
             let batch = Batch::new(record.body).map_err(|error| refuse(error.to_string()))?;
             if batch.next_offset() <= state.log.log_end {
@@ -194,6 +246,7 @@ fn replay(logs: &mut Logs, image: &Image, record: Replayed) -> Result<(), Proble
                 let log_end = state.log.log_end;
                 return Err(refuse(format!("{batch:?} of {topic}-{index} begins before its end {log_end}")));
             }
+            let batch = loss.before_batch(id, state, batch)?;
             state.log.append(&batch);
             state.wal_sequences.push_back((batch.next_offset(), sequence));
             state.tail.push(batch);
@@ -262,19 +315,16 @@ mod tests {
         let mut second = batch(&["b"]);
         towpath_wire::batch::patch_base_offset(&mut second, 1);
         let record = |sequence, body| Replayed { sequence, head: WalEntry::Batch.encode(id.0, id.1), body };
+        let replay =
+            |logs: &mut Logs, record| replay(logs, &Image::default(), record, &mut WalLoss::default());
         // Appended while the snapshot was taken: after the trim point, and yet in the snapshot.
-        replay(&mut logs, &Image::default(), record(4, batch(&["a"]).freeze())).unwrap();
-        replay(&mut logs, &Image::default(), record(5, second.freeze())).unwrap();
+        replay(&mut logs, record(4, batch(&["a"]).freeze())).unwrap();
+        replay(&mut logs, record(5, second.freeze())).unwrap();
         let state = &logs[&id];
         assert_eq!((state.log.log_end, state.log.applied_below, state.tail.batches().count()), (2, 6, 1));
         assert!(is_uploaded(&logs, &record(4, batch(&["a"]).freeze())));
         assert!(!is_uploaded(&logs, &record(5, batch(&["a", "b"]).freeze())));
         let again = record(6, batch(&["a"]).freeze());
-        assert!(
-            replay(&mut logs, &Image::default(), again)
-                .unwrap_err()
-                .message
-                .starts_with("WAL record 6 can't be replayed")
-        );
+        assert!(replay(&mut logs, again).unwrap_err().message.starts_with("WAL record 6 can't be replayed"));
     }
 }

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use uuid::Uuid;
 
-pub(super) use stored::{Base, load_snapshot};
+pub(super) use stored::{Base, load_snapshot, read_snapshot};
 pub(crate) use stored::{SnapshotName, is_snapshot, segment_of_snapshot, snapshot_keys};
 pub(super) use upkeep::SnapshotUpkeep;
 

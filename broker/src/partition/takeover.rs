@@ -9,6 +9,7 @@ use towpath_env::Problem;
 use super::open::recover;
 use super::snapshot::{SnapshotBuilder, SnapshotName, load_snapshot};
 use super::wal_location::{Opening, WalResources};
+use super::wal_loss::WalLoss;
 use super::{HANDED_BYTES_MAX, Partitions};
 use crate::maintenance::Run;
 use crate::metadata::entry::{
@@ -70,7 +71,9 @@ impl Partitions {
                 lease_expiry: Duration::ZERO,
             },
         };
-        let logs = recover(&image, node_id, known, wal.wal_id, fenced.records)?;
+        let mut loss = WalLoss::of_replaced_wal(&image, node_id);
+        let mut logs = recover(&image, node_id, known, wal.wal_id, fenced.records, &mut loss)?;
+        loss.finish(&mut logs, &image, shared.env.now_ms())?;
         let logs: BTreeMap<_, _> = logs.into_iter().collect();
 
         let runs = logs
@@ -109,6 +112,7 @@ impl Partitions {
         let absorbed = logs.keys().filter_map(|id| Some((*id, image.placement(*id)?.tenure))).collect();
         let (reason, time_ms) = (reason.to_owned(), shared.env.now_ms());
         let mut entries = objects.into_entries(trim);
+        entries.extend(loss.entry(&image, node_id, epoch));
         entries.extend([
             Entry::HandoffsAbsorbed(HandoffsAbsorbed { partitions: absorbed }),
             Entry::PartitionsTransferred(PartitionsTransferred { from: failed, handoffs, reason, time_ms }),

@@ -296,7 +296,16 @@ impl Opening<'_> {
             return Ok(());
         }
         let replaces = before.map(|wal| wal.wal_id).filter(|before| *before != wal_id);
-        let entry = WalBound { node_id, epoch: self.own.epoch, wal_id, position, replaces };
+        let follows_loss = before.is_some_and(|wal| wal.sealed_by.is_none());
+        let entry = WalBound {
+            node_id,
+            epoch: self.own.epoch,
+            wal_id,
+            position,
+            replaces,
+            follows_loss,
+            lost_at: None,
+        };
         let known = before.into_iter().flat_map(|wal| wal.stores.urls());
         let former = known.filter(|url| Some(url.as_str()) != wal_store).cloned().collect();
         let stores = WalStores { current: wal_store.map(str::to_owned), former };

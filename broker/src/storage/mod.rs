@@ -18,6 +18,7 @@ pub use cost::StorePrices;
 pub use counting::ObjectMetrics;
 pub use metrics::{CompactionMetrics, StorageMetrics, WalMetrics};
 pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, SegmentStore};
+pub(crate) use stores::attributes_of;
 pub use stores::{OpenWalStore, Stores, open_by_url};
 pub(crate) use wal::PutBudget;
 pub use wal::{

@@ -27,9 +27,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::{advice, open_store_in, wal_store_environment};
+use towpath_shared_log::{advice, is_missing_folder, open_store_in, wal_store_environment};
 use uuid::Uuid;
 
+pub(crate) use self::claim::attributes_of;
 use self::claim::{Relation, belongs_to_original};
 use super::SegmentError;
 
@@ -50,10 +51,7 @@ pub type OpenWalStore =
 pub fn open_by_url() -> OpenWalStore {
     Arc::new(|url: String| {
         async move {
-            let file = url::Url::parse(&url).ok().filter(|url| url.scheme() == "file");
-            if let Some(folder) = file.and_then(|url| url.to_file_path().ok())
-                && matches!(tokio::fs::try_exists(folder).await, Ok(false))
-            {
+            if is_missing_folder(&url).await {
                 return Ok(None);
             }
             open_store_in(&url, &wal_store_environment(&url)).await.map(Some).map_err(|error| error.problem())
@@ -67,7 +65,7 @@ pub struct Stores {
     open: OpenWalStore,
     opened: Mutex<BTreeMap<String, Client>>,
     /// The main store's URL, or empty for a folder. `None` in a command that only reads.
-    main_bucket: Option<String>,
+    pub(crate) main_bucket: Option<String>,
     /// The WAL stores that belonged to another main store at their last check.
     foreign: Mutex<BTreeMap<String, Relation>>,
     pub(crate) env: Env,

@@ -104,13 +104,10 @@ async fn read(shard: &Shard) -> Result<Replayed, String> {
         Ok(())
     });
     replayed.await?;
-    // An accepted gap may have had any later epoch of a producer, as the original of a restored cluster may.
-    let image = shard.log.shared.metadata.image();
-    let accepted = image.damage.accepted.iter().filter(|gap| gap.partition == shard.log.id());
-    let lost_to = accepted.map(|gap| gap.last_offset).max().unwrap_or(0);
+    let lost_at = shard.log.shared.metadata.image().damage.lost_at(shard.log.id());
     let states = states.into_iter().map(|(id, (offset, mut state))| {
-        if offset < lost_to && state.forwarded().is_none() {
-            state.fence_after_restore();
+        if offset < lost_at {
+            state.fence_after_loss();
         }
         (id, state)
     });

@@ -212,7 +212,17 @@ impl Inner {
             .filter(|partition| partition.tenure == tenure || !Safeguard::MarkerTenure.is_on())?;
         let mut orders = partition.coordinator_order.lock();
         let order = orders.entry(markers.marker.producer.id).or_default();
-        if markers.state_offset > order.state_offset || !Safeguard::MarkerOrder.is_on() {
+        // A coordinator that has lost its WAL assigns offsets again. Its markers have a higher epoch than any batch.
+        let producer = markers.marker.producer;
+        let is_fencing = partition
+            .state
+            .lock()
+            .log
+            .producers
+            .0
+            .get(&producer.id)
+            .is_some_and(|known| known.epoch < producer.epoch);
+        if markers.state_offset > order.state_offset || is_fencing || !Safeguard::MarkerOrder.is_on() {
             if *partition.name.topic == *OFFSETS_TOPIC {
                 drop(self.groups.end_transaction(index, markers.marker).ok()?);
             } else if let Err(error) = partition.append_marker(markers.marker)
@@ -220,7 +230,7 @@ impl Inner {
             {
                 return None;
             }
-            order.state_offset = markers.state_offset;
+            order.state_offset = order.state_offset.max(markers.state_offset);
         }
         // The earlier copy of a repeated marker may not be durable yet.
         let end = if Safeguard::MarkersDurable.is_on() { partition.offsets().log_end } else { 0 };

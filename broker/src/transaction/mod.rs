@@ -22,6 +22,7 @@ mod connections;
 mod coordinator;
 mod forecast;
 mod forwarded;
+mod hanging;
 mod linked;
 mod load;
 mod markers;

@@ -2,6 +2,7 @@
 //! once the state that it depends on is durable.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kafka_protocol::ResponseError;
 
@@ -216,7 +217,9 @@ impl Transactions {
         let is_affected = |state: &Transaction| {
             state.producer.id == marker.producer.id && state.has_partition(topic, index)
         };
+        let mut has_gap = false;
         for shard in inner.loaded_shards()? {
+            has_gap |= shard.has_gap.load(Ordering::Acquire);
             let found =
                 shard.open().into_iter().find(|entry| entry.lock().state.as_ref().is_some_and(is_affected));
             let Some(entry) = found else { continue };
@@ -242,7 +245,8 @@ impl Transactions {
             inner.await_completion(&entry).await;
             return aborted;
         }
-        Ok(false)
+        // A repair may bring the transaction back.
+        if has_gap { Err(ResponseError::CoordinatorLoadInProgress) } else { Ok(false) }
     }
 
     /// DescribeTransactions.

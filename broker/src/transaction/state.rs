@@ -134,6 +134,17 @@ impl Transaction {
         }
     }
 
+    /// Later states of this ID may be lost. A prepared commit may then have completed long ago, and its markers
+    /// would commit a part of the producer's latest transaction.
+    pub(super) fn fence_after_loss(&mut self) {
+        if self.status == Status::Prepare(Outcome::Commit) {
+            self.status = Status::Prepare(Outcome::Abort);
+        }
+        if self.forwarded().is_none() {
+            self.fence_after_restore();
+        }
+    }
+
     pub(super) fn has_timed_out(&self, now_ms: i64) -> bool {
         self.status == Status::Ongoing && self.started_ms.saturating_add(self.timeout_ms.into()) < now_ms
     }

@@ -6,12 +6,15 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 
-use super::coordinator::Inner;
+use super::coordinator::{Inner, Transactions};
+use super::hanging::HangingSearch;
 use super::shard::{Entry, Shard};
 use crate::jobs::Job;
 use crate::partition::Outcome;
 
 pub(super) async fn abort_periodically(inner: Arc<Inner>) {
+    let transactions = Transactions { inner: Arc::clone(&inner) };
+    let mut hanging = HangingSearch::default();
     loop {
         inner.env.sleep(Duration::from_millis(inner.config.timeout_check_ms)).await;
         let mut oldest_ms = i64::MAX;
@@ -29,6 +32,7 @@ pub(super) async fn abort_periodically(inner: Arc<Inner>) {
                 }
             }
         }
+        let outcome = outcome.and(hanging.round(&transactions).await);
         inner.metadata.jobs().record(Job::TransactionTimeout, &outcome);
         inner.metrics.oldest_open_seconds.set(inner.env.now_ms().saturating_sub(oldest_ms).max(0) / 1_000);
     }

@@ -12,17 +12,25 @@ use towpath_wire::client::admin::offset_fetch_all;
 
 use super::ListedClusters;
 use crate::load::partition_sizes;
-use crate::producers::capacity::target_wal;
+use crate::producers::capacity::query_target_wal;
 
 const WRITES_SAMPLE: Duration = Duration::from_secs(1);
 /// A committed offset must change in this many consecutive polls.
 const COMMIT_POLLS: u32 = 8;
 const CONCURRENT_GROUPS_MAX: usize = 16;
 
-/// A failed sample gives no warning, because the link does not depend on it.
+/// A failed sample of the source gives no warning, because the gate `capacity` measures again before the move.
 pub(super) async fn warnings(plan: &Plan, listed: ListedClusters<'_>) -> Vec<String> {
-    let Some(wal) = target_wal(&listed.target.client).await.filter(|wal| wal.is_slow()) else {
-        return Vec::new();
+    let wal = match query_target_wal(&listed.target.client).await {
+        Ok(Some(wal)) if wal.is_slow() => wal,
+        Ok(_) => return Vec::new(),
+        Err(error) => {
+            return vec![format!(
+                "cannot check whether {} would slow clients down: {}",
+                plan.target,
+                error.one_line()
+            )];
+        }
     };
     let rates = write_rates(plan, listed, wal).await.unwrap_or_default();
     let mut intervals = Vec::new();

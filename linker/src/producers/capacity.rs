@@ -53,10 +53,15 @@ pub(super) async fn observe(
 
 /// `None` for Kafka, for the disk WAL, and for a broker that does not report its status.
 pub(crate) async fn target_wal(target: &Client) -> Option<TargetWal> {
+    query_target_wal(target).await.ok()?
+}
+
+/// As [`target_wal`], but a failed query is an error.
+pub(crate) async fn query_target_wal(target: &Client) -> Result<Option<TargetWal>, LinkerError> {
     if !target.supports(DESCRIBE_BROKERS, 0) {
-        return None;
+        return Ok(None);
     }
-    slowest_wal(&describe(target, Side::Target).await.ok()?)
+    Ok(slowest_wal(&describe(target, Side::Target).await?))
 }
 
 fn slowest_wal(status: &BrokersStatus) -> Option<TargetWal> {

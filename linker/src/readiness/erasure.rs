@@ -24,6 +24,8 @@ use super::store::{inspect, is_bundled};
 /// vanished.
 const LISTINGS_MAX: usize = 6;
 const PARTITIONS_LISTED_MAX: usize = 20;
+/// The figure with the end of the first of the consecutive checks that found no value in the bundled broker.
+const ABSENT_SINCE: &str = "absent_since_ms";
 
 pub(crate) struct ErasureCheck<'a> {
     pub family: &'a MeasuredFamily,
@@ -37,6 +39,7 @@ struct InLog {
     /// The number of values, and the first offset.
     values: BTreeMap<TopicPartition, (u64, i64)>,
     tombstones: u64,
+    last_tombstone_ms: i64,
     records: u64,
     unreadable: u64,
 }
@@ -50,6 +53,14 @@ struct InStore {
     backups: BTreeMap<String, i64>,
     deleted_topics: BTreeMap<String, i64>,
     unreadable: u64,
+}
+
+#[derive(Default)]
+struct InEvidence {
+    /// The diff's samples that have a value of the key.
+    samples: u64,
+    /// See [`ABSENT_SINCE`]. A backup that began later has no value of the key.
+    absent_since_ms: Option<i64>,
 }
 
 impl ErasureCheck<'_> {
@@ -124,15 +135,15 @@ impl ErasureCheck<'_> {
                     )
                 },
             ));
-            details.extend(store.backups.iter().map(|(url, oldest_ms)| {
-                let oldest = format_utc(*oldest_ms);
-                format!("not searched: the backups in {url} since {oldest}; those from before the erasure have the key")
-            }));
             details.push("not searched: versions and soft-deleted objects of the bucket, incomplete uploads, and partly overwritten WAL entries".into());
         } else {
             details.push("Kafka does not expose its files: replicas, deleted segments and tiered copies were not searched".into());
         }
-        let in_evidence = if side == Side::Target { self.search_evidence().await? } else { 0 };
+        let in_evidence = self.search_evidence(side).await?;
+        // A later tombstone shows that the key may have had a value again.
+        let earlier_ms = in_evidence.absent_since_ms.filter(|since_ms| *since_ms > log.last_tombstone_ms);
+        let absent_since_ms = earlier_ms.unwrap_or(family.env().now_ms());
+        let in_evidence = in_evidence.samples;
         shortfalls.extend(store.shortfalls());
         shortfalls.push((in_evidence > 0).then(|| {
             Shortfall::fail(
@@ -146,6 +157,21 @@ impl ErasureCheck<'_> {
                 "check the cluster for corrupt data; for the bundled broker, run `towpath broker audit`",
             )
         }));
+        let is_absent = is_bundled(&client) && shortfalls.iter().all(Option::is_none);
+        store.backups.retain(|_, oldest_ms| *oldest_ms <= absent_since_ms);
+        details.extend(store.backups.iter().map(|(url, oldest_ms)| {
+            format!("not searched: the backups in {url} since {}", format_utc(*oldest_ms))
+        }));
+        shortfalls.push(store.backups.keys().next().map(|url| {
+            let since = format_utc(absent_since_ms);
+            Shortfall::unknown(
+                format!("the backups in {url} from before {since} may have values of the key"),
+                format!(
+                    "check again when they have expired; if you have deleted them, run `towpath broker backup --store \
+                     STORE --to {url} --forget`"
+                ),
+            )
+        }));
         let copies = store.in_objects + store.in_disk_wal + in_evidence;
         let observed = match (in_log, copies) {
             (0, 0) if !store.backups.is_empty() => "no value, but backups may have some".to_owned(),
@@ -153,7 +179,7 @@ impl ErasureCheck<'_> {
             (0, _) => format!("{} outside the log", format_count(copies, "value")),
             _ => format!("{} in the log", format_count(in_log, "value")),
         };
-        let measurement = Measurement::new(Check::Erasure, Some(side), observed)
+        let mut measurement = Measurement::new(Check::Erasure, Some(side), observed)
             .with_value(in_log.max(copies))
             .with_details(details)
             .with_figures([
@@ -164,6 +190,9 @@ impl ErasureCheck<'_> {
                 ("values_in_evidence", in_evidence),
                 ("searched_bytes", throttle.bytes()),
             ]);
+        if is_absent {
+            measurement.figures.insert(ABSENT_SINCE.to_owned(), absent_since_ms as u64);
+        }
         Ok(shortfalls.into_iter().fold(measurement, Measurement::lacking))
     }
 
@@ -210,14 +239,30 @@ impl ErasureCheck<'_> {
         ))
     }
 
-    async fn search_evidence(&self) -> Result<u64, LinkerError> {
-        let pseudonym = Some(self.pseudonym());
-        let entries = self.family.ledger.lines().await?.into_iter().filter_map(|line| line.entry().ok());
-        let samples = entries.flat_map(|entry| match entry.body {
-            Body::DiffVerdict { samples, .. } => samples,
-            _ => Vec::new(),
-        });
-        Ok(samples.filter(|sample| sample.key == pseudonym && sample.contents.is_some()).count() as u64)
+    async fn search_evidence(&self, side: Side) -> Result<InEvidence, LinkerError> {
+        let pseudonym = self.pseudonym();
+        let mut found = InEvidence::default();
+        for entry in self.family.ledger.lines().await?.into_iter().filter_map(|line| line.entry().ok()) {
+            match entry.body {
+                Body::DiffVerdict { samples, .. } if side == Side::Target => {
+                    let of_key = samples.iter().filter(|sample| sample.key.as_ref() == Some(&pseudonym));
+                    found.samples += of_key.filter(|sample| sample.contents.is_some()).count() as u64;
+                }
+                Body::Measured(earlier)
+                    if (earlier.check, earlier.side) == (Check::Erasure, Some(side))
+                        && earlier.subject == pseudonym =>
+                {
+                    // A check that has failed to search, and has found nothing, changes nothing.
+                    if let Some(since_ms) = earlier.figures.get(ABSENT_SINCE) {
+                        found.absent_since_ms = Some(*since_ms as i64);
+                    } else if earlier.value.is_some_and(|values| values > 0) {
+                        found.absent_since_ms = None;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -231,7 +276,10 @@ impl InLog {
             self.records += 1;
             match record {
                 Ok(record) if record.key.as_deref() != Some(key) => {}
-                Ok(record) if record.value.is_none() => self.tombstones += 1,
+                Ok(record) if record.value.is_none() => {
+                    self.tombstones += 1;
+                    self.last_tombstone_ms = self.last_tombstone_ms.max(batch.max_timestamp_ms());
+                }
                 Ok(record) => self.values.entry(id.clone()).or_insert((0, record.offset)).0 += 1,
                 Err(_) => self.unreadable += 1,
             }

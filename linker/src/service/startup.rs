@@ -16,6 +16,7 @@ use towpath_linker_base::operation::Operations;
 use towpath_linker_base::outage::OutageGauges;
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::cache::Cache;
+use towpath_linker_base::state::copies::require_original;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
 use towpath_linker_base::state::undelivered::Undelivered;
@@ -83,6 +84,7 @@ impl Prepared {
         })?;
         let store = open_store(&config.store).await?;
         probe(&store, &env).await?;
+        Box::pin(require_original(&store, &config.store, &env)).await?;
         let signer = Arc::new(signer(&config, &env)?);
         let former_signer = former_signer(&config)?.map(Arc::new);
         let cache = Cache::open(&config.data)?;
@@ -153,6 +155,7 @@ impl Prepared {
         journal.resume_undelivered(self.undelivered);
         let who = own_name(&self.config);
         let lease = LeaseHolder::new(self.store.clone(), self.env.clone(), journal.instance(), who)
+            .naming_store(&self.config.store)
             .reporting_to(journal.ownership());
         let shared = Handles {
             operations: Arc::new(Operations::new(self.env.clone(), self.config.limits.operations_kept_max)),

@@ -1,5 +1,6 @@
 //! What links see when the bundled broker is restored from a backup. The service shares the broker's store.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use towpath_broker::backup::{self, BackupOptions, Location};
 use towpath_broker::{Broker, BrokerConfig, SourceConfig};
 use towpath_env::Env;
 use towpath_linker::producers::Direct;
-use towpath_linker::service::Service;
+use towpath_linker::service::{Service, Standby};
+use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::verify;
@@ -88,8 +90,16 @@ impl Site {
     }
 
     async fn back_up(&self, name: &str) {
-        let options =
-            BackupOptions { name: name.into(), keep: Duration::ZERO, progress: watch::Sender::default() };
+        self.back_up_to_disk(name, false).await;
+    }
+
+    async fn back_up_to_disk(&self, name: &str, shares_disk: bool) {
+        let options = BackupOptions {
+            name: name.into(),
+            keep: Duration::ZERO,
+            shares_disk,
+            progress: watch::Sender::default(),
+        };
         backup::create(&self.location("original").await, &self.location("backups").await, options)
             .await
             .unwrap();
@@ -234,6 +244,13 @@ async fn complete_warns_of_a_folder_without_a_backup_and_its_evidence_survives_a
         completed.steps.iter().any(|step| step.text.contains("one machine's disk"))
     };
     assert!(warns(true).await);
+    site.back_up_to_disk("beside", true).await;
+    let has_backup = async || {
+        let status = client(&target).await.describe_brokers().await.unwrap().status.unwrap();
+        status.store.unwrap().backup_age_ms.is_some()
+    };
+    until("the broker to know of the backup", has_backup).await;
+    assert!(warns(true).await);
     site.back_up("first").await;
     until("the broker to know of the backup", async || !warns(true).await).await;
     assert!(!warns(false).await);
@@ -261,5 +278,68 @@ async fn a_restored_broker_beside_the_original_forwards_nothing() {
     assert!(write(&drill, 1).await.is_err());
     assert_eq!(end(&site.source).await, 11);
     drill.stop().await;
+    site.stop(target, &service).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_on_a_plain_copy_forwards_only_once_a_service_has_claimed_a_family_there() {
+    let (site, target, service) = Box::pin(Site::in_migration()).await;
+    service.close().await;
+    drop(service);
+    target.stop().await;
+    for folders in [["original", "restored"], ["data-original", "data-restored"]] {
+        assert!(
+            Command::new("cp").arg("-r").args(folders).current_dir(&site.folder).status().unwrap().success()
+        );
+    }
+    let forwards = async |broker: &Broker| until("forwarding", async || write(broker, 1).await.is_ok()).await;
+    let target = site.broker("restored", &site.target_port).await;
+    let port = Port::reserve().unwrap();
+    let original = site.broker("original", &port).await;
+    forwards(&original).await;
+    original.stop().await;
+    assert!(write(&target, 1).await.is_err());
+
+    let service = site.serve("restored").await;
+    forwards(&target).await;
+    service.close().await;
+    let target = site.replace(target).await;
+    forwards(&target).await;
+    assert_eq!(end(&site.source).await, 13);
+    site.stop(target, &service).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_service_starts_on_a_restored_store_while_the_original_has_one() {
+    let (site, target, service) = Box::pin(Site::in_migration()).await;
+    site.back_up_and_restore().await;
+    let open = async |store: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config =
+            service_config(folder.path(), json!({ "legacy": { "bootstrap": site.source.address() } }), 500);
+        config["store"] = json!(site.location(store).await.url);
+        let config = ServiceConfig::parse(&config.to_string(), "service.yaml").unwrap();
+        Standby::open(config, Env::real(), Default::default()).await.map(drop)
+    };
+    assert!(open("restored").await.unwrap_err().to_string().contains("this store is a copy of"));
+    std::os::unix::fs::symlink("original", site.folder.path().join("alias")).unwrap();
+    open("alias").await.unwrap();
+    service.close().await;
+    open("restored").await.unwrap();
+    site.stop(target, &service).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_is_unknown_until_the_backups_from_before_its_first_check_are_gone() {
+    let (site, target, service) = Box::pin(Site::in_migration()).await;
+    let waits = async || {
+        let check = service.check_erasure(FAMILY, b"erased".to_vec(), None, request()).await;
+        json!(check.unwrap().ended().await).to_string().contains("--forget")
+    };
+    site.back_up("before").await;
+    assert!(waits().await);
+    assert!(waits().await);
+    site.back_up("after").await;
+    assert!(!waits().await, "the first backup has expired");
     site.stop(target, &service).await;
 }

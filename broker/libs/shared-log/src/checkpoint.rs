@@ -59,6 +59,26 @@ impl SharedLog {
         }
     }
 
+    /// The keys of the checkpoints that do not match their checksums. Reads every checkpoint.
+    pub async fn corrupt_checkpoints(&self) -> Result<Vec<String>, LogError> {
+        let mut keys = Vec::new();
+        for upto in self.numbers_under("checkpoint").await? {
+            match self.read_checkpoint(upto).await {
+                Err(LogError::Corrupt { path, .. }) => keys.push(path),
+                read => drop(read?),
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The caller must have written a checkpoint that replaces them.
+    pub async fn delete_corrupt_checkpoints(&self) -> Result<(), LogError> {
+        for path in self.corrupt_checkpoints().await?.into_iter().map(Path::from) {
+            self.with_retries(|| self.request("delete", &path, self.inner.store.delete(&path))).await?;
+        }
+        Ok(())
+    }
+
     /// Trims the entries below `upto`, which a checkpoint must cover. A later call deletes them, once the
     /// grace period has passed since this handle first saw the boundary.
     pub async fn trim(&self, upto: u64) -> Result<(), LogError> {

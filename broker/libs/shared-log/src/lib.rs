@@ -34,7 +34,8 @@ pub use log::{Appended, LogOptions, SharedLog};
 pub use mounts::check_mount;
 pub use open::{
     StoreLocation, abort_multipart_uploads, backup_environment, check_lifecycle, check_lifecycle_in,
-    list_multipart_uploads, locate_store, locate_store_in, open_store, open_store_in, wal_store_environment,
+    is_missing_folder, list_multipart_uploads, locate_store, locate_store_in, open_store, open_store_in,
+    wal_store_environment,
 };
 pub use probe::probe;
 pub use queue::{Queue, Waiting};

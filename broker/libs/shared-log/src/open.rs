@@ -45,6 +45,15 @@ pub async fn open_store(url: &str) -> Result<Arc<dyn ObjectStore>, StoreError> {
     open_store_in(url, &process_environment()).await
 }
 
+/// Whether the URL names a folder that does not exist. [`open_store`] would create that folder.
+pub async fn is_missing_folder(url: &str) -> bool {
+    let file = Url::parse(url).ok().filter(|url| url.scheme() == "file");
+    match file.and_then(|url| url.to_file_path().ok()) {
+        Some(folder) => matches!(tokio::fs::try_exists(folder).await, Ok(false)),
+        None => false,
+    }
+}
+
 fn process_environment() -> Vec<(String, String)> {
     // AWS's variables are UTF-8.
     let text =

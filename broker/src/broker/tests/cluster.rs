@@ -11,6 +11,7 @@ mod faults;
 mod front_catch_up;
 mod fronts;
 mod links;
+mod lost_markers;
 mod nemesis;
 mod network;
 mod planned;

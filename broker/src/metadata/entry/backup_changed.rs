@@ -1,6 +1,6 @@
 //! The steps of a backup. The command and the brokers communicate only through these entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct Backups {
     /// The IDs of the topics that were linked at that time. Their links belong to the original cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub linked_at_restore: Vec<Uuid>,
+    /// The restored topics that some broker may not serve yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed_topics: BTreeSet<Uuid>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,13 +36,18 @@ pub struct RunningBackup {
     pub renewed_at: u64,
     /// The object that has the metadata to back up, once the brokers have taken their cut.
     pub checkpoint: Option<IndexObject>,
+    /// The controller's time at the cut (UTC ms).
+    pub cut_ms: Option<i64>,
 }
 
 /// When the backups at one destination began (UTC ms).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptBackups {
     pub oldest_ms: i64,
-    pub newest_ms: i64,
+    /// Of the complete backups of this store. A restored store also remembers the backups of its original.
+    pub newest_ms: Option<i64>,
+    /// The destination is on the disk of the store.
+    pub shares_disk: bool,
 }
 
 impl Backups {
@@ -48,9 +56,20 @@ impl Backups {
         self.running.values().any(|backup| backup.begun_at <= tombstoned_at)
     }
 
-    /// The age of the newest finished backup.
+    /// The age of the newest complete backup.
     pub fn age_ms(&self, now_ms: i64) -> Option<u64> {
-        self.kept.values().map(|kept| now_ms.saturating_sub(kept.newest_ms).max(0) as u64).min()
+        self.kept.values().filter_map(|kept| kept.age_ms(now_ms)).min()
+    }
+
+    /// The age of the newest complete backup that would survive the loss of the store's disk.
+    pub fn separate_age_ms(&self, now_ms: i64) -> Option<u64> {
+        self.kept.values().filter(|kept| !kept.shares_disk).filter_map(|kept| kept.age_ms(now_ms)).min()
+    }
+}
+
+impl KeptBackups {
+    fn age_ms(&self, now_ms: i64) -> Option<u64> {
+        self.newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms).max(0) as u64)
     }
 }
 
@@ -70,10 +89,13 @@ pub enum BackupStep {
     Cut {
         checkpoint: IndexObject,
         temporary: Vec<ObjectId>,
+        time_ms: i64,
     },
     Renewed,
     Finished(KeptBackups),
     Abandoned,
+    /// An operator has deleted the finished backups at the destination.
+    Forgotten,
 }
 
 impl BackupChanged {
@@ -82,9 +104,15 @@ impl BackupChanged {
         let version = image.version;
         let own = running.get_mut(&self.destination).filter(|backup| backup.id == self.id);
         match (&self.step, own) {
+            (BackupStep::Forgotten, _) => drop(kept.remove(&self.destination)),
             (BackupStep::Begun, None) => {
-                let backup =
-                    RunningBackup { id: self.id, begun_at: version, renewed_at: version, checkpoint: None };
+                let backup = RunningBackup {
+                    id: self.id,
+                    begun_at: version,
+                    renewed_at: version,
+                    checkpoint: None,
+                    cut_ms: None,
+                };
                 running.insert(self.destination.clone(), backup);
             }
             (_, None) => {
@@ -94,7 +122,8 @@ impl BackupChanged {
                 )));
             }
             (BackupStep::Begun | BackupStep::Renewed, Some(backup)) => backup.renewed_at = version,
-            (BackupStep::Cut { checkpoint, temporary }, Some(backup)) => {
+            (BackupStep::Cut { checkpoint, temporary, time_ms }, Some(backup)) => {
+                backup.cut_ms = Some(*time_ms);
                 backup.checkpoint.get_or_insert(*checkpoint);
                 Arc::make_mut(&mut image.tombstoned)
                     .extend(temporary.iter().map(|object| (*object, version)));
@@ -103,8 +132,9 @@ impl BackupChanged {
                 running.remove(&self.destination);
                 kept.insert(self.destination.clone(), *times);
                 if kept.len() > DESTINATIONS_MAX {
-                    let stalest_ms = kept.values().map(|times| times.newest_ms).min();
-                    kept.retain(|_, times| Some(times.newest_ms) != stalest_ms);
+                    let stalest =
+                        kept.iter().min_by_key(|(_, times)| times.newest_ms).map(|(url, _)| url.clone());
+                    kept.retain(|url, _| Some(url) != stalest.as_ref());
                 }
             }
             (BackupStep::Abandoned, Some(_)) => drop(running.remove(&self.destination)),

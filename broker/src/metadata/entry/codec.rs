@@ -390,7 +390,16 @@ mod tests {
             LeaderEpochRaised { topic_id: id, partition: 1, epoch: 4, start_offset: 5 }.into(),
             BrokerRegistered { node_id: 1, host: "h".into(), port: 9092, rack: None, alone: true }.into(),
             ProducerIdsTaken { from: 1, up_to: 2 }.into(),
-            WalBound { node_id: 1, epoch: 2, wal_id: id, position, replaces: Some(id) }.into(),
+            WalBound {
+                node_id: 1,
+                epoch: 2,
+                wal_id: id,
+                position,
+                replaces: Some(id),
+                follows_loss: true,
+                lost_at: Some(vec![((id, 3), 4)]),
+            }
+            .into(),
             ObjectTombstoned { object, checked_at: 3 }.into(),
             ObjectDeleted { object }.into(),
             WalSealed { node_id: 1, epoch: 2, end: 3 }.into(),

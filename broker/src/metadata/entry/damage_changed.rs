@@ -1,10 +1,11 @@
 //! The damage that brokers have found, and the losses that an operator has accepted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use towpath_wire::private::DamagedOffsets;
+use uuid::Uuid;
 
 use super::Rejection;
 use crate::metadata::{Image, ObjectId, PartitionId, SegmentRange, Span};
@@ -63,6 +64,34 @@ pub struct Damage {
     pub found: BTreeSet<Gap>,
     /// The oldest first.
     pub accepted: Vec<Gap>,
+    /// The last offset at which each partition of an internal topic has lost records, by topic ID and index.
+    lost_at: BTreeMap<Uuid, BTreeMap<i32, i64>>,
+    /// The version of the image when the records of a WAL were last given up. Their offsets were assigned again.
+    pub wal_lost_version: Option<u64>,
+}
+
+impl Damage {
+    /// A lost record may have superseded any record of this internal partition before the returned offset.
+    pub fn lost_at(&self, (topic_id, index): PartitionId) -> i64 {
+        self.lost_at.get(&topic_id).and_then(|offsets| offsets.get(&index)).copied().unwrap_or(0)
+    }
+
+    /// Whether a coordinator may have lost any of its records.
+    pub fn has_lost_states(&self) -> bool {
+        !self.lost_at.is_empty()
+    }
+
+    fn set_lost_at(&mut self, (topic_id, index): PartitionId, offset: i64) {
+        self.lost_at.entry(topic_id).or_default().insert(index, offset);
+    }
+
+    /// An earlier loss may have been at a higher offset, which the log no longer reaches.
+    pub(super) fn record_wal_loss(&mut self, version: u64, lost_at: &[(PartitionId, i64)]) {
+        self.wal_lost_version = Some(version);
+        for (partition, offset) in lost_at {
+            self.set_lost_at(*partition, *offset);
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +134,12 @@ impl DamageChanged {
                 let accepted = &mut Arc::make_mut(&mut image.damage).accepted;
                 accepted.extend(gaps);
                 accepted.drain(..accepted.len().saturating_sub(ACCEPTED_MAX));
+                for gap in gaps {
+                    if image.topic_by_id(gap.partition.0).is_some_and(|topic| topic.internal) {
+                        let offset = gap.last_offset.max(image.damage.lost_at(gap.partition));
+                        Arc::make_mut(&mut image.damage).set_lost_at(gap.partition, offset);
+                    }
+                }
             }
         }
         Ok(())

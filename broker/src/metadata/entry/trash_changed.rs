@@ -60,12 +60,18 @@ pub struct TrashChanged {
 pub enum TrashStep {
     Deleted,
     Restored,
+    /// Every broker serves the restored topic.
+    Confirmed,
     Purged,
 }
 
 impl TrashChanged {
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
         let TrashChanged { topic_id: id, deleted_ms, step } = *self;
+        if step == TrashStep::Confirmed {
+            Arc::make_mut(&mut image.backups).unconfirmed_topics.remove(&id);
+            return Ok(());
+        }
         let topic = image.topic_by_id(id).cloned().ok_or(Rejection::UnknownTopic(id))?;
         let trashed = image.trash.named(&topic.name).iter().find(|trashed| trashed.id == id).cloned();
         match (step, trashed) {
@@ -86,6 +92,7 @@ impl TrashChanged {
             }
             (TrashStep::Restored, Some(trashed)) => {
                 image.check_name_is_free(&topic.name)?;
+                Arc::make_mut(&mut image.backups).unconfirmed_topics.insert(id);
                 Arc::make_mut(&mut image.trash).remove(&topic);
                 image.change_topic(id, |topic| {
                     for partition in &mut topic.partitions {

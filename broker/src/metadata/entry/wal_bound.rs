@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Rejection;
+use crate::metadata::PartitionId;
 use crate::metadata::image::{Image, WalImage, WalPosition};
 
 /// Binds a broker's WAL to the store. Another WAL is rejected unless the entry names the one that it
@@ -26,9 +27,29 @@ pub struct WalBound {
     /// The WAL that it replaces, if any.
     #[serde(default)]
     pub replaces: Option<Uuid>,
+    /// The replaced WAL was not sealed. The broker binds the WAL again once it has settled that loss.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_loss: bool,
+    /// After a loss of WAL records, the offset at which each internal partition may lack records. Unlike an entry
+    /// of its own, this field needs no new format of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_at: Option<Vec<(PartitionId, i64)>>,
 }
 
 impl WalBound {
+    /// For the WAL that is already bound.
+    pub fn again(node_id: i32, epoch: i64, wal_id: Uuid) -> WalBound {
+        WalBound {
+            node_id,
+            epoch,
+            wal_id,
+            position: None,
+            replaces: None,
+            follows_loss: false,
+            lost_at: None,
+        }
+    }
+
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
         image.check_epoch(self.node_id, self.epoch)?;
         let bound = image.wals.get(&self.node_id).map_or(Uuid::nil(), |wal| wal.wal_id);
@@ -36,6 +57,10 @@ impl WalBound {
             // The same WAL is written again.
             if let Some(wal) = Arc::make_mut(&mut image.wals).get_mut(&self.node_id) {
                 wal.sealed_by = None;
+                wal.follows_loss = self.follows_loss;
+            }
+            if let Some(lost_at) = &self.lost_at {
+                Arc::make_mut(&mut image.damage).record_wal_loss(image.version, lost_at);
             }
             return Ok(());
         }
@@ -51,6 +76,7 @@ impl WalBound {
             wal_id: self.wal_id,
             position: self.position,
             replaced: sealed.then_some(before.wal_id),
+            follows_loss: self.follows_loss,
             snapshot: before.snapshot,
             former: before.former,
             ..WalImage::default()

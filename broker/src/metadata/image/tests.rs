@@ -65,7 +65,7 @@ pub(crate) fn commit(node_id: i32, ranges: &[(Uuid, i32, i64, i64)]) -> SegmentC
 
 /// A WAL of broker 1, under its first registration.
 fn bound(wal_id: Uuid, replaces: Option<Uuid>) -> WalBound {
-    WalBound { node_id: 1, epoch: 0, wal_id, position: None, replaces }
+    WalBound { replaces, ..WalBound::again(1, 0, wal_id) }
 }
 
 fn apply(image: &mut Image, entry: impl Into<Entry>) -> Result<(), Rejection> {

@@ -153,23 +153,35 @@ pub(crate) async fn load_snapshot(
     node_id: i32,
     segments: &SegmentStore,
 ) -> Result<Snapshot, Problem> {
+    match read_snapshot(image, node_id, segments).await? {
+        Some(snapshot) => Ok(snapshot),
+        None => rebuild(image, node_id, segments).boxed().await,
+    }
+}
+
+/// `None` if one of its objects is missing or corrupt. A store that fails otherwise proves no loss.
+pub(crate) async fn read_snapshot(
+    image: &Image,
+    node_id: i32,
+    segments: &SegmentStore,
+) -> Result<Option<Snapshot>, Problem> {
     let corrupt = || {
         let message = format!("cannot decode the producer state of broker {node_id} in the metadata");
         Problem::new(message, "run the version of Towpath that has written it")
     };
     let manifest = match image.wal(node_id).and_then(|wal| wal.snapshot.as_ref()) {
-        None => return Ok(Snapshot::default()),
+        None => return Ok(Some(Snapshot::default())),
         Some(SnapshotAt::Object(key)) => Manifest { base_keys: vec![key.clone()], ..Manifest::default() },
         Some(SnapshotAt::Inline(content)) => match Manifest::decode(content) {
             Some(manifest) => manifest,
-            None => return Snapshot::decode(content).ok_or_else(corrupt),
+            None => return Snapshot::decode(content).map(Some).ok_or_else(corrupt),
         },
     };
     match read_objects(&manifest, segments).await {
-        Ok(snapshot) => Ok(snapshot),
+        Ok(snapshot) => Ok(Some(snapshot)),
         Err(error @ (SegmentError::Gone { .. } | SegmentError::Damaged { .. })) => {
-            tracing::warn!(broker = node_id, %error, "rebuilding the producer state from the segments");
-            rebuild(image, node_id, segments).boxed().await
+            tracing::warn!(broker = node_id, %error, "the producer state is lost, and must come from the segments");
+            Ok(None)
         }
         Err(error) => Err(Problem::new(
             format!("cannot read the producer state of broker {node_id}: {error}"),

@@ -4,8 +4,9 @@
 //! gives a copied object a new modification time, or a new ETag, which for a file includes the inode. So each
 //! start puts a marker into the main store, and records the marker's key and those attributes in the WAL store.
 
+use futures::TryStreamExt;
 use object_store::path::Path;
-use object_store::{Error as StoreError, ObjectStoreExt};
+use object_store::{Error as StoreError, ObjectMeta, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
 use towpath_env::retry::retry;
@@ -13,6 +14,10 @@ use towpath_env::retry::retry;
 use super::{Client, OWNER, RETRIES, SMALL_TIMEOUT, Stores, attempt};
 
 const CLAIM: &str = "wal-claim";
+/// Brokers that start together overwrite each other's claims, and read claims that are being replaced. So a
+/// marker is deleted only after this many later ones, and a day.
+const MARKERS_KEPT: usize = 32;
+const MARKERS_KEPT_MS: i64 = 24 * 3_600_000;
 
 #[derive(Serialize, Deserialize)]
 struct Claim {
@@ -71,7 +76,8 @@ impl Stores {
     pub async fn renew_claim(&self, url: &str) -> Result<(), Problem> {
         let Some(bucket) = self.main_bucket.clone() else { return Ok(()) };
         let store = self.at(Some(url)).await?;
-        let marker_key = format!("wal-claims/{}", self.env.uuid());
+        let marker_prefix = format!("wal-claims/{:08x}-", crc32c::crc32c(url.as_bytes()));
+        let marker_key = format!("{marker_prefix}{}", self.env.uuid());
         // A late repetition of an unconditional put would change the attributes.
         self.create_in(&self.main, url, &marker_key, url.to_owned().into()).await?;
         let (marker, owner) = tokio::try_join!(
@@ -82,7 +88,19 @@ impl Stores {
         let claim = serde_json::json!(Claim { marker_key, marker_attributes, bucket, owner_attributes });
         let path = Path::from(CLAIM);
         let put = || attempt(url, SMALL_TIMEOUT, store.put(&path, claim.to_string().into()));
-        retry(&self.env, RETRIES, put).await.map(drop)
+        retry(&self.env, RETRIES, put).await?;
+        // The next start repeats a failed removal.
+        let _ = attempt(url, SMALL_TIMEOUT, self.delete_old_markers(&marker_prefix)).await;
+        Ok(())
+    }
+
+    async fn delete_old_markers(&self, prefix: &str) -> Result<(), StoreError> {
+        let mut markers: Vec<_> = self.main.list(Some(&Path::from("wal-claims"))).try_collect().await?;
+        markers.retain(|marker| marker.location.as_ref().starts_with(prefix));
+        for marker in old_markers(markers) {
+            self.main.delete(&marker.location).await?;
+        }
+        Ok(())
     }
 
     /// A copy that abandons the original's WALs would otherwise resemble a store that has stopped cleanly.
@@ -99,9 +117,21 @@ impl Stores {
         let path = Path::from(key);
         let head = || async { if_found(store.head(&path).await) };
         let found = retry(&self.env, RETRIES, || attempt(url, SMALL_TIMEOUT, head())).await?;
-        Ok(found
-            .map(|it| format!("{} {}", it.last_modified.timestamp_micros(), it.e_tag.unwrap_or_default())))
+        Ok(found.as_ref().map(attributes_of))
     }
+}
+
+/// What a copy of the object does not keep.
+pub(crate) fn attributes_of(object: &ObjectMeta) -> String {
+    format!("{} {}", object.last_modified.timestamp_micros(), object.e_tag.as_deref().unwrap_or_default())
+}
+
+fn old_markers(mut markers: Vec<ObjectMeta>) -> Vec<ObjectMeta> {
+    markers.sort_by_key(|marker| marker.last_modified);
+    let newest_ms = markers.last().map_or(0, |newest| newest.last_modified.timestamp_millis());
+    markers.truncate(markers.len().saturating_sub(MARKERS_KEPT));
+    markers.retain(|marker| marker.last_modified.timestamp_millis() < newest_ms - MARKERS_KEPT_MS);
+    markers
 }
 
 fn if_found<T>(response: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
@@ -121,4 +151,27 @@ pub(super) fn belongs_to_original(url: &str) -> Problem {
              if this store has replaced the other one for good, delete {url}/{CLAIM} instead"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    #[test]
+    fn markers_stay_for_a_day_and_for_32_starts() {
+        let old = |starts: u32, interval: Duration| {
+            let marker = |start| ObjectMeta {
+                location: Path::default(),
+                last_modified: (SystemTime::UNIX_EPOCH + interval * start).into(),
+                size: 0,
+                e_tag: None,
+                version: None,
+            };
+            old_markers((0..starts).rev().map(marker).collect()).len()
+        };
+        assert_eq!(old(100, Duration::from_secs(1)), 0);
+        assert_eq!(old(100, Duration::from_hours(48)), 68);
+    }
 }

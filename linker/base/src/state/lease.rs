@@ -29,7 +29,7 @@ const RENEW_FOR: Duration = Duration::from_secs(180);
 /// The timeout of a read or write. It is short, because the next attempt follows soon.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where the lease is in the store.
-const LEASE: &str = "linker/lease";
+pub(super) const LEASE: &str = "linker/lease";
 /// The object to which a standby writes a new nonce to request renewals.
 const REQUEST: &str = "linker/lease-request";
 
@@ -41,9 +41,12 @@ pub(super) struct Lease {
     /// The service's description, for messages.
     pub(super) who: String,
     /// Counts the renewals, so that the lease changes as long as the service is alive.
-    renewal: u64,
+    pub(super) renewal: u64,
     /// Whether the service has shut down cleanly, and all of its tasks have stopped.
     pub(super) released: bool,
+    /// The URL of the service's store. A copy of the store keeps the original's URL until a service runs on it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) store_url: String,
 }
 
 impl Lease {
@@ -75,13 +78,26 @@ pub struct LeaseHolder {
     env: Env,
     by: String,
     who: String,
+    store_url: String,
     ownership: JournalOwnership,
 }
 
 impl LeaseHolder {
     /// `who` describes the service, and `instance` is the nonce in its journal entries.
     pub fn new(store: Arc<dyn ObjectStore>, env: Env, instance: &str, who: String) -> LeaseHolder {
-        LeaseHolder { store, env, by: instance.to_owned(), who, ownership: JournalOwnership::default() }
+        LeaseHolder {
+            store,
+            env,
+            by: instance.to_owned(),
+            who,
+            store_url: String::new(),
+            ownership: JournalOwnership::default(),
+        }
+    }
+
+    /// Names the store in the lease, so that a service on a copy can find the original.
+    pub fn naming_store(self, url: &str) -> LeaseHolder {
+        LeaseHolder { store_url: url.to_owned(), ..self }
     }
 
     /// Records in `ownership` whether a standby watches the lease.
@@ -126,7 +142,13 @@ impl LeaseHolder {
     }
 
     async fn write(&self, renewal: u64, released: bool) -> Result<(), LinkerError> {
-        let lease = Lease { by: self.by.clone(), who: self.who.clone(), renewal, released };
+        let lease = Lease {
+            by: self.by.clone(),
+            who: self.who.clone(),
+            renewal,
+            released,
+            store_url: self.store_url.clone(),
+        };
         let bytes = serde_json::to_vec(&lease).map_err(|error| LinkerError::Bug(error.to_string()))?;
         write(&self.store, LEASE, bytes.into()).await
     }

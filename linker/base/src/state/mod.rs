@@ -3,6 +3,7 @@
 
 mod armed;
 pub mod cache;
+pub mod copies;
 mod incidents;
 mod index;
 pub mod journal;

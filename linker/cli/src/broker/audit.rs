@@ -1,11 +1,12 @@
 //! `towpath broker audit`: accounts for every object in a broker's store, and repairs damage.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
 use towpath_api::exit;
-use towpath_broker::audit::{Audit, AuditError, Finding, Options, accept_loss, audit, repair};
+use towpath_broker::audit::{Audit, AuditError, Finding, FindingKind, Options, accept_loss, audit, repair};
 use towpath_linker_base::cluster::brokers::offsets_text;
 
 use super::status::dead_bytes_text;
@@ -27,12 +28,12 @@ pub struct Arguments {
     /// Also read every segment in full and verify its checksums
     #[arg(long)]
     checksums: bool,
-    /// Replace missing and corrupt objects with their copies at this destination of `broker backup`
+    /// Repair missing and corrupt objects with the records at this destination of `broker backup`
     #[arg(long, value_name = "URL", value_parser = stores::parse_url)]
     repair_from: Option<String>,
     /// Give up the lost offsets for good, so that consumers continue after them; COUNT is their number, as
     /// the audit has printed it
-    #[arg(long, value_name = "COUNT", conflicts_with = "repair_from")]
+    #[arg(long, value_name = "COUNT")]
     accept_loss: Option<u64>,
     /// The broker's storage.delete_grace_ms; an object that is unreferenced for twice as long is reported as
     /// an orphan
@@ -49,12 +50,15 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let store = stores::open_broker_store(&arguments.store).await?;
     let grace = Duration::from_millis(arguments.grace_ms);
     let options = Options { checksums: arguments.checksums, grace };
-    let audited = if let Some(url) = &arguments.repair_from {
+    let mut backups = None;
+    if let Some(url) = &arguments.repair_from {
         stores::require_existing(url)?;
-        let backups = stores::open_backups(url).await?;
-        repair(&store, &backups, options).await.map_err(stores::failed)?
-    } else if let Some(count) = arguments.accept_loss {
-        accept_loss(&store, count, options).await.map_err(stores::failed)?
+        backups = Some(stores::open_backups(url).await?);
+    }
+    let audited = if let Some(count) = arguments.accept_loss {
+        accept_loss(&store, backups.as_ref(), count, options).await.map_err(stores::failed)?
+    } else if let Some(backups) = &backups {
+        repair(&store, backups, options).await.map_err(stores::failed)?
     } else {
         audit(store.store, store.env.clone(), options).await.map_err(|error| {
             let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
@@ -119,22 +123,54 @@ fn damage_text(audit: &Audit, arguments: &Arguments) -> String {
             let _ = write!(text, "\n… and {} more; --json shows all", gaps.len() - SHOWN_MAX);
         }
     }
+    let checksums = if audit.checksums { " --checksums" } else { "" };
+    let command = format!("towpath broker audit --store {}{checksums}", arguments.store);
+    let fixes: BTreeSet<_> = audit.findings.iter().filter_map(|finding| fix_of(finding, &command)).collect();
+    for fix in fixes {
+        let _ = write!(text, "\n\n{fix}");
+    }
     if audit.damaged_objects == 0 {
         return text;
     }
-    let checksums = if audit.checksums { " --checksums" } else { "" };
-    let command = format!("towpath broker audit --store {}{checksums}", arguments.store);
-    let lost = show::counted(audit.lost_offsets, "offset");
+    let count = audit.lost_offsets;
+    let lost = show::counted(count, "offset");
     let advice = match &arguments.repair_from {
-        _ if audit.lost_offsets == 0 => {
-            "no record is lost, and the damaged objects can be rebuilt\n  fix:".to_owned()
-        }
         Some(url) => format!(
-            "{url} has no intact copy of the objects with {lost}\n  fix: try other backups, or accept the loss:"
+            "{url} has no intact copy of {lost}\n  fix: try other backups, or accept the loss: {command} --repair-from {url}"
         ),
-        None => format!("{lost} cannot be read\n  fix: {command} --repair-from BACKUPS\n  without a backup:"),
+        None if count == 0 => {
+            format!("no record is lost, and the damaged objects can be rebuilt\n  fix: {command}")
+        }
+        None => format!(
+            "{lost} cannot be read\n  fix: {command} --repair-from BACKUPS\n  without a backup: {command}"
+        ),
     };
-    format!("{text}\n\n{advice} {command} --accept-loss {}", audit.lost_offsets)
+    format!("{text}\n\n{advice} --accept-loss {count}")
+}
+
+/// The fix of damage outside the segments and their index.
+fn fix_of(finding: &Finding, command: &str) -> Option<String> {
+    if finding.kind == FindingKind::Checkpoint {
+        Some(format!(
+            "no metadata is lost, and the checkpoint can be rebuilt\n  fix: {command} --accept-loss 0"
+        ))
+    } else if finding.kind == FindingKind::LogHole {
+        Some(
+            "no broker can start while the metadata log has a hole\n  fix: keep the running brokers up until their next \
+             checkpoint, restore the entry from a version of the bucket, or use `towpath broker restore`"
+                .to_owned(),
+        )
+    } else if finding.object.starts_with("snapshots/")
+        && matches!(finding.kind, FindingKind::Missing | FindingKind::Snapshot)
+    {
+        Some(
+            "no record is lost with the producer state\n  fix: wait five minutes for its broker to store it again, or \
+             start that broker"
+                .to_owned(),
+        )
+    } else {
+        None
+    }
 }
 
 /// A finding on two lines.
@@ -192,7 +228,7 @@ mod tests {
     #[test]
     fn a_finding_names_object_topic_partition_and_offsets() {
         let finding = Finding {
-            kind: towpath_broker::audit::FindingKind::LogHole,
+            kind: FindingKind::LogHole,
             object: "segments/1".to_owned(),
             topic: Some("views".to_owned()),
             partition: Some(3),

@@ -4,16 +4,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::json;
 use time::OffsetDateTime;
 use time::macros::format_description;
 use tokio::sync::watch;
 use towpath_api::exit;
-use towpath_broker::backup::{BackupOptions, Created, Progress, create};
+use towpath_broker::backup::{BackupOptions, Created, Progress, create, forget};
 use towpath_plans::model::{format_count, format_size, parse_duration};
 
 use super::stores::{self, parse_url};
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
+use crate::rendered::sanitized;
 
 /// Arguments of `towpath broker backup`.
 #[derive(Args)]
@@ -30,6 +32,9 @@ pub struct Arguments {
     /// Delete the backups that are older than this, once the new one is complete
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "7d")]
     keep: u64,
+    /// Make no backup, but record that you have deleted those at --to, so that `erasure check` no longer waits for them
+    #[arg(long, conflicts_with = "keep")]
+    forget: bool,
     /// Print one JSON document instead of text
     #[arg(long)]
     pub json: bool,
@@ -47,11 +52,19 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     stores::require_existing(&url)?;
     stores::require_separate(&url, &arguments.to)?;
     let store = stores::open_broker_store(&url).await?;
+    if arguments.forget {
+        let opened = stores::open_if_present(&arguments.to, stores::open_backups).await;
+        forget(&store, &arguments.to, opened.as_ref()).await.map_err(stores::failed)?;
+        let text = sanitized(&format!("recorded that {} has no backups any more", arguments.to));
+        output.result(&text, &json!({ "forgotten": arguments.to }))?;
+        return Ok(exit::DONE);
+    }
     let destination = stores::open_backups(&arguments.to).await?;
     let (progress, observed) = watch::channel(Progress::default());
     let options = BackupOptions {
         name: name_at(store.env.now_ms())?,
         keep: Duration::from_millis(arguments.keep),
+        shares_disk: stores::share_a_disk(&url, &arguments.to),
         progress,
     };
     let created =
@@ -60,7 +73,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     // A killed backup leaves temporary files in a folder. The next backup repeats a failed removal.
     let _ = towpath_shared_log::remove_incomplete_uploads(&destination.url, &destination.env).await;
     output.result(&text_of(&created, &destination.url), &created)?;
-    Ok(exit::DONE)
+    Ok(if created.damaged.is_empty() { exit::DONE } else { exit::DIFFERENCES })
 }
 
 /// Without colons, which some file systems reject.
@@ -69,12 +82,22 @@ fn name_at(now_ms: i64) -> anyhow::Result<String> {
     Ok(OffsetDateTime::from_unix_timestamp_nanos(i128::from(now_ms) * 1_000_000)?.format(format)?)
 }
 
-fn text_of(Created { backup, progress, kept, expired }: &Created, destination: &str) -> String {
+fn text_of(Created { backup, progress, kept, expired, damaged }: &Created, destination: &str) -> String {
+    let verdict = if damaged.is_empty() { "backed up" } else { "partly backed up" };
+    let next = match damaged.first() {
+        None => format!("to restore it: towpath broker restore --from {destination} --store NEW_STORE"),
+        Some(first) => format!(
+            "the store has no intact copy of {}, such as {first}; no backup expires until that is resolved\n\
+             fix: towpath broker audit --store {} --checksums --repair-from {destination}",
+            format_count(damaged.len(), "object"),
+            backup.store,
+        ),
+    };
     format!(
-        "backed up {} of cluster {} as {}\n\n\
+        "{verdict} {} of cluster {} as {}\n\n\
          copied and verified {}; {} were already there\n\
          kept {}, and deleted {expired}\n\n\
-         to restore it: towpath broker restore --from {destination} --store NEW_STORE",
+         {next}",
         format_count(backup.topics, "topic"),
         backup.cluster_id,
         backup.name,

@@ -48,10 +48,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     stores::require_separate(&arguments.store, &from)?;
     let from = stores::open_backups(&from).await?;
     let backup = find_backup(&from, &arguments.backup.unwrap_or_default()).await.map_err(stores::failed)?;
-    let original = match stores::require_existing(&backup.store) {
-        Ok(()) => stores::open_broker_store(&backup.store).await.ok(),
-        Err(_) => None,
-    };
+    let original = stores::open_if_present(&backup.store, stores::open_broker_store).await;
     let store = stores::open_broker_store(&arguments.store).await?;
     let (progress, observed) = watch::channel(Progress::default());
     let waiting = sanitized(&format!("restoring {}", backup.name));

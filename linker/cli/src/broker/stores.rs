@@ -1,6 +1,7 @@
 //! Opens the stores that the commands `audit`, `backup` and `restore` work on, and shows a copy's progress.
 
 use std::io::IsTerminal;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -51,6 +52,12 @@ pub fn require_separate(store: &str, backups: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether both are folders of one file system.
+pub fn share_a_disk(store: &str, backups: &str) -> bool {
+    let device = |url| Some(std::fs::metadata(folder_of(url)?).ok()?.dev());
+    device(store).is_some() && device(store) == device(backups)
+}
+
 pub async fn open_broker_store(url: &str) -> Result<Location, Failure> {
     let store =
         open_store(url).await.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
@@ -61,6 +68,15 @@ pub async fn open_backups(url: &str) -> Result<Location, Failure> {
     let store = open_store_in(url, &backup_environment(url)).await;
     let store = store.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
     Ok(Location { url: url.to_owned(), store, env: Env::real() })
+}
+
+/// For a store that may no longer exist.
+pub async fn open_if_present(
+    url: &str,
+    open: impl AsyncFn(&str) -> Result<Location, Failure>,
+) -> Option<Location> {
+    require_existing(url).ok()?;
+    open(url).await.ok()
 }
 
 pub fn failed(problem: Problem) -> Failure {
@@ -107,6 +123,14 @@ fn progress_line(progress: Progress, elapsed: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_folders_of_one_file_system_share_a_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let url = parse_url(folder.path().to_str().unwrap()).unwrap();
+        assert!(share_a_disk(&url, &format!("{url}/.")));
+        assert!(!share_a_disk(&url, "file:///dev") && !share_a_disk("s3://a", "s3://b"));
+    }
 
     #[test]
     fn backups_must_be_outside_the_store() {

@@ -50,8 +50,10 @@ pub struct StoreStatus {
     pub dead_bytes_age_max_ms: u64,
     /// The store keeps its previous format until every broker can read the current one.
     pub has_previous_format: bool,
-    /// The time since the newest finished backup began; `None` if there is none.
+    /// The time since the newest complete backup began; `None` if there is none.
     pub backup_age_ms: Option<u64>,
+    /// The same without the backups that are on the store's own disk.
+    pub separate_backup_age_ms: Option<u64>,
     /// What the brokers have failed to read. Only an audit finds all damage.
     pub damaged: Vec<DamagedOffsets>,
 }

@@ -38,8 +38,12 @@ pub fn location(client: &Client, now: Duration, objects: Arc<dyn ObjectStore>) -
 
 pub async fn create(store: &Location, destination: &Location) -> Result<Created, Problem> {
     let name = store.env.now_ms().to_string();
-    backup::create(store, destination, BackupOptions { name, keep: KEEP, progress: watch::Sender::default() })
-        .await
+    backup::create(
+        store,
+        destination,
+        BackupOptions { name, keep: KEEP, shares_disk: false, progress: watch::Sender::default() },
+    )
+    .await
 }
 
 impl Backups {

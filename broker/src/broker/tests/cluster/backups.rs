@@ -17,6 +17,7 @@ use super::backup_workload::{Backups, create, location};
 use super::client::text;
 use super::workloads::write_transaction;
 use super::world::{World, ms};
+use crate::backup::{Location, forget};
 
 /// Uploads, merges, seals and deletes within seconds.
 fn single_broker() -> World {
@@ -46,7 +47,7 @@ fn assert_has(world: &mut World, values: Range<i64>) {
     assert_eq!(world.run(async |mut client| client.read_all("events", 0).await), Vec::from_iter(values));
 }
 
-fn keys(store: &InMemory, folder: &str) -> Vec<String> {
+pub fn keys(store: &InMemory, folder: &str) -> Vec<String> {
     let listed = store.list(Some(&folder.into())).map_ok(|object| object.location.to_string());
     listed.try_collect().now_or_never().unwrap().unwrap()
 }
@@ -59,7 +60,7 @@ fn put(store: &InMemory, key: &str, content: impl Into<Bytes>) {
     store.put(&key.into(), content.into().into()).now_or_never().unwrap().unwrap();
 }
 
-fn corrupt(store: &InMemory, key: &str) {
+pub fn corrupt(store: &InMemory, key: &str) {
     let mut content = get(store, key).to_vec();
     content[30] ^= 1;
     put(store, key, content);
@@ -145,7 +146,7 @@ fn a_killed_backup_stops_pinning_and_the_next_one_verifies_what_it_has_left() {
 }
 
 #[test]
-fn damage_fails_a_backup_and_is_named_by_a_restore() {
+fn damage_is_named_by_a_backup_and_by_a_restore() {
     let (mut world, backups) = (single_broker(), Backups::default());
     produce(&mut world, 0..1);
     world.stop(1);
@@ -153,7 +154,7 @@ fn damage_fails_a_backup_and_is_named_by_a_restore() {
     let copy = keys(&backups.objects, "objects").remove(0);
     let original = copy.replace("objects", "segments");
     corrupt(&world.objects, &original);
-    assert!(Backups::default().take(&mut world).unwrap_err().message.contains(&original));
+    assert_eq!(Backups::default().take(&mut world).unwrap().damaged, [original]);
     corrupt(&backups.objects, &copy);
     assert_eq!(backups.restore_into(&mut world, "", Arc::new(InMemory::new())).unwrap().damaged, [copy]);
 }
@@ -243,4 +244,89 @@ fn an_old_copy_of_the_store_cannot_expire_the_backups_of_the_original() {
     backups.take(&mut world).unwrap();
     world.objects = Arc::new(old);
     assert!(backups.take(&mut world).unwrap_err().message.contains("may be an old copy"));
+}
+
+#[test]
+fn a_backup_fails_once_another_one_has_begun_under_another_url_of_its_destination() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    produce(&mut world, 0..5);
+    let (now, store, objects) = (world.now, world.objects.clone(), backups.objects.clone());
+    let (first, second) = world.run(async move |client| {
+        let store = location(&client, now, store);
+        let distance = Faults { round_trip: ms(2_000), ..Faults::NONE };
+        let slow = location(&client, now, FaultyStore::new(objects.clone(), store.env.clone(), distance));
+        let second = async {
+            while keys(&objects, "objects").is_empty() {
+                store.env.sleep(ms(50)).await;
+            }
+            let alias = Location { url: "s3://alias".to_owned(), ..location(&client, now, objects.clone()) };
+            create(&store, &alias).await
+        };
+        futures::join!(create(&store, &slow), second)
+    });
+    assert!(first.unwrap_err().message.contains("another backup"));
+    assert_has(&mut backups.restore(&mut world, &second.unwrap().backup.name, 1), 0..5);
+}
+
+#[test]
+fn a_command_with_a_fast_clock_expires_no_backup() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    backups.take(&mut world).unwrap();
+    let (tomorrow, stores) = (world.now + ms(86_400_000), [world.objects.clone(), backups.objects.clone()]);
+    let created = world.run(async move |client| {
+        let [store, destination] = stores.map(|objects| location(&client, tomorrow, objects));
+        create(&store, &destination).await.unwrap()
+    });
+    assert_eq!((created.expired, created.kept.len()), (0, 2));
+}
+
+#[test]
+fn a_corrupt_summary_is_not_believed() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    let key = format!("backups/{}", backups.take(&mut world).unwrap().backup.name);
+    let mut summary = get(&backups.objects, &key).to_vec();
+    let at = summary.windows(11).position(|bytes| bytes == b"\"began_ms\":").unwrap();
+    summary[at + 12] ^= 1;
+    put(&backups.objects, &key, summary);
+    assert!(backups.take(&mut world).unwrap_err().fix().unwrap().contains(&key));
+}
+
+#[test]
+fn a_damaged_store_is_still_backed_up_and_expires_no_backup() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    let complete = backups.take(&mut world).unwrap().backup;
+    produce(&mut world, 0..1);
+    world.stop(1);
+    let damaged = keys(&world.objects, "segments").remove(0);
+    corrupt(&world.objects, &damaged);
+    world.now += ms(120_000);
+    world.start_all(1..=1);
+    produce(&mut world, 1..2);
+    for kept in [2, 3] {
+        let created = backups.take(&mut world).unwrap();
+        assert_eq!((created.damaged, created.kept.len()), (vec![damaged.clone()], kept));
+    }
+    world.until("the broker has followed", |world| world.image().backups.running.is_empty());
+    assert_eq!(world.image().backups.age_ms(complete.began_ms + 7), Some(7));
+    let restored = backups.restore_into(&mut world, "", Arc::new(InMemory::new())).unwrap();
+    assert_eq!((restored.damaged.len(), restored.progress.copied_bytes > 0), (1, true));
+}
+
+#[test]
+fn a_restored_cluster_remembers_the_original_backups_until_they_are_forgotten() {
+    let (mut world, backups) = (single_broker(), Backups::default());
+    backups.take(&mut world).unwrap();
+    let mut restored = backups.restore(&mut world, "", 1);
+    assert_eq!((restored.image().backups.kept.len(), restored.image().backups.age_ms(0)), (1, None));
+    let (now, objects) = (restored.now, restored.objects.clone());
+    restored.run(async move |client| {
+        let store = location(&client, now, objects);
+        assert!(
+            forget(&store, "s3://typo", None).await.unwrap_err().fix().unwrap().contains("s3://simulated")
+        );
+        let kept = location(&client, now, backups.objects);
+        assert!(forget(&store, &kept.url, Some(&kept)).await.unwrap_err().message.contains("still has"));
+        forget(&store, &kept.url, None).await.unwrap();
+    });
+    restored.until("the broker has followed", |world| world.image().backups.kept.is_empty());
 }

@@ -7,7 +7,9 @@ use kafka_protocol::ResponseError::{CoordinatorLoadInProgress, KafkaStorageError
 use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
-use towpath_env::Problem;
+use towpath_env::{Env, Problem};
+use towpath_shared_log::SharedLog;
+use towpath_shared_log::fault::{Faults, FaultyStore};
 use towpath_wire::batch::{BatchBuilder, ControlKind, split};
 
 use super::backup_workload::{Backups, location};
@@ -16,8 +18,9 @@ use super::workloads::write_transaction;
 use super::world::{World, ms};
 use crate::audit::{self, Audit, Options};
 use crate::backup::backup_key;
-use crate::metadata::ObjectId;
-use crate::partition::ProducerEpoch;
+use crate::metadata::entry::CompactionAdvanced;
+use crate::metadata::{Metadata, ObjectId, portable};
+use crate::partition::{ProducerEpoch, stored_states};
 use crate::storage::SegmentStore;
 
 const OPTIONS: Options = Options { checksums: false, grace: std::time::Duration::from_secs(1 << 32) };
@@ -58,7 +61,7 @@ fn write(world: &mut World, values: Range<i64>, groups: &'static [&'static str])
     image.segments(image.topic("events").unwrap().id, 0).unwrap().ranges().last().unwrap().object
 }
 
-fn delete(world: &World, object: ObjectId) {
+pub fn delete(world: &World, object: ObjectId) {
     world.objects.delete(&SegmentStore::segment_key(object).into()).now_or_never().unwrap().unwrap();
 }
 
@@ -82,7 +85,7 @@ fn change(store: &InMemory, key: String, change: impl FnOnce(&mut Vec<u8>)) {
     store.put(&key, content.into()).now_or_never().unwrap().unwrap();
 }
 
-fn repair(world: &mut World, backups: &Backups) -> Audit {
+pub fn repair(world: &mut World, backups: &Backups) -> Audit {
     let (now, store, backups) = (world.now, world.objects.clone(), backups.objects.clone());
     world.run(async move |client| {
         audit::repair(&location(&client, now, store), &location(&client, now, backups), OPTIONS)
@@ -91,9 +94,16 @@ fn repair(world: &mut World, backups: &Backups) -> Audit {
     })
 }
 
-fn accept(world: &mut World, count: u64) -> Result<Audit, Problem> {
-    let (now, store) = (world.now, world.objects.clone());
-    world.run(async move |client| audit::accept_loss(&location(&client, now, store), count, OPTIONS).await)
+pub fn accept(world: &mut World, count: u64) -> Result<Audit, Problem> {
+    accept_with(world, &Backups::default(), count)
+}
+
+fn accept_with(world: &mut World, backups: &Backups, count: u64) -> Result<Audit, Problem> {
+    let (now, stores) = (world.now, [world.objects.clone(), backups.objects.clone()]);
+    world.run(async move |client| {
+        let [store, backups] = stores.map(|objects| location(&client, now, objects));
+        audit::accept_loss(&store, Some(&backups), count, OPTIONS).await
+    })
 }
 
 fn await_alert(world: &mut World, objects: i64) {
@@ -135,7 +145,11 @@ fn a_lost_segment_affects_only_its_own_offsets_until_it_is_repaired() {
     world.run(async |mut client| client.commit_offset("active", 10).await);
     change(&backups.objects, backup_key(lost), |bytes| bytes[30] ^= 1);
     let unrepaired = repair(&mut world, &backups);
-    assert_eq!((unrepaired.repaired.len(), unrepaired.lost_offsets), (0, 6));
+    assert_eq!(
+        (unrepaired.repaired.len(), unrepaired.lost_offsets),
+        (0, 3),
+        "one range of the copy is intact"
+    );
     change(&backups.objects, backup_key(lost), |bytes| bytes[30] ^= 1);
     assert_eq!(repair(&mut world, &backups).findings, []);
     assert_eq!(["idle", "new", "active"].map(|group| offset_of(&mut world, group)), [6, 6, 10]);
@@ -190,7 +204,7 @@ fn a_lost_index_page_is_rebuilt_from_the_segments_that_the_sweep_has_kept() {
     }
 }
 
-async fn end(client: &mut Client, id: &'static str, producer: ProducerEpoch, commits: bool) {
+pub async fn end(client: &mut Client, id: &'static str, producer: ProducerEpoch, commits: bool) {
     let request = EndTxnRequest::default()
         .with_transactional_id(text(id))
         .with_producer_id(producer.id.into())
@@ -239,4 +253,74 @@ fn transactions_keep_their_outcomes_when_their_markers_are_lost() {
         assert_eq!(split(records).next().unwrap().unwrap().control_kind(), Some(ControlKind::Abort));
     });
     assert_healthy(&mut world, &[]);
+}
+
+#[test]
+fn a_backup_repairs_a_later_segment_as_far_as_it_has_the_same_batches() {
+    for end in [3, 5] {
+        let (mut world, backups) = (start(|_| {}), Backups::default());
+        world.run(async |mut client| {
+            for value in 0..3 {
+                client.produce("events", 0, BatchBuilder::new(0), value).await;
+            }
+        });
+        backups.take(&mut world).unwrap();
+        let lost = write(&mut world, 3..end, &[]);
+        delete(&world, lost);
+        let audit = repair(&mut world, &backups);
+        assert_eq!((audit.lost_offsets, audit.findings.is_empty()), (end as u64 - 3, end == 3));
+        assert_eq!(accept_with(&mut world, &backups, audit.lost_offsets).unwrap().findings, []);
+        assert_healthy(&mut world, &[0, 1, 2]);
+    }
+}
+
+#[test]
+fn the_audit_names_and_replaces_a_corrupt_checkpoint() {
+    let mut world = start(|_| {});
+    let (objects, image) = (world.objects.clone(), world.image());
+    write(&mut world, 0..3, &[]);
+    let corrupt = format!("metadata/checkpoint/{:020}", image.version + 1);
+    world.objects.put(&corrupt.as_str().into(), "corrupt".into()).now_or_never().unwrap().unwrap();
+    let audit = world.run(async move |_| {
+        let env = Env::seeded(0, 0);
+        let log = SharedLog::open(objects.clone(), "metadata", env.clone()).await.unwrap();
+        log.checkpoint(image.version, portable::encode_image(&image).slice(8..)).await.unwrap();
+        audit::audit(objects, env, OPTIONS).await.unwrap()
+    });
+    assert_eq!(Vec::from_iter(audit.findings.iter().map(|finding| &finding.object)), [&corrupt]);
+    let repaired = accept(&mut world, 0).unwrap();
+    assert_eq!((repaired.findings, repaired.repaired), (vec![], vec![corrupt]));
+    restart(&mut world);
+    assert_healthy(&mut world, &[0, 1, 2]);
+}
+
+#[test]
+fn a_backup_from_before_a_compaction_brings_no_values_back() {
+    let (mut world, backups) = (start(|_| {}), Backups::default());
+    world.run(async |mut client| client.produce("events", 0, BatchBuilder::new(0), 0).await);
+    backups.take(&mut world).unwrap();
+    let lost = write(&mut world, 1..2, &[]);
+    delete(&world, lost);
+    assert_eq!(repair(&mut world, &backups).lost_offsets, 1);
+    let (objects, topic_id) = (world.objects.clone(), world.image().topic("events").unwrap().id);
+    world.run(async move |_| {
+        let metadata = Metadata::open_existing(objects, Env::seeded(0, 0)).await.unwrap();
+        metadata.propose(CompactionAdvanced { topic_id, partition: 0, offset: 2 }.into()).await.unwrap();
+    });
+    assert_eq!(repair(&mut world, &backups).lost_offsets, 2);
+}
+
+#[test]
+fn a_failing_store_does_not_count_as_the_loss_of_producer_state() {
+    let mut world = start(|config| config.storage.snapshot_inline_bytes_max = 0);
+    write(&mut world, 0..1, &[]);
+    let (objects, image) = (world.objects.clone(), world.image());
+    world.run(async move |_| {
+        let env = Env::seeded(0, 0);
+        let store = FaultyStore::new(objects, env.clone(), Faults::NONE);
+        let segments = SegmentStore::uncached(&(store.clone() as _), &env).unwrap();
+        assert_eq!(stored_states(&image, &segments).await.unwrap().len(), 1);
+        store.set_faults(Faults { refusals: 1_000, ..Faults::NONE });
+        assert!(stored_states(&image, &segments).await.is_err());
+    });
 }

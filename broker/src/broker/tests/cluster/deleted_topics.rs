@@ -13,6 +13,7 @@ use super::world::{World, ms};
 use crate::api::inspect_store;
 use crate::metadata::tests::topic;
 use crate::metadata::{Entry, Format, Image};
+use crate::shared::Shared;
 use crate::trash::{self, TopicRestore};
 
 /// Has the record 7 in `events`, and the committed offset 1.
@@ -53,8 +54,10 @@ fn restore(world: &mut World, name: impl ToString, replaces: bool) -> TopicResto
     let (now, objects, name) = (world.now, world.objects.clone(), name.to_string());
     let outcome = world
         .run(async move |client| trash::restore(&location(&client, now, objects), &name, replaces).await);
-    if let Ok(TopicRestore::Restored { topic, .. }) = &outcome {
-        world.until("a broker has the topic", |world| world.image().visible_topic(topic.id).is_some());
+    if let Ok(TopicRestore::Restored { topic, is_served, .. }) = &outcome {
+        let hosts = world.network.hosts.lock();
+        let has_topic = |broker: &Shared| broker.metadata.image().visible_topic(topic.id).is_some();
+        assert!(*is_served && hosts.values().all(|(_, broker)| has_topic(broker)));
     }
     outcome.unwrap()
 }
@@ -208,6 +211,6 @@ fn only_a_new_store_keeps_topics_and_only_for_a_day_and_up_to_a_limit() {
         assert_eq!(matches!(entry, Entry::TopicDeleted(_)), format == Format::V1);
         image.apply(&entry).unwrap();
     }
-    let due = |now_ms| Vec::from_iter(trash::due(&image, now_ms).iter().map(|topic| topic.deleted_ms));
+    let due = |now_ms| Vec::from_iter(trash::due(&image, |_| now_ms).iter().map(|topic| topic.deleted_ms));
     assert_eq!((due(9), due(86_400_002)), (vec![1], vec![1, 2]));
 }

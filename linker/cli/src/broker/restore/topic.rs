@@ -12,12 +12,9 @@ use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::rendered::sanitized;
 
-/// Until a broker has polled the metadata log, it appends to the replaced topic.
-const BROKERS_FOLLOW_WITHIN: std::time::Duration = std::time::Duration::from_secs(7);
-
 pub async fn run(store: &Location, name: &str, replaces: bool, output: &Output) -> ExitResult {
-    let (topic, replaced) = match restore(store, name, replaces).await.map_err(stores::failed)? {
-        TopicRestore::Restored { topic, replaced } => (topic, replaced),
+    let (topic, replaced, is_served) = match restore(store, name, replaces).await.map_err(stores::failed)? {
+        TopicRestore::Restored { topic, replaced, is_served } => (topic, replaced, is_served),
         TopicRestore::Blocked(problem) => return Err(Failure::new("caller", problem, exit::FAILED)),
         TopicRestore::Unknown(all) if all.is_empty() => {
             return Err(Failure::caller(
@@ -38,14 +35,21 @@ pub async fn run(store: &Location, name: &str, replaces: bool, output: &Output) 
             return Err(Failure::caller(message, "pass a listed ID to --topic"));
         }
     };
-    store.env.sleep(BROKERS_FOLLOW_WITHIN).await;
     let partitions = format_count(topic.partitions, "partition");
     let mut lines =
         vec![format!("restored topic {} ({partitions}) with its configs and committed offsets", topic.name)];
     lines.extend(replaced.map(|id| format!("the replaced topic is deleted, and can be restored as {id}")));
     lines.extend(topic.link.iter().map(|link| sanitized(&format!("the topic still belongs to link {link}"))));
-    lines.push("\nnext: restart the topic's clients".to_owned());
-    output.result(&lines.join("\n"), &json!({ "topic": topic, "replaced": replaced }))?;
+    let next = if is_served {
+        "\nnext: restart the topic's clients"
+    } else {
+        "no broker has confirmed the restore\n\nnext: start or check the brokers, and then restart the topic's clients"
+    };
+    lines.push(next.to_owned());
+    output.result(
+        &lines.join("\n"),
+        &json!({ "topic": topic, "replaced": replaced, "is_served": is_served }),
+    )?;
     Ok(exit::DONE)
 }
 
