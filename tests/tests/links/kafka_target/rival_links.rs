@@ -270,6 +270,8 @@ async fn a_service_on_an_older_copy_of_a_store_halts_while_the_original_runs() {
     link(&estate.service).await;
     let folder = close_and_copy_store(&estate).await;
     let estate = estate.restarted().await.restarted().await;
+    // Like a service on another machine, this one cannot find the original store, which would block its start.
+    std::fs::remove_file(folder.path().join("journal/linker/lease")).unwrap();
 
     let copy = serve(&folder, &estate.source, &estate.target).await;
     assert!(mirrors(&copy).await);
