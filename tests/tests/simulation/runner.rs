@@ -15,7 +15,7 @@ use crate::seed::{ONLY_VARIABLE, SEED_VARIABLE, WITHOUT_VARIABLE};
 use crate::{agenda, idle, operator, weeks, workers, world};
 
 const ENTRY_POINT: &str = "a_seed_replays_every_packet_and_object";
-const GETRANDOM: &str = include_str!("../../../broker/src/broker/tests/cluster/getrandom.c");
+const PRELOADED_SOURCE: &str = include_str!("../../../broker/src/broker/tests/cluster/replay.c");
 const HISTORY_LINES: usize = 60;
 
 pub struct Runner {
@@ -34,8 +34,8 @@ pub struct Run {
 impl Runner {
     pub fn new(only: &str, without: &str) -> Runner {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("getrandom.c"), GETRANDOM).unwrap();
-        let arguments = ["-shared", "-fPIC", "-o", "getrandom.so", "getrandom.c"];
+        std::fs::write(folder.path().join("replay.c"), PRELOADED_SOURCE).unwrap();
+        let arguments = ["-shared", "-fPIC", "-o", "replay.so", "replay.c", "-ldl"];
         assert!(Command::new("cc").args(arguments).current_dir(folder.path()).status().unwrap().success());
         Runner { folder, only: only.to_owned(), without: without.to_owned() }
     }
@@ -46,7 +46,7 @@ impl Runner {
         let output = Command::new("/proc/self/exe")
             .args(["--exact", ENTRY_POINT, "--nocapture", "--quiet"])
             .current_dir(data.path())
-            .env("LD_PRELOAD", self.folder.path().join("getrandom.so"))
+            .env("LD_PRELOAD", self.folder.path().join("replay.so"))
             .env(SEED_VARIABLE, seed.to_string())
             .env(ONLY_VARIABLE, &self.only)
             .env(WITHOUT_VARIABLE, &self.without)

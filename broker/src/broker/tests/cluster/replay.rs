@@ -3,7 +3,8 @@
 //! Hash maps take their order from `getrandom`, and Tokio derives the order of `select!` and of the receivers
 //! of a `watch` from the same source and a counter of the process. The standard library lets a preloaded
 //! library replace that function. So a seed explores those orders and replays them, in dependencies too, and
-//! the broker needs no special collections or macros.
+//! the broker needs no special collections or macros. The library also replaces the wall clock, from which the
+//! store in memory takes the modification times that a backup hashes into its keys.
 
 use std::process::Command;
 
@@ -30,8 +31,8 @@ pub struct Simulator {
 impl Simulator {
     pub fn new() -> Simulator {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("getrandom.c"), include_str!("getrandom.c")).unwrap();
-        let arguments = ["-shared", "-fPIC", "-o", "getrandom.so", "getrandom.c"];
+        std::fs::write(folder.path().join("replay.c"), include_str!("replay.c")).unwrap();
+        let arguments = ["-shared", "-fPIC", "-o", "replay.so", "replay.c", "-ldl"];
         assert!(Command::new("cc").args(arguments).current_dir(folder.path()).status().unwrap().success());
         Simulator { folder, logs: false }
     }
@@ -41,7 +42,7 @@ impl Simulator {
     pub fn run(&self, seed: u64, without: Option<Safeguard>) -> Result<Summary, String> {
         let output = Command::new("/proc/self/exe")
             .args(["--exact", ENTRY_POINT, "--nocapture"])
-            .env("LD_PRELOAD", self.folder.path().join("getrandom.so"))
+            .env("LD_PRELOAD", self.folder.path().join("replay.so"))
             .env(SEED, seed.to_string())
             .env(LOGS, self.logs.to_string())
             .envs(without.map(|safeguard| (WITHOUT, format!("{safeguard:?}"))))

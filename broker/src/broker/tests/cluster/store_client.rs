@@ -70,10 +70,7 @@ async fn limited<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
 impl ObjectStore for StoreClient {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         extend_trace(&self.network.trace, path.as_ref().as_bytes());
-        // A claim contains the store's timestamps, which are real.
-        if path.as_ref() != "wal-claim" {
-            payload.iter().for_each(|chunk| extend_trace(&self.network.trace, chunk));
-        }
+        payload.iter().for_each(|chunk| extend_trace(&self.network.trace, chunk));
         limited(async {
             self.pass(path, Hold::MetadataPuts).await;
             self.pass(path, Hold::WalPuts).await;
