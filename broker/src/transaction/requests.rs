@@ -10,6 +10,7 @@ use super::connections::Connections;
 use super::coordinator::{Inner, Transactions};
 use super::shard::{Entry, Shard, weight};
 use super::state::{Status, Transaction};
+use super::timeouts::abort_after_wal_loss;
 use crate::group::{Commit, OFFSETS_TOPIC};
 use crate::partition::{Marker, Outcome, ProducerEpoch};
 
@@ -180,6 +181,9 @@ impl Transactions {
     ) -> Result<ProducerEpoch, Rejected> {
         let inner = &*self.inner;
         let (shard, entry) = inner.find(from.transactional_id)?;
+        if outcome == Outcome::Commit {
+            abort_after_wal_loss(inner, &shard, &entry).await?;
+        }
         inner.await_completion(&entry).await;
         let context = inner.context(if bumps_epoch { inner.spare_id(&entry).await? } else { None });
         let at_source = inner.end_at_source(&shard, &entry, from, outcome).await?;

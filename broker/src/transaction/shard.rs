@@ -28,6 +28,8 @@ pub(super) struct Entry {
     /// The offset after its latest record. A response about the ID is sent once the log is durable up to
     /// there.
     pub written_to: i64,
+    /// `Damage::wal_lost_version` when the open transaction began or was loaded.
+    pub wal_lost_version: Option<u64>,
     pub connections: Connections,
     pub forecast: Forecast,
     pub at_source: Arc<tokio::sync::Mutex<AtSource>>,
@@ -99,6 +101,7 @@ impl Shard {
                 id,
                 state: None,
                 written_to: 0,
+                wal_lost_version: None,
                 connections,
                 forecast: Forecast::default(),
                 at_source: Arc::default(),
@@ -161,6 +164,7 @@ impl Shard {
             |state: &Option<Transaction>| state.as_ref().is_some_and(|state| state.status.is_open());
         match (is_open(&entry.state), is_open(&state)) {
             (false, true) => {
+                entry.wal_lost_version = self.log.shared.metadata.image().damage.wal_lost_version;
                 self.open.lock().insert(Arc::clone(&entry.id));
                 self.metrics.open.inc();
             }

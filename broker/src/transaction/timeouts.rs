@@ -1,4 +1,4 @@
-//! Aborts transactions that have timed out, and removes transactional IDs that have expired.
+//! Aborts transactions that have timed out or may have lost records, and removes transactional IDs that have expired.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::coordinator::{Inner, Transactions};
 use super::hanging::HangingSearch;
 use super::shard::{Entry, Shard};
+use super::state::Status;
 use crate::jobs::Job;
 use crate::partition::Outcome;
 
@@ -63,6 +64,39 @@ async fn abort_if_timed_out(
         inner.apply(shard, entry, states)?;
         inner.count_ended("timed_out");
         tracing::info!(transactional_id = &*entry.id, timeout_ms, "aborted a transaction that timed out");
+        Ok(())
+    })
+}
+
+/// A broker's lost WAL may have had acknowledged records of any transaction that was open. Its producer would
+/// commit the rest without noticing, so the coordinator fences it, as after a timeout.
+pub(super) async fn abort_after_wal_loss(
+    inner: &Inner,
+    shard: &Arc<Shard>,
+    entry: &Arc<Mutex<Entry>>,
+) -> Result<(), ResponseError> {
+    let wal_lost_version = inner.metadata.image().damage.wal_lost_version;
+    let is_affected = |entry: &Entry| {
+        entry.wal_lost_version < wal_lost_version
+            && entry
+                .state
+                .as_ref()
+                .is_some_and(|state| state.status == Status::Ongoing && state.forwarded().is_none())
+    };
+    if !is_affected(&entry.lock()) {
+        return Ok(());
+    }
+    let context = inner.context(inner.spare_id(entry).await?);
+    inner.change(shard, entry, |entry| {
+        if is_affected(entry) {
+            let states = entry.initialized()?.bump_and_end(Outcome::Abort, context)?;
+            inner.apply(shard, entry, states)?;
+            inner.count_ended("fenced");
+            tracing::warn!(
+                transactional_id = &*entry.id,
+                "aborted a transaction that was open when a WAL was lost"
+            );
+        }
         Ok(())
     })
 }

@@ -1,13 +1,15 @@
 //! A loss of records must never commit a transaction that was aborted, or that is still open.
 
 use futures::FutureExt;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::EndTxnRequest;
 use object_store::ObjectStoreExt;
 use towpath_env::Env;
 use uuid::Uuid;
 
 use super::backup_workload::Backups;
 use super::backups::{corrupt, keys};
-use super::client::Client;
+use super::client::{Client, text};
 use super::damage::{accept, delete, end, repair};
 use super::workloads::{create_mirror, mirror, write_transaction};
 use super::world::{World, ms};
@@ -111,6 +113,9 @@ fn an_abort_marker_in_a_lost_wal_is_written_again_also_if_the_start_is_interrupt
                 }
             });
             world.kill(node_id);
+            world.until("a takeover settles the loss", |world| {
+                world.image().damage.wal_lost_version.is_some()
+            });
         } else {
             world.start_all(node_id..=node_id);
         }
@@ -138,6 +143,22 @@ fn a_producer_cannot_commit_after_its_coordinator_has_lost_the_wal() {
     world.start_all(1..=1);
     assert_ne!(world.run(async |mut client| client.init_producer(Some(ID)).await).id, producer.id);
     assert_next_commit_reads(&mut world, 0, &[3]);
+}
+
+#[test]
+fn a_producer_cannot_commit_after_another_broker_has_lost_its_wal() {
+    let (mut world, producer) = start(2);
+    let (node_id, index) = other_broker(&world);
+    lose_wal(&mut world, node_id);
+    world.start_all(node_id..=node_id);
+    let request = EndTxnRequest::default()
+        .with_transactional_id(text(ID))
+        .with_producer_id(producer.id.into())
+        .with_producer_epoch(producer.epoch)
+        .with_committed(true);
+    let response = world.run(async move |mut client| client.send(3 - node_id, 3, &request).await.unwrap());
+    assert_eq!(ResponseError::try_from_code(response.error_code), Some(ResponseError::ProducerFenced));
+    assert_next_commit_reads(&mut world, 1 - index, &[3]);
 }
 
 #[test]
