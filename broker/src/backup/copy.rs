@@ -2,9 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -66,6 +68,8 @@ pub(super) struct Copier {
     pub existing: HashMap<String, u64>,
     /// The keys that a finished backup has verified.
     pub verified: HashSet<String>,
+    /// The number of objects to copy at once.
+    pub window: AtomicUsize,
     pub progress: watch::Sender<Progress>,
 }
 
@@ -82,21 +86,21 @@ impl Copier {
         });
         let memory = Arc::new(Semaphore::new(BYTES_IN_FLIGHT as usize));
         // Each object has its own task, because checksums and request signatures need more than one core.
-        let tasks = stream::iter(new).map(|item| {
+        let mut waiting = new.into_iter().map(|item| {
             let (copier, memory) = (Arc::clone(self), Arc::clone(&memory));
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let _memory = memory.acquire_many(item.size_bytes.min(BYTES_IN_FLIGHT.into()) as u32).await;
                 copier.copy(item).await
             }))
         });
-        let mut results = tasks.buffer_unordered(OBJECTS_IN_FLIGHT);
+        let mut running = FuturesUnordered::new();
         let mut damaged = Vec::new();
-        while let Some(result) =
-            results.try_next().await.map_err(|error| Problem::without_fix(format!("bug: {error}")))?
-        {
-            damaged.extend(result?);
+        loop {
+            let room = self.window.load(Ordering::Relaxed).saturating_sub(running.len());
+            running.extend(waiting.by_ref().take(room));
+            let Some(result) = running.next().await else { return Ok(damaged) };
+            damaged.extend(result.map_err(|error| Problem::without_fix(format!("bug: {error}")))??);
         }
-        Ok(damaged)
     }
 
     /// Returns the key if the object is missing or corrupt.

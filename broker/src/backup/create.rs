@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use super::catalog::{Catalog, Contents, list_backups};
 use super::controller::ABANDONED_AFTER;
-use super::copy::Copier;
+use super::copy::{Copier, OBJECTS_IN_FLIGHT};
+use super::pacing::pace;
 use super::segments::{self, Direction};
 use super::{Backup, Location, Progress, cut, service_files};
 use crate::metadata::entry::{BackupChanged, BackupStep, KeptBackups, RunningBackup};
@@ -97,7 +98,8 @@ pub async fn create(
 }
 
 /// Records that an operator has deleted the backups at this URL. `opened` is `None` if it cannot be opened any more.
-pub async fn forget(store: &Location, destination: &str, opened: Option<&Location>) -> Result<(), Problem> {
+/// Returns whether a listing has confirmed the deletion.
+pub async fn forget(store: &Location, destination: &str, opened: Option<&Location>) -> Result<bool, Problem> {
     let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
     let mut others = metadata.image().backups.kept.clone();
     if others.remove(destination).is_none() {
@@ -109,10 +111,13 @@ pub async fn forget(store: &Location, destination: &str, opened: Option<&Locatio
         };
         return Err(Problem::new(format!("the store has no record of backups in {destination}"), fix));
     }
-    // A deleted bucket cannot be listed. The same backups may also be recorded under another URL.
-    if let Some(opened) = opened
-        && let Ok(backups) = list_backups(opened, "").await
-        && let Some(oldest_ms) = backups.iter().map(|backup| backup.began_ms).min()
+    // A deleted bucket cannot be listed.
+    let listed = match opened {
+        Some(opened) => list_backups(opened, "").await.ok(),
+        None => None,
+    };
+    // The same backups may also be recorded under another URL.
+    if let Some(oldest_ms) = listed.iter().flatten().map(|backup| backup.began_ms).min()
         && others.values().all(|other| other.oldest_ms != oldest_ms)
     {
         return Err(Problem::new(
@@ -122,7 +127,8 @@ pub async fn forget(store: &Location, destination: &str, opened: Option<&Locatio
     }
     let entry =
         BackupChanged { destination: destination.to_owned(), id: Uuid::nil(), step: BackupStep::Forgotten };
-    metadata.propose(Entry::BackupChanged(entry)).await.map(drop).map_err(|error| error.problem())
+    metadata.propose(Entry::BackupChanged(entry)).await.map_err(|error| error.problem())?;
+    Ok(listed.is_some())
 }
 
 /// `None` if a broker runs or has crashed, so that its WAL may have records.
@@ -169,11 +175,16 @@ impl Run<'_> {
             to: self.destination.clone(),
             existing: catalog.sizes.clone(),
             verified: catalog.verified_keys(self.destination, began_ms, keep_ms).await,
+            window: OBJECTS_IN_FLIGHT.into(),
             progress: options.progress,
         });
-        // First, so that the journal is only seconds newer than the cut.
+        // First and at full speed, so that the journal is only seconds newer than the cut.
         let files = service_files::back_up(&copier).await?;
-        let copied = segments::copy(&copier, &image, Direction::Backup).await?;
+        let copied = tokio::select! {
+            biased;
+            never = pace(self.store, &copier.window), if stopped_brokers.is_none() => match never {},
+            copied = segments::copy(&copier, &image, Direction::Backup) => copied?,
+        };
         self.renew_once(catalog).await?;
         let backup = Backup {
             name: options.name,

@@ -9,6 +9,7 @@ mod copy;
 mod create;
 pub(crate) mod cut;
 mod location;
+mod pacing;
 mod restore;
 mod segments;
 mod service_files;

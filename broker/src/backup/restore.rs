@@ -50,6 +50,7 @@ pub async fn restore(
         to: store.clone(),
         existing: existing.collect(),
         verified: HashSet::new(),
+        window: OBJECTS_IN_FLIGHT.into(),
         progress,
     });
     let mut damaged = segments::copy(&copier, &image, Direction::Restore).await?.damaged;

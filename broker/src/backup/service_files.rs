@@ -9,6 +9,7 @@ use towpath_env::Problem;
 
 use super::Location;
 use super::copy::{Copier, Item, Kind};
+use crate::storage::attributes_of;
 
 const FOLDERS: [&str; 5] = ["linker", "evidence", "evidence-secrets", "sources", "topic-use"];
 /// Each attempt copies only what has changed during the previous one.
@@ -74,12 +75,8 @@ fn log_index(object: &ObjectMeta) -> Option<(&str, u64)> {
 
 /// The service overwrites some objects, so each version has its own copy.
 fn item(object: &ObjectMeta) -> Item {
-    let ObjectMeta { location, last_modified, size, e_tag, .. } = object;
-    let version = format!(
-        "{location} {} {size} {}",
-        last_modified.timestamp_micros(),
-        e_tag.as_deref().unwrap_or_default()
-    );
+    let ObjectMeta { location, size, .. } = object;
+    let version = format!("{location} {size} {}", attributes_of(object));
     Item {
         from_key: location.to_string(),
         to_key: format!("files/{}", blake3::hash(version.as_bytes())),

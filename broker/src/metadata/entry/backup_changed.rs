@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::Rejection;
 use crate::metadata::{Image, IndexObject, ObjectId};
 
-/// The number of destinations whose finished backups are remembered.
-const DESTINATIONS_MAX: usize = 16;
+/// About 150 KB of a checkpoint. `erasure check` must know every destination, so none is ever dropped.
+const DESTINATIONS_MAX: usize = 1_024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backups {
@@ -105,6 +105,14 @@ impl BackupChanged {
         let own = running.get_mut(&self.destination).filter(|backup| backup.id == self.id);
         match (&self.step, own) {
             (BackupStep::Forgotten, _) => drop(kept.remove(&self.destination)),
+            (BackupStep::Begun, None)
+                if kept.len() >= DESTINATIONS_MAX && !kept.contains_key(&self.destination) =>
+            {
+                return Err(Rejection::Other(towpath_env::Problem::new(
+                    format!("this store already has backups at {DESTINATIONS_MAX} destinations"),
+                    "use one of them again, or delete one and run `towpath broker backup --forget` for it",
+                )));
+            }
             (BackupStep::Begun, None) => {
                 let backup = RunningBackup {
                     id: self.id,
@@ -131,14 +139,30 @@ impl BackupChanged {
             (BackupStep::Finished(times), Some(_)) => {
                 running.remove(&self.destination);
                 kept.insert(self.destination.clone(), *times);
-                if kept.len() > DESTINATIONS_MAX {
-                    let stalest =
-                        kept.iter().min_by_key(|(_, times)| times.newest_ms).map(|(url, _)| url.clone());
-                    kept.retain(|url, _| Some(url) != stalest.as_ref());
-                }
             }
             (BackupStep::Abandoned, Some(_)) => drop(running.remove(&self.destination)),
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_destination_beyond_the_limit_is_rejected_and_none_is_dropped() {
+        let mut image = Image::default();
+        let mut back_up = |number: usize| {
+            let finished =
+                BackupStep::Finished(KeptBackups { oldest_ms: 1, newest_ms: Some(1), shares_disk: false });
+            [BackupStep::Begun, finished].into_iter().try_for_each(|step| {
+                BackupChanged { destination: number.to_string(), id: Uuid::nil(), step }.apply(&mut image)
+            })
+        };
+        (0..DESTINATIONS_MAX).for_each(|number| back_up(number).unwrap());
+        assert!(back_up(DESTINATIONS_MAX).is_err());
+        back_up(0).unwrap();
+        assert_eq!(image.backups.kept.len(), DESTINATIONS_MAX);
     }
 }

@@ -54,9 +54,12 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let store = stores::open_broker_store(&url).await?;
     if arguments.forget {
         let opened = stores::open_if_present(&arguments.to, stores::open_backups).await;
-        forget(&store, &arguments.to, opened.as_ref()).await.map_err(stores::failed)?;
-        let text = sanitized(&format!("recorded that {} has no backups any more", arguments.to));
-        output.result(&text, &json!({ "forgotten": arguments.to }))?;
+        let is_confirmed = forget(&store, &arguments.to, opened.as_ref()).await.map_err(stores::failed)?;
+        let mut text = sanitized(&format!("recorded that {} has no backups any more", arguments.to));
+        if !is_confirmed {
+            text += "\nnot confirmed: it cannot be listed, so `erasure check` now relies on your deletion";
+        }
+        output.result(&text, &json!({ "forgotten": arguments.to, "confirmed": is_confirmed }))?;
         return Ok(exit::DONE);
     }
     let destination = stores::open_backups(&arguments.to).await?;

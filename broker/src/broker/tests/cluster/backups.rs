@@ -326,7 +326,7 @@ fn a_restored_cluster_remembers_the_original_backups_until_they_are_forgotten() 
         );
         let kept = location(&client, now, backups.objects);
         assert!(forget(&store, &kept.url, Some(&kept)).await.unwrap_err().message.contains("still has"));
-        forget(&store, &kept.url, None).await.unwrap();
+        assert!(!forget(&store, &kept.url, None).await.unwrap(), "nothing has confirmed the deletion");
     });
     restored.until("the broker has followed", |world| world.image().backups.kept.is_empty());
 }
