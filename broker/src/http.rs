@@ -89,6 +89,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
     let Phase::Serving { shared, registry } = pages.phase() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "starting\n").into_response();
     };
+    let _usage = shared.metrics.usage.refresh(&shared).await;
     shared.metrics.refresh_process();
     shared.metadata.jobs().export(&shared.metrics.failing_jobs);
     let backup_age_ms = shared.metadata.image().backups.age_ms(shared.env.now_ms());

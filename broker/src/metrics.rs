@@ -2,12 +2,15 @@
 //!
 //! Every name begins with `towpath_broker_`. Other modules register their own on the same registry.
 
+pub mod usage;
+
 use std::time::Duration;
 
 use prometheus::{
     Gauge, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 
+use self::usage::UsageMetrics;
 use crate::config::Limits;
 
 /// Seconds; from a tail read out of memory to a long poll.
@@ -50,6 +53,7 @@ pub struct ServerMetrics {
     /// `job_failing_seconds{task}`. Prometheus uses the label `job` for the scraped target.
     pub failing_jobs: IntGaugeVec,
     pub backup_age_seconds: IntGauge,
+    pub usage: UsageMetrics,
     resident: Gauge,
     cpu_seconds: Gauge,
     open_files: Gauge,
@@ -110,6 +114,7 @@ impl ServerMetrics {
             )?,
             backup_age_seconds: make
                 .gauge("backup_age_seconds", "Age of the newest finished backup, or -1 without one")?,
+            usage: UsageMetrics::new(&make)?,
             resident: make.float("resident_bytes", "Resident memory of the process")?,
             cpu_seconds: make.float("cpu_seconds", "User and system CPU time of the process")?,
             open_files: make.float("open_files", "Number of open file descriptors of the process")?,

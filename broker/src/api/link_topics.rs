@@ -3,7 +3,7 @@
 
 mod hold;
 mod moves;
-pub(super) mod owners;
+pub(crate) mod owners;
 pub(super) mod returning;
 
 use std::sync::Arc;

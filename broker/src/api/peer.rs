@@ -13,6 +13,7 @@ use super::fronts;
 use super::link_topics::{owners, returning};
 use super::produce::relayed;
 use crate::cluster::{self, Cluster, Envelope, PeerError, PeerRequest, encode_failure, encode_response};
+use crate::metrics::usage::high_watermarks;
 use crate::server::{Answer, CloseReason, Response, head};
 
 /// Each request runs in a task of its own: pipelined requests share WAL writes, and a transfer outlives its
@@ -66,6 +67,9 @@ async fn handle(
             return Ok(encode_response(&cluster.respond_to_heartbeat(envelope.from, heartbeat)));
         }
         PeerRequest::Loads => return Ok(encode_response(&cluster.partition_loads())),
+        PeerRequest::HighWatermarks(topic_ids) => {
+            return Ok(encode_response(&high_watermarks(broker, &topic_ids)));
+        }
         PeerRequest::Commit(entries) => {
             return Ok(encode_response(&cluster.append_in_batch(entries.bytes().unwrap_or_default()).await));
         }

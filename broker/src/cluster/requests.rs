@@ -47,6 +47,8 @@ pub enum PeerRequest {
     FamilyClaims(Vec<towpath_wire::private::FamilyClaim>),
     /// Which partitions of the topic with this ID have no records.
     EmptyPartitions(uuid::Uuid),
+    /// Of the topics with these IDs, for the lag of groups.
+    HighWatermarks(Vec<uuid::Uuid>),
     Forward(Forward),
     ForwardedGroup(Notice),
     /// A request of a front; see `zones::message`.
@@ -83,7 +85,9 @@ impl PeerRequest {
             PeerRequest::Forward(_) | PeerRequest::BackupCut { .. } => (Lane::Exclusive, 15),
             PeerRequest::RelayCollect(_) => (Lane::Relays, 30),
             PeerRequest::Zones(_) | PeerRequest::RelayAppend(_) => (Lane::Exclusive, 15),
-            PeerRequest::Loads | PeerRequest::Prepare(_) => (Lane::Exclusive, 3),
+            PeerRequest::Loads | PeerRequest::Prepare(_) | PeerRequest::HighWatermarks(_) => {
+                (Lane::Exclusive, 3)
+            }
             PeerRequest::Transfer { .. } | PeerRequest::AbortForMarker { .. } => (Lane::Exclusive, 15),
         };
         (lane, Duration::from_secs(seconds))

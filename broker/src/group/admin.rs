@@ -1,5 +1,7 @@
 //! ListGroups, DescribeGroups, ConsumerGroupDescribe, DeleteGroups.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use towpath_wire::consumer::PROTOCOL_TYPE;
@@ -13,6 +15,9 @@ use super::state::Group;
 /// The types of groups, as ListGroups v5 names them.
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
+
+/// By topic, the committed offset of each partition.
+pub type ConsumedOffsets = BTreeMap<String, Vec<(i32, i64)>>;
 
 /// One group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +89,28 @@ impl Groups {
         }
         groups.sort_by(|one, other| one.group.cmp(&other.group));
         Ok(groups)
+    }
+
+    /// The offsets of each group that consumes on this cluster. Before its cutover, a group has only copies here.
+    pub fn consumed_offsets(&self) -> Vec<(String, ConsumedOffsets)> {
+        let mut groups = Vec::new();
+        for group in self.inner.all() {
+            let group = group.lock();
+            let mut topics = ConsumedOffsets::new();
+            for (topic, partitions) in &group.offsets {
+                for (index, record) in partitions {
+                    if record.offset >= 0
+                        && group.route.as_ref().is_none_or(|route| route.consumes_on_target(*index))
+                    {
+                        topics.entry(topic.clone()).or_default().push((*index, record.offset));
+                    }
+                }
+            }
+            if !topics.is_empty() {
+                groups.push((group.name.clone(), topics));
+            }
+        }
+        groups
     }
 
     /// Reads a group that uses the consumer protocol; `None` if no such group exists.

@@ -1,4 +1,4 @@
-//! Counts what a partition serves, for the balancer and the status.
+//! Counts what a partition serves, for the balancer, the status and the metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,6 +8,9 @@ pub(crate) struct Traffic {
     pub bytes_out: AtomicU64,
     /// Appended batches, and reads.
     pub requests: AtomicU64,
+    /// The same bytes since the last scrape.
+    unexported_in: AtomicU64,
+    unexported_out: AtomicU64,
     /// The moving average of the source's response time to forwarded requests; 0 before the first one.
     source_ack_us: AtomicU64,
 }
@@ -25,11 +28,18 @@ impl Traffic {
 
     pub fn appended(&self, bytes: usize) {
         self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.unexported_in.fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn fetched(&self, bytes: usize) {
         self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.unexported_out.fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The bytes in and out since the previous call.
+    pub fn take_unexported(&self) -> (u64, u64) {
+        (self.unexported_in.swap(0, Ordering::Relaxed), self.unexported_out.swap(0, Ordering::Relaxed))
     }
 }

@@ -34,6 +34,7 @@ const SERVICE_USER: &str = "towpath-service";
 /// The most topics whose configs are read to find the source's defaults.
 const SAMPLED_TOPICS_MAX: usize = 100;
 const PORTS: std::ops::Range<u16> = 9092..9192;
+const HTTP_PORTS: std::ops::Range<u16> = 9644..9744;
 
 /// The service configuration that `discover` has written for a plan file.
 pub fn config_beside(plan: &Path) -> Option<PathBuf> {
@@ -281,11 +282,7 @@ impl Setup<'_> {
 
     /// Returns the broker's entry under `clusters`.
     fn configure_broker(&self, draft: &mut Draft) -> Result<String> {
-        let port = PORTS.clone().find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
-        let address = format!(
-            "127.0.0.1:{}",
-            port.ok_or_else(|| Problem::new("no port is free for the broker", "free port 9092"))?
-        );
+        let (address, http) = (free_address(PORTS)?, free_address(HTTP_PORTS)?);
         let protocol = self.login.security.protocol;
         draft.notes.push(format!(
             "Applications reach the target at {address} with {protocol}. Its data is in ./{DATA}."
@@ -322,6 +319,7 @@ impl Setup<'_> {
         draft.add(BROKER_FILE, format!(
             "# The bundled broker on this machine. For other machines, see docs/guides/deploying.md.\n\
              listeners:\n  - name: CLIENTS\n    address: {address}\n    protocol: {protocol}\n{listener}{broker}{}\
+             # Serves /metrics, /healthz and /readyz.\nhttp: {http}\n\
              # Until a client's cutover, the broker forwards its requests to the source.\nsources:\n{source}",
             storage("broker")?
         ));
@@ -513,4 +511,12 @@ fn property(text: &str) -> String {
         _ => format!("\\u{unit:04x}"),
     });
     each.collect()
+}
+
+fn free_address(ports: std::ops::Range<u16>) -> Result<String> {
+    let first = ports.start;
+    let port = ports.into_iter().find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());
+    let port =
+        port.ok_or_else(|| Problem::new("no port is free for the broker", format!("free port {first}")))?;
+    Ok(format!("127.0.0.1:{port}"))
 }

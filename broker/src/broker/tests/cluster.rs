@@ -22,6 +22,7 @@ mod seeds;
 mod stalls;
 mod store_client;
 mod transactions;
+mod usage;
 mod wal_store;
 mod workloads;
 mod world;
