@@ -297,6 +297,9 @@ pub struct Move {
     pub fence: Vec<String>,
     /// The positions that the group resumed at.
     pub finals: Vec<Final>,
+    /// Whether a committed offset was outside the log, so that the group may have resumed elsewhere.
+    #[serde(default)]
+    pub has_offsets_out_of_range: bool,
     /// Measured pauses in deliveries.
     pub pauses: Vec<Pause>,
     /// What verification saw.

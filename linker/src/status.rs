@@ -9,7 +9,6 @@ use towpath_api::{
 use towpath_env::Env;
 use towpath_linker_base::files;
 use towpath_linker_base::state::FamilyRecord;
-use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::evidence::Actor;
@@ -95,12 +94,6 @@ pub fn lag_ms(running: &Running) -> Option<i64> {
 /// The bytes that the family's link has mirrored since the service started.
 pub fn mirrored_bytes(running: &Running) -> u64 {
     running.link.mirror.metrics.mirrored_bytes.get()
-}
-
-/// The status of a cancelled or completed family, from the journal; `None` for any other.
-pub fn ended_family(journal: &Journal, env: &Env, family: &str) -> Option<FamilyStatus> {
-    let record = journal.with(|recorded| recorded.families.get(family).filter(|it| it.is_over()).cloned());
-    Some(recorded_family(env, record?))
 }
 
 /// What the journal says about a family that does not run.

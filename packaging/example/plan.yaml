@@ -4,8 +4,7 @@ target: towpath
 topics: [views]
 freshness:
   event_time: /occurred_at
-  # Shorter than the defaults, so that a change shows within seconds.
-  interval: 100ms
+  # Shorter than the default, so that a change shows within seconds.
   window: 20s
 groups:
   - { name: feature-builder, freshness_budget: 2s, feature_store: online-store, ranker: ranker }

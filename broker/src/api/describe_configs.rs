@@ -235,6 +235,7 @@ fn broker_values(broker: &Shared, endpoint: &Endpoint) -> Configs {
     let (host, port) = &endpoint.advertised;
     let mut values = Vec::from([
         ("advertised.listeners", format!("{}://{}", endpoint.name, address(host, *port))),
+        ("allow.everyone.if.no.acl.found", config.allow_everyone_if_no_acl_found.to_string()),
         ("auto.create.topics.enable", config.auto_create_topics.to_string()),
         ("group.consumer.heartbeat.interval.ms", config.groups.consumer_heartbeat_interval_ms.to_string()),
         (

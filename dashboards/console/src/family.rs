@@ -45,7 +45,9 @@ impl Family {
         }
         let record = service.journal().with(|recorded| recorded.families.get(name).cloned())?;
         let (plan, is_over) = (Arc::new(record.linked.plan.clone()), record.is_over());
-        let mut status = status::recorded_family(service.env(), record);
+        let outages = service.outages();
+        let ended = service.ended_family(name, &outages);
+        let mut status = ended.unwrap_or_else(|| status::recorded_family(service.env(), record));
         // The journal has no record of a group that has never begun a move.
         let unmoved = plan
             .groups
@@ -54,8 +56,10 @@ impl Family {
         let unmoved: Vec<_> =
             unmoved.map(|group| GroupStatus::unobserved(GroupMove::new(name, &group.name, 0))).collect();
         status.groups.extend(unmoved);
-        status.outages = service.outages().into_iter().filter_map(|it| outage::of_family(it, name)).collect();
-        status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+        if !is_over {
+            status.outages = outages.into_iter().filter_map(|it| outage::of_family(it, name)).collect();
+            status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+        }
         let starting = (!is_over).then(|| service.starting().remove(name).unwrap_or_default());
         Some(Family {
             status,

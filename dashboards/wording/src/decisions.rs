@@ -34,7 +34,7 @@ impl Decisions {
     pub fn take(&mut self, entry: &Entry, at: At) {
         let who = || requester(entry.actor.as_ref());
         match &entry.body {
-            Body::PlanAdopted { plan_hash, plan } => {
+            Body::PlanAdopted { plan_hash, plan } | Body::PlanAmended { plan_hash, plan } => {
                 for loosened in self.adopt(*plan_hash, plan) {
                     let sentence = format!("{loosened}, in a plan that {} linked", who());
                     self.add(FindingKind::LoosenedLimit, at, sentence, entry.sequence);

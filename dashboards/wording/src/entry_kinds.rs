@@ -26,6 +26,7 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
     match body {
         Body::Opened { .. } => ("opened", KEYS),
         Body::PlanAdopted { .. } => ("plan_adopted", Shown("Clusters and plans")),
+        Body::PlanAmended { .. } => ("plan_amended", Shown("Clusters and plans")),
         Body::ClustersSeen { .. } => ("clusters_seen", Noted),
         Body::TopicLinked { .. } => ("topic_linked", Omitted("the latest of each topic")),
         Body::TopicEnded { .. } => ("topic_ended", Noted),
@@ -68,6 +69,7 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
         Body::SecretDestroyed { .. } => ("secret_destroyed", Noted),
         Body::HeadPublished { .. } => ("head_published", Noted),
         Body::MembersEvicted { .. } => ("members_evicted", Noted),
+        Body::OffsetsOutOfRange { .. } => ("offsets_out_of_range", Noted),
         Body::Noted { .. } => ("noted", Noted),
     }
 }

@@ -27,7 +27,8 @@ pub fn sentence(summary: &FreshnessSummary) -> String {
         ));
     }
     for (state, ms) in [
-        ("over the budget", summary.over_budget_ms),
+        ("over the budget", summary.over_budget_ms - summary.drill_ms),
+        ("delayed by drills", summary.drill_ms),
         ("idle", summary.idle_ms),
         ("not measured", summary.unmeasured_ms),
     ] {
@@ -103,27 +104,36 @@ impl Histories {
         charts
     }
 
-    /// The time over a budget, for the first page. The scorecard excuses the delays during a drill, and records
-    /// only some results of a group that flaps, so its failed checks can lack that time.
-    pub(crate) fn over_budget(&self, recorded: &Measurements, now: At) -> Option<String> {
+    /// The time over a budget, for the first page. The scorecard records only some results of a group that flaps,
+    /// so its failed checks can lack that time.
+    pub(crate) fn over_budget(&self, recorded: &Measurements, now: At) -> Vec<String> {
         let current = histories(recorded, now);
-        let mut parts = Vec::new();
+        let (mut late, mut drilled) = (Vec::new(), Vec::new());
         for history in self.earlier.iter().chain(&current) {
-            for summary in history.summaries().iter().filter(|summary| summary.over_budget_ms > 0) {
-                parts.push(format!(
-                    "{} on the {} for {} (worst p99 {}{})",
-                    history.group,
-                    summary.side,
-                    format_rounded(summary.over_budget_ms),
-                    if summary.is_lower_bound { "at least " } else { "" },
-                    format_rounded(summary.worst_p99_ms.unwrap_or(0))
-                ));
+            for summary in history.summaries() {
+                let of_side = format!("{} on the {}", history.group, summary.side);
+                if summary.over_budget_ms > summary.drill_ms {
+                    late.push(format!(
+                        "{of_side} for {} (worst p99 {}{})",
+                        format_rounded(summary.over_budget_ms - summary.drill_ms),
+                        if summary.is_lower_bound { "at least " } else { "" },
+                        format_rounded(summary.worst_p99_ms.unwrap_or(0))
+                    ));
+                }
+                if summary.drill_ms > 0 {
+                    drilled.push(format!("{of_side} for {}", format_rounded(summary.drill_ms)));
+                }
             }
         }
-        if parts.is_empty() {
-            return None;
+        let mut sentences = Vec::new();
+        for (beginning, parts) in
+            [("Freshness was over its budget", late), ("Drills delayed records", drilled)]
+        {
+            if !parts.is_empty() {
+                sentences.push(format!("{beginning}: {}.", parts.join("; ")));
+            }
         }
-        Some(format!("Freshness was over its budget, including any drills: {}.", parts.join("; ")))
+        sentences
     }
 
     /// The time without observations, for the first page. A service that was killed has recorded no outage.
@@ -158,6 +168,7 @@ fn span(period: &Period) -> Span {
         worst_p99: period.worst_p99_ms.map(|ms| Millis(signed(ms))),
         budget: period.budget_ms.map(|ms| Millis(signed(ms))),
         is_over_budget: period.is_over_budget(),
+        is_drill: period.drill_ms > 0 && period.drill_ms == period.over_budget_ms,
         has_idle_time: period.idle_ms > 0,
         has_gap: period.unmeasured_ms() > 0,
     }

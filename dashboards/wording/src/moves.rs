@@ -67,12 +67,21 @@ impl Moves {
                     shown.finals = translations.iter().map(position).collect();
                 }
             }
+            Body::OffsetsOutOfRange { group, attempt, .. } => {
+                if let Some(shown) = self.find(group, *attempt) {
+                    shown.has_offsets_out_of_range = true;
+                }
+            }
             Body::PauseMeasured { group, attempt, kind, pause_ms, limit_ms, basis, .. } => {
-                let is_lower_bound = basis.is_some_and(|basis| basis.is_lower_bound());
-                let tone = match pause_ms <= limit_ms {
-                    true if is_lower_bound => Tone::Caution,
-                    true => Tone::Good,
-                    false => Tone::Bad,
+                let is_open = basis.is_some_and(|basis| basis.is_lower_bound());
+                let longest_ms = pause_ms.saturating_add(basis.map_or(0, |basis| basis.start_error_ms));
+                let is_lower_bound = is_open || longest_ms > *pause_ms;
+                let tone = if pause_ms > limit_ms {
+                    Tone::Bad
+                } else if is_open || longest_ms > *limit_ms {
+                    Tone::Caution
+                } else {
+                    Tone::Good
                 };
                 let (pause, limit) = (sentence::millis(*pause_ms), sentence::millis(*limit_ms));
                 if let Some(shown) = self.find(group, *attempt) {

@@ -113,7 +113,7 @@ impl ReportBuilder {
                     Tone::Caution,
                 );
             }
-            Body::PlanAdopted { plan_hash, .. } => {
+            Body::PlanAdopted { plan_hash, .. } | Body::PlanAmended { plan_hash, .. } => {
                 self.model.plans.push(PlanInForce { at, hash: plan_hash.to_string(), entry: entry.sequence });
             }
             Body::TopicLinked { .. } => self.topic(&entry.body),

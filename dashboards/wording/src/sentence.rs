@@ -41,11 +41,18 @@ fn halt(topic: &str, partition: i32, reason: &str) -> String {
 fn link(body: &Body) -> Option<String> {
     Some(match body {
         Body::PlanAdopted { plan_hash, .. } => format!("plan {plan_hash} is active"),
+        Body::PlanAmended { plan_hash, .. } => {
+            format!("the completed family is measured under plan {plan_hash}")
+        }
         Body::ClustersSeen { clusters } if clusters.is_empty() => "a service opened this chain".to_owned(),
         Body::ClustersSeen { clusters } => {
             let seen: Vec<_> = clusters
                 .iter()
-                .map(|c| format!("{} {} is cluster {}", c.side, c.name, c.cluster_id))
+                .map(|it| {
+                    let name =
+                        if it.name == it.side.to_string() { String::new() } else { format!(" {}", it.name) };
+                    format!("{}{name} is cluster {}", it.side, it.cluster_id)
+                })
                 .collect();
             format!("a service opened this chain; {}", seen.join(", "))
         }
@@ -262,7 +269,9 @@ fn chain(body: &Body) -> String {
         Body::HeadPublished { to, sequence, .. } => {
             format!("the head up to entry {sequence} was published to {to}")
         }
-        Body::MembersEvicted { sentence, .. } | Body::Noted { sentence } => sentence.clone(),
+        Body::MembersEvicted { sentence, .. }
+        | Body::OffsetsOutOfRange { sentence, .. }
+        | Body::Noted { sentence } => sentence.clone(),
         Body::Measured(measurement) => measurement.to_string(),
         Body::Table(event) => crate::table::sentence(event),
         // The other functions have every other kind; should one be forgotten, its name is better than

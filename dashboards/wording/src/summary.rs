@@ -54,7 +54,7 @@ pub fn add_findings(verdict: &mut ReportVerdict, findings: &[Finding], scorecard
     let domains = scorecard.into_iter().flat_map(|scorecard| &scorecard.domains);
     for domain in domains.filter(|domain| domain.is_required && domain.result == Readiness::Fail) {
         verdict.tone = Tone::Bad;
-        verdict.sentence.push_str(&format!(" The required domain {} fails.", domain.domain));
+        verdict.sentence.insert_str(0, &format!("The required domain {} fails. ", domain.domain));
     }
     if !counts.is_empty() {
         verdict.sentence.push_str(&format!(" The evidence has {}.", counts.join(", ")));
@@ -65,11 +65,13 @@ pub fn add_findings(verdict: &mut ReportVerdict, findings: &[Finding], scorecard
 }
 
 impl Summary<'_> {
-    /// The verdict speaks only of the records that were compared. Its tone is the worst of its parts.
+    /// The verdict speaks only of the records that were compared. Its tone is the worst of its parts, and a
+    /// bad part comes first.
     pub fn verdict(&self) -> ReportVerdict {
         let (model, faults) = (self.model, self.alarms.faults);
         let equal = format!("The diff compared {} and found no difference", plural(self.records(), "record"));
-        let all_resumed = self.moves().next().is_some() && self.moves().all(|one| !one.resumed.is_empty());
+        let are_moves_exact = self.moves().next().is_some()
+            && self.moves().all(|one| !one.resumed.is_empty() && !one.has_offsets_out_of_range);
         let names: Vec<&str> = self.alarms.fault_names.iter().copied().collect();
         let including =
             if names.is_empty() { String::new() } else { format!(", including {}", names.join(", ")) };
@@ -78,9 +80,9 @@ impl Summary<'_> {
                 Tone::Bad,
                 format!("Source and target differ: {}.", plural(counts.total() as i64, "difference")),
             ),
-            Some(_) if faults > 0 => (Tone::Bad, format!("{equal}, but faults occurred{including}.")),
+            Some(_) if faults > 0 => (Tone::Bad, format!("Faults occurred{including}. {equal}.")),
             None if faults > 0 => {
-                (Tone::Bad, format!("No records have been compared yet, and faults occurred{including}."))
+                (Tone::Bad, format!("Faults occurred{including}. No records have been compared yet."))
             }
             Some((Verdict::Pass, _)) if !self.is_current => {
                 (Tone::Caution, format!("{equal}, but later records were not compared."))
@@ -89,7 +91,7 @@ impl Summary<'_> {
                 Tone::Good,
                 "The family has no topics. See the reports of the families whose topics it uses.".into(),
             ),
-            Some((Verdict::Pass, _)) if all_resumed => {
+            Some((Verdict::Pass, _)) if are_moves_exact => {
                 (Tone::Good, format!("{equal}. Every move transferred the exact committed offsets."))
             }
             Some((Verdict::Pass, _)) => (Tone::Good, format!("{equal}.")),
@@ -106,7 +108,11 @@ impl Summary<'_> {
         }
         if self.alarms.open_critical > 0 {
             tone = Tone::Bad;
-            sentence.push_str(" A critical alarm has no recorded end.");
+            sentence.insert_str(0, "A critical alarm has no recorded end. ");
+        }
+        if self.moves().any(|one| one.has_offsets_out_of_range) {
+            tone = tone.max(Tone::Caution);
+            sentence.push_str(" A group moved with a committed offset that was out of range.");
         }
         let mut because = Vec::new();
         if faults > 0 {
@@ -145,6 +151,7 @@ impl Summary<'_> {
         }
         if model.chain.tone == Tone::Bad {
             tone = Tone::Bad;
+            sentence.insert_str(0, "The evidence is not verified. ");
         }
         if model.chain.tone != Tone::Good {
             because.push(format!("The evidence is {}.", model.chain.verdict));

@@ -509,6 +509,9 @@ pub struct Affected {
     /// absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependent: Vec<String>,
+    /// Whether the family is completed, so that it has only the target and no mirror; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_completed: bool,
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ pub mod files;
 pub mod metrics;
 pub mod operation;
 pub mod outage;
+pub mod own_delay;
 pub mod safeguard;
 pub mod state;
 pub mod text;

@@ -10,7 +10,7 @@ use towpath_api::{Affected, Outage};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::gates::shell_word;
-use towpath_plans::transition::Route;
+use towpath_plans::transition::{LinkState, Route};
 
 use crate::cluster::reachability::{ProbeFailure, Reachability, Unreachable};
 use crate::state::{FamilyRecord, Recorded};
@@ -19,7 +19,7 @@ pub use crate::text::{named, second};
 /// By family: the groups that may have instances on the target, whatever their route is.
 pub type Redeployed = BTreeMap<String, Vec<String>>;
 
-/// The present outages that affect a linked family, in order of clusters.
+/// The present outages that affect a linked or completed family, in order of clusters.
 pub fn all(reachability: &Reachability, recorded: &Recorded, redeployed: &Redeployed) -> Vec<Outage> {
     affecting(reachability, &Vec::from_iter(recorded.families.values()), redeployed)
 }
@@ -48,18 +48,24 @@ fn outage_of(
     let ProbeFailure { reason, is_login_rejected, fix } = unreachable.failure;
     let families = affected(&cluster, is_login_rejected, families, redeployed);
     let mut fix = fix.unwrap_or_else(|| {
+        let then = if families.iter().all(|family| family.is_completed) {
+            "if you have retired it, remove it from the service's configuration"
+        } else {
+            "mirroring then resumes automatically"
+        };
         format!(
             "start the cluster, or restore the connection to it (test with `kafka-broker-api-versions.sh \
-             --bootstrap-server {bootstrap}` on the service's host); mirroring then resumes automatically"
+             --bootstrap-server {bootstrap}` on the service's host); {then}"
         )
     });
     fix.push_str(&if_target_lost(&families));
     Outage { cluster, since_ms: unreachable.since_ms, reason, is_login_rejected, families, fix }
 }
 
-/// The families whose groups are stopped on their target.
+/// The families whose groups are stopped on their target, and can return to the source.
 fn stopped_on_target(families: &[Affected]) -> Vec<&str> {
-    let stopped = families.iter().filter(|family| family.side == Side::Target && !family.stopped.is_empty());
+    let linked = families.iter().filter(|family| !family.is_completed);
+    let stopped = linked.filter(|family| family.side == Side::Target && !family.stopped.is_empty());
     stopped.map(|family| family.family.as_str()).collect()
 }
 
@@ -119,9 +125,9 @@ fn unreachable_cause(outage: &Outage) -> String {
         (None, None) => "no group, only ".to_owned(),
     };
     let mut cause = format!(
-        "{cluster} has been unreachable since {} ({reason}); this stops {groups}the mirror of {}",
+        "{cluster} has been unreachable since {} ({reason}); this stops {groups}{}",
         second(*since_ms),
-        listed_families(families)
+        stopped_work(families, "the producers")
     );
     if let Some(dependent) = dependent {
         cause.push_str(&format!(", so {dependent} cannot receive records from {cluster}"));
@@ -136,10 +142,10 @@ fn unreachable_cause(outage: &Outage) -> String {
 fn rejection_cause(outage: &Outage) -> String {
     let Outage { cluster, since_ms, reason, families, .. } = outage;
     let mut cause = format!(
-        "{cluster} has rejected the login of the linking service since {} ({reason}); the mirror of {} stops when \
+        "{cluster} has rejected the login of the linking service since {} ({reason}); {} stops when \
          its connections close",
         second(*since_ms),
-        listed_families(families)
+        stopped_work(families, "the observation")
     );
     if let Some(dependent) = listed_groups(families.iter().flat_map(|family| &family.dependent)) {
         cause.push_str(&format!(", and without it {dependent} cannot receive records from {cluster}"));
@@ -147,8 +153,17 @@ fn rejection_cause(outage: &Outage) -> String {
     cause
 }
 
-fn listed_families(families: &[Affected]) -> String {
-    named(&Vec::from_iter(families.iter().map(|family| family.family.as_str())))
+/// As in `the mirror of views`. `of_completed` is what a completed family has instead of a mirror.
+fn stopped_work(families: &[Affected], of_completed: &str) -> String {
+    let mut parts = Vec::new();
+    for (work, is_completed) in [("the mirror", false), (of_completed, true)] {
+        let of_kind = families.iter().filter(|family| family.is_completed == is_completed);
+        let names = Vec::from_iter(of_kind.map(|family| family.family.as_str()));
+        if !names.is_empty() {
+            parts.push(format!("{work} of {}", named(&names)));
+        }
+    }
+    parts.join(" and ")
 }
 
 fn listed_groups<'a>(groups: impl Iterator<Item = &'a String>) -> Option<String> {
@@ -160,7 +175,7 @@ fn listed_groups<'a>(groups: impl Iterator<Item = &'a String>) -> Option<String>
     }
 }
 
-/// Linked families that use the cluster.
+/// The linked and completed families that use the cluster.
 fn affected(
     cluster: &str,
     is_login_rejected: bool,
@@ -168,9 +183,26 @@ fn affected(
     redeployed: &Redeployed,
 ) -> Vec<Affected> {
     let mut affected = Vec::new();
-    for record in families.iter().filter(|record| !record.is_over()) {
+    for record in families {
         let plan = &record.linked.plan;
         let family = &plan.family;
+        if record.link.state == LinkState::Completed && plan.target == cluster {
+            let groups = Vec::from_iter(plan.groups.iter().map(|group| group.name.clone()));
+            let (stopped, running) =
+                if is_login_rejected { (Vec::new(), groups) } else { (groups, Vec::new()) };
+            let (family, side) = (family.clone(), Side::Target);
+            affected.push(Affected {
+                family,
+                side,
+                stopped,
+                running,
+                dependent: Vec::new(),
+                is_completed: true,
+            });
+        }
+        if record.is_over() {
+            continue;
+        }
         for (side, name, here) in
             [(Side::Source, &plan.source, Route::Source), (Side::Target, &plan.target, Route::Target)]
         {
@@ -201,7 +233,14 @@ fn affected(
                     dependent.push(group.clone());
                 }
             }
-            affected.push(Affected { family: family.clone(), side, stopped, running, dependent });
+            affected.push(Affected {
+                family: family.clone(),
+                side,
+                stopped,
+                running,
+                dependent,
+                is_completed: false,
+            });
         }
     }
     affected

@@ -58,6 +58,8 @@ pub enum Safeguard {
     MirrorPaused,
     /// A group that cannot receive records raises an alarm, whatever the cause.
     StarvationWatched,
+    /// A probe that times out while the service lacks processor time is no outage of the cluster.
+    OwnDelayExcused,
     /// A worker writes nothing after its lease has ended.
     WorkerLease,
     /// The service removes a worker that sends no heartbeats.

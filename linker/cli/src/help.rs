@@ -433,6 +433,7 @@ pub const EVIDENCE_REPORT: &str = "\
 Each report is a single HTML file. With a bundle, the command needs no linking service.
 
   towpath evidence report
+  towpath evidence report product-views
   towpath evidence report product-views.evidence --output report.html";
 
 pub const OPERATIONS: &str = "\

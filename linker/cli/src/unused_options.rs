@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
+use crate::evidence::is_bundle;
 use crate::plan::permissions::is_table;
 
 const SERVICE: &[&str] = &["service", "ca", "token"];
@@ -72,7 +73,9 @@ fn unused(
             unused.push((&["reason", "dry_run"], "only the estimate of a family is recorded"));
         }
         "evidence list" if is_given("bundle") => unused.push((SERVICE, NO_SERVICE)),
-        "evidence report" if is_given("file") => unused.push((SERVICE, NO_SERVICE)),
+        "evidence report" if matches.get_one::<PathBuf>("subject").is_some_and(|it| is_bundle(it)) => {
+            unused.push((SERVICE, NO_SERVICE))
+        }
         "rollback" if is_given("target_lost") => unused.push((
             &["accept_outage", "accept_at_least_once", "accept_schemas"],
             "--target-lost evaluates no gate",
@@ -119,7 +122,8 @@ mod tests {
             ("cost --reason why --token t", "--reason --token"),
             ("cost views --reason why --token t", ""),
             ("evidence list --bundle b --token t", "--token"),
-            ("evidence report b --output o --token t", "--token"),
+            ("evidence report b.evidence --output o --token t", "--token"),
+            ("evidence report views --token t", ""),
             ("rollback views --target-lost --accept-outage", "--accept-outage"),
             ("cutover views --group ranker --deny-direct", "--deny-direct"),
             ("status --partitions", "--partitions"),

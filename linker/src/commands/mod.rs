@@ -1,6 +1,7 @@
 //! The commands of the service. Each method validates its request and starts an operation. The module with
 //! the command's name has the rest.
 
+mod amend;
 mod cancel;
 mod compare;
 mod complete;
@@ -37,8 +38,8 @@ use crate::tables::TableCommand;
 
 impl Service {
     /// Links a plan: checks it, journals it, creates the mirror topics and begins to mirror. Linking the same
-    /// plan again does nothing; a newer version of the plan replaces the active one. Nothing is changed by a
-    /// dry run.
+    /// plan again does nothing; a newer version of the plan replaces the active one. For a completed family,
+    /// the plan may change the budgets and the measurements. Nothing is changed by a dry run.
     ///
     /// # Errors
     /// The plan is rejected (see [`Service::check`]), or a cluster does not respond; nothing has changed.
@@ -63,6 +64,9 @@ impl Service {
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
+        if let Some(plan) = Box::pin(self.checker.check_amendment(file, yaml)).await? {
+            return Ok(self.amend(plan, request));
+        }
         let mut checked =
             self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
         let Activation { linked, resources, .. } =

@@ -95,7 +95,7 @@ pub async fn status(
     /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer
     /// by this much.
     const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
-    if let Some(ended) = status::ended_family(shared.service.journal(), shared.service.env(), &family) {
+    if let Some(ended) = shared.service.ended_family(&family, &shared.service.outages()) {
         return Ok(Json(ended));
     }
     let running = running(&shared, &family)?;

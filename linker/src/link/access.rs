@@ -42,7 +42,7 @@ use super::agreements::{AgreedAccess, Stored};
 use super::logins::{self, Logins};
 use super::quotas::{self, Quotas};
 use super::removals::Removal;
-use super::rights::known_principal;
+use super::rights::{DefaultAccess, known_principal};
 
 /// How many checks of topics pass between two comparisons: each reads all ACLs of both clusters.
 pub(super) const TOPIC_CHECKS_PER_POLL: u32 = 6;
@@ -247,7 +247,23 @@ impl Sides {
                 &self.source,
             ),
         };
-        let found = acls::rehearse(consumers, &from_acls, &to_acls, &arriving.config.bootstrap.join(","));
+        let address = arriving.config.bootstrap.join(",");
+        let mut found = acls::rehearse(consumers, &from_acls, &to_acls, &address);
+        let if_allowed =
+            acls::rehearse(consumers, &from_acls, &consumers.with_default_allowed(&to_acls), &address);
+        let mut is_denied_only_by_default = false;
+        if !found.passes() && if_allowed.passes() {
+            let failed = LinkerError::cluster(to, "check the access to resources without ACLs");
+            let default = match DefaultAccess::reported(&arriving.client).boxed().await {
+                Some(reported) => reported,
+                None => DefaultAccess::probe(&arriving.client, &to_acls).boxed().await.map_err(failed)?,
+            };
+            match default {
+                DefaultAccess::Allowed => found = if_allowed,
+                DefaultAccess::Unknown => is_denied_only_by_default = true,
+                DefaultAccess::Denied => {}
+            }
+        }
         let has =
             |users: &Option<Users>, user: &str| users.as_ref().is_some_and(|users| users.contains_key(user));
         let (mut without_password, mut other_logins) = (Vec::new(), Vec::new());
@@ -276,7 +292,7 @@ impl Sides {
             without_password,
             other_logins,
             refused: refused.collect(),
-            is_denied_only_by_default: found.is_denied_only_by_default,
+            is_denied_only_by_default,
         })
     }
 

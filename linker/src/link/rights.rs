@@ -6,6 +6,7 @@
 mod administrator;
 mod allowed;
 mod commands;
+mod default_access;
 mod forwarding;
 mod probes;
 
@@ -29,6 +30,7 @@ use towpath_plans::gates::{Permission, Resource, Right, rights};
 use towpath_wire::client::{Client, ClientConfig, ManagedService, Urgency};
 
 pub use self::administrator::Administrator;
+pub use self::default_access::DefaultAccess;
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::cluster::acls::deny_acls;
 use towpath_linker_base::cluster::forwarding::secure_group_forwarding;

@@ -364,6 +364,9 @@ impl<'a> ArmedGroups<'a> {
             if verb == MoveKind::Cutover {
                 self.armed_move.migrations.measuring.measure_if_due(running, &mut unit.measured).await?;
             }
+            if verb == MoveKind::Cutover && self.is_migration() {
+                running.movers.values().try_for_each(|mover| mover.check_progress())?;
+            }
             let mut direct = self.direct();
             running.declare_writers(verb, &mut direct).await?;
             let report =

@@ -184,6 +184,12 @@ impl Mover {
         self.group.check_none_held().await
     }
 
+    /// # Errors
+    /// The group has not shown that it works on the target.
+    pub fn check_progress(&self) -> Result<(), LinkerError> {
+        self.group.rollout.check_progress()
+    }
+
     /// Marks the group until the result is dropped.
     pub(crate) fn begin_drill(&self) -> InDrill<'_> {
         self.is_in_drill.store(true, Ordering::SeqCst);

@@ -1,6 +1,7 @@
 //! Checks a plan against the service configuration, the other plans and both clusters, before anything is
 //! changed.
 
+mod amendment;
 mod capacity;
 mod group_ids;
 mod listings;

@@ -13,7 +13,7 @@ use towpath_linker_base::state::tables::TableActivity;
 use towpath_plans::acls::{ANONYMOUS, EVERYBODY, has_acl, readers, writers};
 use towpath_plans::gates::SCRATCH_PREFIX;
 use towpath_plans::model::{RecordContents, format_count, format_rounded, format_size};
-use towpath_plans::readiness::{Check, Measurement, Place, Shortfall, region_shortfall};
+use towpath_plans::readiness::{Check, Measurement, Place, RETENTION_FIGURES, Shortfall, region_shortfall};
 use towpath_plans::{Plan, Side};
 use towpath_shared_log::locate_store;
 use towpath_wire::client::Client;
@@ -394,6 +394,17 @@ pub(super) async fn retention_of(
     each.collect()
 }
 
+/// The figures by which a later check finds that the retention has grown.
+pub(super) fn retention_figures(topics: &BTreeMap<String, TopicRetention>) -> [(&'static str, u64); 2] {
+    /// Counts for a topic without a limit: 17 years, or 550 GB per partition.
+    const UNLIMITED: u64 = 1 << 39;
+    let sum = |limit: fn(&TopicRetention) -> Option<u64>| {
+        topics.values().map(|topic| limit(topic).map_or(UNLIMITED, |limit| limit.min(UNLIMITED))).sum()
+    };
+    let [by_time, by_size] = RETENTION_FIGURES;
+    [(by_time, sum(|topic| topic.ms)), (by_size, sum(|topic| topic.bytes))]
+}
+
 async fn retention(client: &Client, side: Side, topics: &[String]) -> Result<Measurement, LinkerError> {
     let all = retention_of(client, side, topics).await?;
     let mut by_policy: BTreeMap<String, Vec<&str>> = BTreeMap::new();
@@ -425,6 +436,7 @@ async fn retention(client: &Client, side: Side, topics: &[String]) -> Result<Mea
     // JSON numbers above 2^53 lose precision in many parsers.
     Ok(Measurement::new(Check::Retention, Some(side), observed)
         .with_value(longest_ms.min(1 << 53))
+        .with_figures(retention_figures(&all))
         .with_details(by_policy.iter().map(|(policy, topics)| format!("{policy}: {}", named(topics)))))
 }
 

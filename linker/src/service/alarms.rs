@@ -1,13 +1,16 @@
-//! Collects the alarms of the whole service, and exports them as a gauge.
+//! Collects the alarms of the whole service, and exports them as a gauge. Also records those of completed families.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::{Alarm, AlarmKind, arrange};
+use towpath_plans::transition::LinkState;
 
 use super::Service;
 use crate::link::other_topics::unclaimed_alarms;
+use crate::supervisor::AlarmHistory;
 
 /// Shorter than the usual interval between two scrapes.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,14 +65,54 @@ impl Service {
             let (env, stop) = (&service.env, service.tasks.stop());
             while stop.run_until_cancelled(env.sleep(EXPORT_INTERVAL)).await.is_some() {
                 let mut alarms = service.alarms(files::alarm(env.now_ms()));
-                // A family that an outage keeps from starting has no gauge of its own.
+                // A family that is completed, or that an outage keeps from starting, has no gauge of its own.
                 let starting = service.starting();
                 let mut outages = service.outages();
-                outages.retain(|outage| outage.families.iter().any(|it| starting.contains_key(&it.family)));
+                outages.retain(|outage| {
+                    outage.families.iter().any(|it| it.is_completed || starting.contains_key(&it.family))
+                });
                 alarms.extend(outages.iter().map(outage::alarm));
+                let completed = service.completed_families();
+                alarms.extend(
+                    completed.iter().flat_map(|family| service.measuring.alarms_after_completion(family)),
+                );
                 service.alarm_gauge.observe(&alarms);
             }
             service.alarm_gauge.observe(&[]);
         });
+        let service = self.clone();
+        self.tasks.spawn(async move {
+            service.tasks.stop().run_until_cancelled(service.record_alarms_after_completion()).await;
+        });
+    }
+
+    fn completed_families(&self) -> Vec<String> {
+        self.journal.with(|recorded| {
+            let completed = recorded.families.iter().filter(|(_, it)| it.link.state == LinkState::Completed);
+            completed.map(|(name, _)| name.clone()).collect()
+        })
+    }
+
+    /// A running family records its alarms itself.
+    async fn record_alarms_after_completion(&self) {
+        let mut histories: BTreeMap<String, AlarmHistory> = BTreeMap::new();
+        loop {
+            self.env.sleep(EXPORT_INTERVAL).await;
+            let (completed, outages) = (self.completed_families(), self.outages());
+            histories.retain(|family, _| completed.binary_search(family).is_ok());
+            for family in completed {
+                let of_family = outages.iter().filter_map(|it| outage::of_family(it.clone(), &family));
+                let mut alarms = Vec::from_iter(of_family.map(|it| outage::alarm(&it)));
+                alarms.extend(self.measuring.alarms_after_completion(&family));
+                let history = histories.entry(family.clone()).or_default();
+                history.observe(alarms, self.env.now_ms());
+                if !history.unwritten.is_empty()
+                    && let Ok(measured) = Box::pin(self.measuring.measured(&family)).await
+                    && Box::pin(measured.ledger.record_signed(None, history.unwritten.clone())).await.is_ok()
+                {
+                    history.unwritten.clear();
+                }
+            }
+        }
     }
 }

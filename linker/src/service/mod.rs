@@ -283,7 +283,7 @@ impl Service {
         self.clusters.outages()
     }
 
-    /// The status of the bundled brokers that linked families use, by cluster.
+    /// The status of the bundled brokers that linked and completed families use, by cluster.
     pub fn brokers(&self) -> BTreeMap<String, ObservedBrokers> {
         self.reachability.brokers()
     }

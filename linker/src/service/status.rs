@@ -1,16 +1,17 @@
 //! The status of the whole service.
 
-use towpath_api::{OperationState, ServiceStatus, TableState, UnderWay};
-use towpath_linker_base::files;
+use towpath_api::{FamilyStatus, OperationState, Outage, ServiceStatus, TableState, UnderWay};
+use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::Alarm;
 
 use super::Service;
-use crate::status::{ended_family, family_with};
+use crate::status::{family_with, recorded_family};
 
 /// The status of everything that is linked, as of now.
 pub fn status(service: &Service) -> ServiceStatus {
     let open_files = files::alarm(service.env().now_ms());
     let alarms = service.alarms(open_files.clone());
+    let outages = service.outages();
     ServiceStatus {
         service: service.config().name.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -24,7 +25,7 @@ pub fn status(service: &Service) -> ServiceStatus {
             .filter(|it| it.state != TableState::Removed)
             .collect(),
         workers: service.worker_statuses(),
-        outages: service.outages(),
+        outages: outages.clone(),
         alarms: alarms.iter().map(Alarm::to_string).collect(),
         alarm_details: alarms,
         under_way: service
@@ -37,8 +38,23 @@ pub fn status(service: &Service) -> ServiceStatus {
             .journal()
             .with(|recorded| recorded.families.keys().cloned().collect::<Vec<_>>())
             .iter()
-            .filter_map(|family| ended_family(service.journal(), service.env(), family))
+            .filter_map(|family| service.ended_family(family, &outages))
             .collect(),
         observed_ms: service.env().now_ms(),
+    }
+}
+
+impl Service {
+    /// The status of a cancelled or completed family; `None` for any other. A completed family has the alarms that
+    /// concern its target. `outages` are those of the whole service.
+    pub fn ended_family(&self, family: &str, outages: &[Outage]) -> Option<FamilyStatus> {
+        let record =
+            self.journal.with(|recorded| recorded.families.get(family).filter(|it| it.is_over()).cloned())?;
+        let mut status = recorded_family(&self.env, record);
+        status.outages = outages.iter().filter_map(|it| outage::of_family(it.clone(), family)).collect();
+        status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+        status.alarm_details.extend(self.measuring.alarms_after_completion(family));
+        status.alarms = status.alarm_details.iter().map(Alarm::to_string).collect();
+        Some(status)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use towpath_api::PositionSeen;
 use towpath_plans::Side;
 use towpath_plans::starvation::{Members, PolledCommit, Readers};
-use towpath_plans::transition::{GroupMove, Route};
+use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 
 use crate::moves::{Mover, PolledMembers};
@@ -29,6 +29,8 @@ pub(super) struct WatchedGroup {
     /// When a check first saw that poll or that skip, on the monotonic clock.
     polled_at: Duration,
     has_new_poll: bool,
+    /// A drill has stopped the group on purpose, and releases it by itself.
+    is_held_by_drill: bool,
 }
 
 /// A partition that the group consumes on neither side.
@@ -57,6 +59,7 @@ impl WatchedGroup {
             skipped_ms: 0,
             polled_at: Duration::ZERO,
             has_new_poll: false,
+            is_held_by_drill: false,
         }
     }
 
@@ -64,6 +67,8 @@ impl WatchedGroup {
         if record.route() != self.record.route() || record.state.is_over() {
             self.members = Members::default();
         }
+        // A hold that cannot be undone is an outage.
+        self.is_held_by_drill = mover.is_in_drill() && record.state != GroupState::Undoing;
         self.record = record;
         self.has_new_poll = false;
         let skipped_ms = mover.skipped_poll_ms();
@@ -130,6 +135,9 @@ impl WatchedGroup {
 
     pub(super) fn stopped_partitions(&self) -> Vec<StoppedPartition> {
         let mut stopped = Vec::new();
+        if self.is_held_by_drill {
+            return stopped;
+        }
         for at in self.committed.iter().filter(|at| self.topics.contains(&at.topic)) {
             let Readers::Stopped(side) = self.members.readers(&self.record, &at.topic, at.partition) else {
                 continue;

@@ -73,9 +73,9 @@ async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
 }
 
 #[derive(Default)]
-struct AlarmHistory {
+pub(crate) struct AlarmHistory {
     active: BTreeMap<AlarmKey, Active>,
-    unwritten: Vec<Body>,
+    pub unwritten: Vec<Body>,
 }
 
 struct Active {
@@ -88,7 +88,7 @@ struct Active {
 
 impl AlarmHistory {
     /// An alarm gets an entry when it begins, whenever a further group starves because of it, and when it ends.
-    fn observe(&mut self, alarms: Vec<Alarm>, now_ms: i64) {
+    pub fn observe(&mut self, alarms: Vec<Alarm>, now_ms: i64) {
         let alarms: BTreeMap<AlarmKey, Alarm> =
             alarms.into_iter().map(|alarm| (alarm.key(), alarm)).collect();
         for (key, active) in &mut self.active {

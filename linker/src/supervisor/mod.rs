@@ -37,6 +37,7 @@ use towpath_linker_mirror::idle::SharedClusters;
 use towpath_linker_mirror::workers::Workers;
 use towpath_wire::client::ClusterObserver;
 
+pub(crate) use self::alarms::AlarmHistory;
 use self::overload::Overload;
 use self::sheets::SheetWriter;
 use crate::claims::Claims;

@@ -1,4 +1,4 @@
-//! Probes the clusters that linked families use, and logs when one becomes unreachable and when it is
+//! Probes the clusters that families use, and logs when one becomes unreachable and when it is
 //! reachable again. Also checks where their bootstrap addresses lead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,7 @@ use towpath_linker_base::outage::{self, OutageGauges};
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::format_rounded;
+use towpath_plans::transition::LinkState;
 
 use super::short_outages::{self, Extent, ShortOutages};
 use crate::family::Families;
@@ -176,12 +177,21 @@ impl ClusterWatch {
         });
     }
 
-    /// Clusters that a family is mirrored from or to.
+    /// The clusters of the linked families, and the targets of the completed ones.
     fn used_clusters(&self) -> BTreeSet<String> {
         self.journal.with(|recorded| {
-            let linked = recorded.families.values().filter(|family| !family.is_over());
-            let plans = linked.map(|family| &family.linked.plan);
-            plans.flat_map(|plan| [plan.source.clone(), plan.target.clone()]).collect()
+            let mut used = BTreeSet::new();
+            for family in recorded.families.values() {
+                let plan = &family.linked.plan;
+                if !family.is_over() {
+                    used.extend([&plan.source, &plan.target]);
+                } else if family.link.state == LinkState::Completed
+                    && self.config.clusters.contains_key(&plan.target)
+                {
+                    used.insert(&plan.target);
+                }
+            }
+            used.into_iter().cloned().collect()
         })
     }
 }

@@ -25,8 +25,32 @@ pub struct Rehearsal {
     pub arriving: BTreeSet<String>,
     /// What the former may not do there: in a sentence, and the command that changes it.
     pub refused: Vec<(String, String)>,
-    /// Whether `refused` has entries, and the other side has no ACL on any of their resources.
-    pub is_denied_only_by_default: bool,
+}
+
+impl Rehearsal {
+    pub fn passes(&self) -> bool {
+        self.refused.is_empty() && !self.arriving.is_empty()
+    }
+}
+
+impl Consumers<'_> {
+    /// The ACLs that have the effect of `acls` with `allow.everyone.if.no.acl.found`, for these consumers.
+    pub fn with_default_allowed(self, acls: &[Acl]) -> Vec<Acl> {
+        let topics = self.topics.iter().map(|topic| (ResourceType::Topic, topic.as_str()));
+        let open = topics
+            .chain([(ResourceType::Group, self.group)])
+            .filter(|resource| is_without_acl(acls, *resource));
+        let grants = open.map(|(kind, name)| Acl {
+            kind,
+            name: name.to_owned(),
+            is_prefix: false,
+            principal: EVERYBODY.to_owned(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::Read,
+            allows: true,
+        });
+        grants.chain(acls.iter().cloned()).collect()
+    }
 }
 
 /// Compares what each consumer may do where the group is (`here`) with what it may do on the other side
@@ -38,7 +62,6 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
         ..Rehearsal::default()
     };
     let mut told = BTreeSet::new();
-    let mut is_denied_by_acls = false;
     // A client from a host that no ACL names comes first: what it lacks, others of the same name lack too.
     for (client, topics) in consuming(consumers, here) {
         let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
@@ -52,12 +75,10 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
             if client.host == WILDCARD {
                 told.insert((client.principal.clone(), resource));
             }
-            is_denied_by_acls |= !is_without_acl(there, resource);
             found.refused.push(refusal(&client, there, Operation::Read, resource, address));
         }
         found.leaving.insert(client.principal);
     }
-    found.is_denied_only_by_default = !found.refused.is_empty() && !is_denied_by_acls;
     found
 }
 

@@ -111,12 +111,13 @@ fn a_consumer_that_the_target_would_refuse_is_named_with_the_command_that_lets_i
 #[test]
 fn the_default_decides_only_if_no_denied_resource_has_an_acl() {
     let here = acls(["ann may Read topic views", "ann may Read group ranker"]);
-    let by_default = |there: &[Acl]| rehearsed(&here, there).is_denied_only_by_default;
-    assert!(by_default(&[]));
+    let topics = ["views".to_owned()];
+    let consumers = Consumers { group: "ranker", topics: &topics, service: &[] };
+    let by_default = |there: &[Acl]| rehearsed(&here, &consumers.with_default_allowed(there)).passes();
+    assert!(by_default(&[]) && !rehearsed(&here, &[]).passes());
     assert!(by_default(&[acl("ann may Read topic views")]));
     assert!(!by_default(&[acl("towpath may Describe topic vi…")]));
     assert!(!by_default(&[acl("* mustnt Read group ranker")]));
-    assert!(!by_default(&here));
 }
 
 #[test]

@@ -152,6 +152,8 @@ alarm_kinds! {
     "A group cannot receive records that exist on one of the clusters, and no other alarm explains why."
     StarvationUnknown "starvation_unknown" Warning, Migration, Resolved, follows_from: OUTAGES;
     "The service cannot determine whether the groups can receive all records."
+    GroupStalled "group_stalled" Critical, Migration, Resolved, follows_from: MIRROR_STOPS;
+    "A group that uses the target has stopped committing while records wait. This also blocks `complete`."
     Differences "differences" Critical, Migration, Resolved;
     "The diff has found records that differ between the clusters."
     DirectWritesLost "direct_writes_lost" Critical, Migration, Restart, harms_records: true;

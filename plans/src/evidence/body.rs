@@ -216,6 +216,13 @@ pub enum Body {
         /// Its complete canonical form.
         plan: String,
     },
+    /// The plan of a completed family has other budgets or measurements from here on.
+    PlanAmended {
+        /// Its hash.
+        plan_hash: PlanHash,
+        /// Its complete canonical form.
+        plan: String,
+    },
     /// The clusters, as they named themselves when the link or the service started.
     ClustersSeen {
         /// Both clusters.
@@ -574,6 +581,13 @@ pub enum Body {
         /// The group.
         group: String,
         /// Which members, and on which side.
+        sentence: String,
+    },
+    /// A move began with committed offsets outside the log, where `auto.offset.reset` decides what is consumed.
+    OffsetsOutOfRange {
+        group: String,
+        attempt: u64,
+        /// Which partitions.
         sentence: String,
     },
     /// Anything worth keeping that has no kind of its own yet.

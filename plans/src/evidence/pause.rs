@@ -5,6 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::model::format_rounded;
+
 /// How a group's pause was measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PauseBasis {
@@ -15,6 +17,10 @@ pub struct PauseBasis {
     /// The part of the pause in which Towpath blocked the group on both clusters, in milliseconds.
     /// `pause_max` limits this part.
     pub blocked_ms: u64,
+    /// The pause may be longer by this many milliseconds, because a commit has only the time of the poll that
+    /// found it.
+    #[serde(default)]
+    pub start_error_ms: u64,
 }
 
 /// The last sign of a delivery on the cluster that a group left.
@@ -70,6 +76,10 @@ impl fmt::Display for PauseBasis {
             PauseEnd::FirstCommit => "until the first commit",
             PauseEnd::NotObserved => "and not ended when last observed",
         };
-        write!(f, "measured from {from} {until}")
+        write!(f, "measured from {from} {until}")?;
+        if self.start_error_ms > 0 {
+            write!(f, ", and may be up to {} longer", format_rounded(self.start_error_ms))?;
+        }
+        Ok(())
     }
 }

@@ -12,13 +12,28 @@ impl Evaluator<'_> {
     pub(super) fn access(&self, seen: &Observations) -> Gate {
         let (from, to) = self.sides();
         let limit = format!("consumers of the {from} can authenticate, fetch and commit on the {to}");
-        let mut gate =
-            self.gate(GateName::Access, limit, seen.access.as_ref(), |access| self.consumers(access));
+        let mut gate = self.gate(GateName::Access, limit, seen.access.as_ref(), |access| {
+            self.with_unknown_default(self.consumers(access), access)
+        });
         // A rollback with an outage may be better than no rollback.
-        gate.accepted = self.context.verb == MoveKind::Rollback
+        gate.accepted = (self.context.verb == MoveKind::Rollback || !gate.overrides.is_empty())
             && self.context.accepted.contains(&Risk::Access)
             && gate.verdict != Verdict::Pass;
         gate
+    }
+
+    fn with_unknown_default(&self, mut finding: Finding, access: &AccessObserved) -> Finding {
+        if !access.is_denied_only_by_default || !access.without_password.is_empty() {
+            return finding;
+        }
+        let plan = self.context.plan;
+        finding.fix = format!(
+            "these resources have no ACLs: if {} sets allow.everyone.if.no.acl.found, pass --accept access, because a \
+             first ACL would deny all other users; otherwise {}",
+            if self.sides().1 == Side::Source { &plan.source } else { &plan.target },
+            finding.fix
+        );
+        finding.offering(Risk::Access)
     }
 
     fn sides(&self) -> (Side, Side) {
@@ -73,21 +88,13 @@ impl Evaluator<'_> {
                 Side::Source => format!("set their passwords on {} with kafka-configs.sh, or pass --accept access if they do not use SCRAM there", plan.source),
             });
         }
-        if to == Side::Source && access.is_denied_only_by_default {
-            // Kafka does not report this setting.
-            fixes.push(format!(
-                "these resources have no ACLs: if {} sets allow.everyone.if.no.acl.found, pass --accept access, \
-                 because a first ACL would deny all other users; otherwise add the ACLs",
-                plan.source
-            ));
-        }
         for permission in refused {
             reasons.push(permission.what.clone());
             fixes.push(permission.grant.clone());
         }
         if !reasons.is_empty() {
             let finding = Finding::fail(observed, reasons.join("; "), fixes.join("; "));
-            if to == Side::Source && (access.is_denied_only_by_default || !without_password.is_empty()) {
+            if to == Side::Source && !without_password.is_empty() {
                 return finding.offering(Risk::Access);
             }
             return finding;

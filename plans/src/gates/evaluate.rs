@@ -88,7 +88,7 @@ pub(super) struct Finding {
     verdict: Verdict,
     observed: String,
     reason: String,
-    fix: String,
+    pub(super) fix: String,
     overrides: Vec<Acceptance>,
     catching_up: bool,
 }

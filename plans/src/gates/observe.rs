@@ -205,7 +205,8 @@ pub struct AccessObserved {
     pub other_logins: Vec<String>,
     /// The permissions that the current consumers lack on the other side.
     pub refused: Vec<Permission>,
-    /// Whether the resources in `refused` have no ACLs there, so that `allow.everyone.if.no.acl.found` decides.
+    /// Whether `allow.everyone.if.no.acl.found` would admit the consumers there, and the service cannot find out
+    /// whether it is set.
     #[serde(default)]
     pub is_denied_only_by_default: bool,
 }

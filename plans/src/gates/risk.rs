@@ -81,12 +81,13 @@ const MOVES: &[GatedCommand] = &[Cutover, Rollback, CutoverProducers, RollbackPr
 /// Every name of `--accept`.
 #[rustfmt::skip]
 pub const RISKS: &[RiskSpec] = &[
-    RiskSpec { risk: Risk::MembersReady, name: "members-ready", value: None, gate: Some(GateName::MembersReady), commands: MOVES,
+    RiskSpec { risk: Risk::MembersReady, name: "members-ready", value: None, gate: Some(GateName::MembersReady),
+        commands: &[Cutover, Rollback, CutoverProducers, RollbackProducers, Complete, CompleteGroup],
         consequence: "the group may have too few consumers, or none, on the destination cluster" },
     RiskSpec { risk: Risk::OrderlyStop, name: "orderly-stop", value: None, gate: Some(GateName::OrderlyStop), commands: MOVES,
         consequence: "the uncommitted records of removed members are redelivered" },
-    RiskSpec { risk: Risk::Access, name: "access", value: None, gate: None, commands: &[Rollback, RollbackProducers],
-        consequence: "the source may deny access to the consumers that return" },
+    RiskSpec { risk: Risk::Access, name: "access", value: None, gate: None, commands: MOVES,
+        consequence: "the destination cluster may deny access to the consumers" },
     RiskSpec { risk: Risk::FencedProducers, name: "fenced-producers", value: None, gate: None, commands: MOVES,
         consequence: "a held instance with a fenced producer fails at its first transaction" },
     RiskSpec { risk: Risk::StrandedTransactions, name: "stranded-transactions", value: None, gate: None, commands: &[RollbackProducers],

@@ -691,7 +691,7 @@ fn a_consumer_that_could_not_log_in_or_read_at_the_target_stops_the_move_where_s
     let report = judge(MoveKind::Rollback, &plan, &without_acls);
     assert!(report.refusing()[0].fix.contains("--accept access"), "{report:?}");
     assert_eq!(report.refusing()[0].overrides.len(), 1, "{report:?}");
-    assert!(refusing(&plan, &without_acls).overrides.is_empty(), "a cutover has no override");
+    assert_eq!(refusing(&plan, &without_acls).overrides.len(), 1);
     let group = &plan.groups[0];
     let context = GateContext {
         plan: &plan,
@@ -702,6 +702,11 @@ fn a_consumer_that_could_not_log_in_or_read_at_the_target_stops_the_move_where_s
         is_share: false,
     };
     assert_eq!(evaluate(&context, &denied).verdict, Verdict::Pass);
+    let context = GateContext { verb: MoveKind::Cutover, ..context };
+    assert_eq!(
+        [&denied, &without_acls].map(|seen| evaluate(&context, seen).verdict),
+        [Verdict::Fail, Verdict::Pass]
+    );
 
     // A certificate's owner has no password anywhere.
     let other = AccessObserved { other_logins: names(&["CN=ann"]), ..good.clone() };

@@ -32,7 +32,7 @@ impl Watch {
                 &[A::UnmirroredTopic, A::JobOnInactiveSide, A::HoldExpired],
                 "a new source topic that only a subscription pattern selects",
             ),
-            G::MembersReady => Watched(&[A::GroupWithoutMembers, A::GroupStopped]),
+            G::MembersReady => Watched(&[A::GroupWithoutMembers, A::GroupStopped, A::GroupStalled]),
             G::Permissions => Watched(&[A::MirrorDenied, A::MissingPermission, A::PaddingDenied]),
             G::EvidenceWritable => Watched(&[A::StoreUnavailable]),
             G::WayBack => {

@@ -205,7 +205,7 @@ impl Plan {
             "freshness.interval",
             freshness.interval_ms,
             FRESHNESS_INTERVAL_MS,
-            "about 150 samples per window",
+            "shorter if a probe needs it",
         );
         list.duration(
             "freshness.window",

@@ -34,6 +34,19 @@ impl Plan {
         hasher.update(self.canonical().as_bytes());
         PlanHash(*hasher.finalize().as_bytes())
     }
+
+    /// Whether `other` changes something, and only what still applies after the completion.
+    pub fn is_amended_by(&self, other: &Plan) -> bool {
+        let mut amended =
+            Plan { freshness: other.freshness.clone(), readiness: other.readiness.clone(), ..self.clone() };
+        for (group, new) in amended.groups.iter_mut().zip(&other.groups) {
+            group.freshness_budget_ms = new.freshness_budget_ms;
+            group.is_budget_undecided = new.is_budget_undecided;
+            group.feature_store.clone_from(&new.feature_store);
+            group.ranker.clone_from(&new.ranker);
+        }
+        self.hash() != other.hash() && amended.hash() == other.hash()
+    }
 }
 
 impl fmt::Display for PlanHash {

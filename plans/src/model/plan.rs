@@ -118,7 +118,8 @@ pub struct FreshnessOptions {
     /// Where a record has its event time: `timestamp`, `header:NAME`, or a JSON pointer into the value. The
     /// time may be RFC 3339 text, or seconds, milliseconds, microseconds or nanoseconds since the epoch.
     pub event_time: String,
-    /// The average time between two sampled records of the family.
+    /// The longest average time between two sampled records. A group with a probe or a custom `event_time` gets at
+    /// least 600 samples in each window, because a pass needs 300 or more.
     #[doc(alias = "interval")]
     pub interval_ms: u64,
     /// The time over which the percentiles are computed.
@@ -127,6 +128,14 @@ pub struct FreshnessOptions {
     /// How long the service keeps measuring on the target after the family is completed.
     #[doc(alias = "after_complete")]
     pub after_complete_ms: u64,
+}
+
+impl FreshnessOptions {
+    /// The interval for a group whose result comes from samples.
+    pub fn interval_for_results_ms(&self) -> u64 {
+        const SAMPLES_PER_WINDOW: u64 = 600;
+        (self.window_ms / SAMPLES_PER_WINDOW).min(self.interval_ms)
+    }
 }
 
 impl Default for FreshnessOptions {

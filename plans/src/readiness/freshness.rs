@@ -23,6 +23,10 @@ use crate::model::{FreshnessOptions, format_count, format_rounded};
 /// A pass needs a fifth of the samples of a full window, within these limits.
 const SAMPLES_MIN: u64 = 5;
 const SAMPLES_ENOUGH: u64 = 30;
+/// Samples show with 95% confidence that less than 1% of the records are late, if there are this many, and
+/// this many more for each late one (the binomial bound).
+const SAMPLES_FOR_P99: u64 = 300;
+const SAMPLES_PER_LATE_ONE: u64 = 170;
 /// A first pass needs half of the window, or this time if that is shorter.
 const COVERED_MS_ENOUGH: u64 = 60_000;
 
@@ -184,6 +188,10 @@ pub fn excuse_of_move<'a>(sides: impl IntoIterator<Item = &'a GroupFreshness>) -
     })
 }
 
+fn is_obscured(records: u64, late_records: u64, unobserved_records: u64) -> bool {
+    unobserved_records > 0 && (late_records + unobserved_records) * 100 > records
+}
+
 impl GroupFreshness {
     pub fn of(
         group: &str,
@@ -223,6 +231,16 @@ impl GroupFreshness {
         if self.samples < samples_min {
             return Some(format!("a result needs {samples_min} samples, and there are {}", self.samples));
         }
+        // A failure needs no confidence. Only a higher budget could make these samples a pass.
+        let late_samples = if self.is_late() { 0 } else { self.over_budget };
+        let needed = SAMPLES_FOR_P99 + SAMPLES_PER_LATE_ONE * late_samples;
+        if self.is_sample() && self.samples < needed {
+            return Some(format!(
+                "the p99 of {} needs {needed} samples, and there are {}; keep the group running, or raise freshness.window",
+                format_count(self.records, "record"),
+                self.samples
+            ));
+        }
         // A record that waits is late only after the budget.
         let covered_ms_min = (window_ms / 2).min(COVERED_MS_ENOUGH).max(self.budget_ms.min(window_ms));
         if coverage.covered_ms < covered_ms_min {
@@ -237,13 +255,18 @@ impl GroupFreshness {
         })
     }
 
+    /// Whether the observed records stand for noticeably more.
+    pub fn is_sample(&self) -> bool {
+        self.samples < (self.records - self.unobserved_records) * 9 / 10
+    }
+
     pub fn is_late(&self) -> bool {
         self.budget_ms > 0 && self.total.is_some_and(|total| total.p99_ms > self.budget_ms)
     }
 
     /// Whether the records that nobody has observed could put the p99 over the budget.
     fn is_obscured(&self) -> bool {
-        self.unobserved_records > 0 && (self.late_records + self.unobserved_records) * 100 > self.records
+        is_obscured(self.records, self.late_records, self.unobserved_records)
     }
 
     /// For a group whose budget is undecided. The default budget has decided only how long its records may stay
@@ -253,18 +276,32 @@ impl GroupFreshness {
         GroupFreshness { budget_ms: 0, over_budget: 0, late_records: 0, ..self }
     }
 
-    /// The window for the history. Unlike a pass, a reading needs no minimum of records or time: otherwise every
-    /// move would be followed by a gap.
-    pub fn reading(&self, is_idle: bool, has_problem: bool) -> Reading {
-        match self.total {
-            Some(total) if self.is_late() || !(has_problem || self.is_obscured()) => Reading::Measured {
-                p99_ms: total.p99_ms,
-                is_lower_bound: total.is_lower_bound(total.p99_ms),
-                records: self.records,
-                covered_ms: self.covered_ms,
-            },
-            None if is_idle && !has_problem => Reading::Idle,
-            _ => Reading::Unobserved,
+    /// For the history, which shows records at their own time: the p99 of the `recent` records. The window's p99
+    /// limits it, because the budget allows a few late records. Unlike a pass, a reading needs no minimum of records
+    /// or time: otherwise every move would be followed by a gap.
+    pub fn reading(&self, recent: &Tally, is_idle: bool, has_problem: bool) -> Reading {
+        let Some(whole) = self.total else {
+            return if is_idle && !has_problem { Reading::Idle } else { Reading::Unobserved };
+        };
+        let shown = match recent.total() {
+            Some(latest) if latest.p99_ms < whole.p99_ms => latest,
+            Some(_) => whole,
+            None if has_problem => return Reading::Unobserved,
+            None if self.is_late() || self.is_obscured() => return Reading::Idle,
+            None => whole,
+        };
+        let is_late = self.budget_ms > 0 && shown.p99_ms > self.budget_ms;
+        let [late, unobserved] = [Timeliness::Late, Timeliness::Unobserved].map(|it| recent.records_of(it));
+        if !is_late
+            && (has_problem || (self.is_obscured() && is_obscured(recent.records(), late, unobserved)))
+        {
+            return Reading::Unobserved;
+        }
+        Reading::Measured {
+            p99_ms: shown.p99_ms,
+            is_lower_bound: shown.is_lower_bound(shown.p99_ms),
+            records: self.records,
+            covered_ms: self.covered_ms,
         }
     }
 
@@ -283,6 +320,11 @@ impl GroupFreshness {
         if is_lower_bound && self.is_late() {
             doubt.get_or_insert_with(|| "the p99 is only a lower bound".to_owned());
         }
+        let sampled = if self.is_sample() {
+            format!(" with {}", format_count(self.samples, "sample"))
+        } else {
+            String::new()
+        };
         let fix = "keep the consumers, the service, the clusters and the probes running for freshness.window; check the producers' clocks";
         let mut measurement = Measurement::new(Check::Freshness, Some(self.side), observed)
             .about(&self.group)
@@ -296,7 +338,7 @@ impl GroupFreshness {
                 ("p50_ms", total.p50_ms),
             ])
             .with_details([format!(
-                "covers {} in {}",
+                "covers {}{sampled} in {}",
                 format_count(self.records, "record"),
                 format_rounded(self.covered_ms)
             )])

@@ -84,13 +84,14 @@ impl Measurements {
                 self.latest
                     .insert((measurement.check, measurement.subject.clone(), measurement.side), recorded);
             }
-            Body::PlanAdopted { plan, .. } => {
+            Body::PlanAdopted { plan, .. } | Body::PlanAmended { plan, .. } => {
+                let is_amendment = matches!(entry.body, Body::PlanAmended { .. });
                 let plan: Option<Plan> = serde_json::from_slice(plan.as_bytes()).ok();
                 let topics =
                     |plan: &Option<Plan>| plan.as_ref().map(|plan| (plan.topics.clone(), plan.uses.clone()));
                 let failures = self.freshness_failures();
                 self.cancelled_failures.clear();
-                if self.is_completed || topics(&plan) != topics(&self.plan) {
+                if (self.is_completed && !is_amendment) || topics(&plan) != topics(&self.plan) {
                     self.latest.clear();
                 }
                 // Another probe or event time measures something else.
@@ -113,7 +114,7 @@ impl Measurements {
                     ));
                     self.latest.entry(key).or_insert(failure);
                 }
-                (self.plan, self.is_completed) = (plan, false);
+                (self.plan, self.is_completed) = (plan, is_amendment);
             }
             Body::LinkChanged { to: LinkState::Cancelled, .. } => {
                 *self =

@@ -8,6 +8,7 @@ mod alarms;
 mod capacity;
 pub mod freshness;
 pub mod history;
+mod inputs;
 mod measurement;
 mod measurements;
 mod regions;
@@ -16,8 +17,9 @@ mod scorecard;
 mod strength;
 
 pub use alarms::FailedChecks;
-pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets};
+pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets, ProbedSample};
 pub use freshness::{FreshnessStage, GroupFreshness, Percentiles, StageFreshness};
+pub use inputs::{LIVE_RATE_FIGURE, RETENTION_FIGURES};
 pub use measurement::{Check, Domain, FailureKind, Measurement, Readiness, Shortfall};
 pub use measurements::{Measurements, RecordedMeasurement};
 pub use regions::{Place, region_shortfall};

@@ -487,7 +487,13 @@ impl Scoring<'_> {
         let (age_ms, entry) = (Some(self.age_ms(recorded)), Some(recorded.entry));
         let score = CheckScore { age_ms, entry, ..CheckScore::of(self.plan, &recorded.measurement) };
         // A failure stays a failure until it is measured again.
-        if score.result != Readiness::Pass || !self.is_stale(recorded) {
+        if score.result != Readiness::Pass {
+            return score;
+        }
+        if let Some(outgrown) = self.measurements.outgrown(self.plan, check, side) {
+            return score.lacking(outgrown);
+        }
+        if !self.is_stale(recorded) {
             return score;
         }
         let limit = format_duration(self.plan.readiness.age_ms_max);

@@ -400,3 +400,17 @@ fn only_a_group_on_the_source_is_advised_to_cut_over() {
         assert_eq!(checks.iter().any(|check| check.fix.contains("cutover")), advises_cutover, "{checks:?}");
     }
 }
+
+#[test]
+fn a_drill_is_unknown_after_its_retention_or_its_traffic_has_grown() {
+    let with = |check, subject: &str, figures: &[(&str, u64)]| {
+        let measurement = Measurement::new(check, TARGET, "").about(subject).with_value(1);
+        measured(measurement.with_figures(figures.iter().copied()))
+    };
+    let drilled = with(Check::Replay, "", &[("retention_ms_sum", 1_200_000), ("live_records_per_min", 600)]);
+    let after = |later: Body| result(&plan(""), &[drilled.clone(), later], 0, Domain::Replay);
+    let retention = |ms| with(Check::Retention, "", &[("retention_ms_sum", ms)]);
+    let traffic = |records| with(Check::Freshness, "ranker", &[("records", records), ("covered_ms", 60_000)]);
+    assert_eq!([after(retention(1_200_000)), after(traffic(1_000))], [Readiness::Pass; 2]);
+    assert_eq!([after(retention(604_800_000)), after(traffic(2_000))], [Readiness::Unknown; 2]);
+}

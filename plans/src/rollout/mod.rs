@@ -5,6 +5,7 @@
 //! shutdown. It never lists a consumer that uses `assign()`. For these consumers, only the committed offsets
 //! show that they have stopped.
 
+mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+pub use self::stall::{ProgressPoll, StallWatch};
 use crate::Side;
 use crate::transition::MoveKind;
 

@@ -22,5 +22,6 @@ steps:
   - towpath: { run: "diff --all" }
   - produce: { on: legacy, topic: views, as: later, records: *records }
   - towpath: { run: "evidence report", says: ["views: The diff compared 200 records and found no difference."] }
+  - towpath: { run: "evidence report views", says: ["report of 1 family", "views: The diff compared 200 records"] }
   - shell: { run: "$TOWPATH plan permissions plans/views.yaml --config service/service.yaml --deny --apply --service http://${service.http}", exit: 3, says: ["have not moved: the producers of views"] }
   - await_command: { name: doctor }

@@ -23,6 +23,7 @@ use crate::pipeline::produce;
 use crate::world::{FAMILY, LIMIT, World, request};
 
 const WORK_PER_RECORD: Duration = Duration::from_millis(15);
+const STORE_PER_RECORD: Duration = Duration::from_millis(40);
 const TICK_MS: u64 = 100;
 const BURST_MS: u64 = 2_000;
 
@@ -53,6 +54,33 @@ impl Builder {
             }
         }
     }
+}
+
+/// Commits each record at once, while another thread needs [`STORE_PER_RECORD`] to store it.
+fn build_in_background(bootstrap: &str, redis: &str, is_stopped: &AtomicBool) {
+    let mut config = rdkafka::ClientConfig::new();
+    config.set("bootstrap.servers", bootstrap).set("group.id", "builder");
+    config.set("auto.offset.reset", "latest").set("auto.commit.interval.ms", "100");
+    config.set("heartbeat.interval.ms", "200").set("fetch.wait.max.ms", "50");
+    let (consumer, env): (BaseConsumer, _) = (config.create().unwrap(), Env::real());
+    consumer.subscribe(&["views"]).unwrap();
+    let mut redis = redis::Client::open(redis).unwrap().get_connection().unwrap();
+    let (queue, queued) = std::sync::mpsc::channel::<(String, i64)>();
+    let storing = std::thread::spawn(move || {
+        let mut done_at = env.elapsed();
+        for (key, at_ms) in queued {
+            done_at = done_at.max(env.elapsed().saturating_sub(STORE_PER_RECORD / 2)) + STORE_PER_RECORD;
+            std::thread::sleep(done_at.saturating_sub(env.elapsed()));
+            redis::cmd("HSET").arg(format!("features:{key}")).arg("at").arg(at_ms).exec(&mut redis).unwrap();
+        }
+    });
+    while !is_stopped.load(Ordering::Relaxed) {
+        let Some(Ok(record)) = consumer.poll(Duration::from_millis(20)) else { continue };
+        let key = String::from_utf8_lossy(record.key().unwrap()).into_owned();
+        queue.send((key, record.timestamp().to_millis().unwrap())).unwrap();
+    }
+    drop(queue);
+    storing.join().unwrap();
 }
 
 /// Writes at a fixed rate. Each record's timestamp is the time at which it was due.
@@ -140,4 +168,60 @@ async fn a_hold_predicts_a_slow_builders_burst_and_ends_with_an_abort() {
     builder.is_stopped.store(true, Ordering::Relaxed);
     building.join().unwrap();
     world.stop().await;
+}
+
+/// The bounds of the latest capacity in the evidence, in records per second.
+async fn recorded_capacity(world: &World) -> Option<(u64, Option<u64>)> {
+    world.evidence().await.lines().rev().find_map(|line| match Line::parse(line).ok()?.entry().ok()?.body {
+        Body::Measured(measured) if measured.check == Check::Capacity => {
+            Some((measured.value? / 60, measured.figures.get("records_per_min_max").map(|high| high / 60)))
+        }
+        _ => None,
+    })
+}
+
+/// The builder stores 25 records a second. `cause_backlog` runs once its usual freshness is known.
+async fn assert_capacity_of_store(cause_backlog: impl AsyncFnOnce(&World)) {
+    let (world, is_stopped) = (World::start().await, Arc::<AtomicBool>::default());
+    *world.controls.is_idle.lock() = true;
+    let (bootstrap, stop) = (world.source_address.clone(), is_stopped.clone());
+    let redis = format!("redis://{}", world.redis_port.address());
+    let building = std::thread::spawn(move || build_in_background(&bootstrap, &redis, &stop));
+    let source = connect(&world.source_address).await.unwrap();
+    let usual = tokio::spawn(async move { write(&source, "usual", 1, 10_000).await });
+    let mut plan = World::plan(json!({}));
+    plan["groups"] = json!([{ "name": "builder", "freshness_budget": "1s", "feature_store": "store" }]);
+    plan["freshness"]["window"] = json!("10s");
+    world.service.link("plan.yaml", &plan.to_string(), &request()).await.unwrap().ended().await;
+    let is_fresh = async || {
+        let group = world.service.measuring().freshness(FAMILY).await?.groups.remove(0);
+        Ok((group.why_unknown.is_none() && !group.is_late()).then_some(()))
+    };
+    wait::until("the usual freshness", LIMIT, is_fresh).await.unwrap();
+
+    cause_backlog(&world).await;
+    let bounded = wait::until("an upper bound", Duration::from_secs(30), async || {
+        Ok(recorded_capacity(&world).await.and_then(|(low, high)| Some((low, high?))))
+    });
+    let bounds = bounded.await;
+    assert!(matches!(bounds, Ok((14..=27, 23..=45))), "{:?}", recorded_capacity(&world).await);
+    usual.abort();
+    is_stopped.store(true, Ordering::Relaxed);
+    building.join().unwrap();
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_measures_the_store_of_a_builder_that_commits_first() {
+    assert_capacity_of_store(async |world| {
+        let body = json!({ "kind": "burst", "factor": 6, "duration_ms": 5_000, "hold_ms": 10_000 });
+        let ended = world.drill(body).await.ended().await;
+        assert_eq!(ended.exit_code, Some(exit::GATE_FAILED), "{ended:#?}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_real_burst_measures_the_store_of_a_builder_that_commits_first() {
+    assert_capacity_of_store(async |world| write(&world.source, "burst", 10, 20).await).await;
 }

@@ -1,12 +1,16 @@
 //! The drills and the erasure check, and what an abort leaves behind.
 
+use std::time::Duration;
+
 use serde_json::json;
 use towpath_api::exit;
 use towpath_env::Env;
 use towpath_plans::readiness::{Domain, Readiness};
 use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
-use towpath_wire::client::admin::{OffsetSpec, delete_records, list_offset};
+use towpath_wire::client::admin::{
+    ConfigChange, ConfigResource, OffsetSpec, alter_configs, delete_records, list_offset,
+};
 
 use crate::pipeline::produce;
 use crate::world::{FAMILY, LIMIT, World, measured, request};
@@ -138,5 +142,32 @@ async fn a_key_that_consumers_no_longer_get_is_still_found_in_storage() {
     );
     let evidence = world.evidence().await;
     assert!(!evidence.contains("private-key") && !evidence.contains(&hex::encode("private-key")));
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_drill_no_longer_passes_after_the_retention_has_grown() {
+    let world = World::start().await;
+    let retain = async |ms: &str| {
+        let change = ConfigChange::Set("retention.ms".into(), ms.into());
+        alter_configs(&world.source, &ConfigResource::Topic("views".into()), &[change]).await.unwrap();
+    };
+    retain("2000").await;
+    world
+        .service
+        .link("plan.yaml", &World::plan(json!({})).to_string(), &request())
+        .await
+        .unwrap()
+        .ended()
+        .await;
+    world.next_window().await;
+    world.drill(json!({ "kind": "replay", "side": "target" })).await.ended().await;
+    let result = async || world.domain(Domain::Replay).await.checks.remove(0);
+    assert_eq!(result().await.result, Readiness::Pass, "{:#?}", result().await);
+    retain("604800000").await;
+    let outgrown = wait::until("an unknown result", Duration::from_secs(30), async || {
+        Ok(Some(result().await).filter(|check| check.result == Readiness::Unknown))
+    });
+    assert!(outgrown.await.unwrap().reason.contains("retention"));
     world.stop().await;
 }

@@ -30,6 +30,8 @@ const PRODUCE_EVERY: Duration = Duration::from_millis(150);
 pub struct Controls {
     pub delay: Mutex<Option<(FreshnessStage, Duration)>>,
     pub is_idle: Mutex<bool>,
+    /// Until this time, no request reaches the target.
+    pub frozen_until: Mutex<Option<Instant>>,
 }
 
 impl Controls {
@@ -175,7 +177,9 @@ pub async fn delay_mirror(listener: TcpListener, broker: SocketAddr, controls: A
                 let is_append = frame[4..6] == MIRROR_APPEND.to_be_bytes();
                 let delay =
                     if is_append { controls.delay_of(FreshnessStage::Mirror) } else { Duration::ZERO };
-                let _ = sender.send((Instant::now() + delay, frame));
+                let due = Instant::now() + delay;
+                let _ =
+                    sender.send((controls.frozen_until.lock().map_or(due, |until| until.max(due)), frame));
             }
         });
     }

@@ -73,12 +73,15 @@ impl World {
         );
         let (target_address, ranker_url) =
             (proxy.local_addr().unwrap().to_string(), format!("http://{}", ranker.local_addr().unwrap()));
-        let broker = async |name: &str, advertise: Option<&str>| {
-            let config =
-                json!({ "listen": "127.0.0.1:0", "data": folder.path().join(name), "advertised": advertise });
+        let broker = async |name: &str, mut config: Value| {
+            config["listen"] = json!("127.0.0.1:0");
+            config["data"] = json!(folder.path().join(name));
             Broker::start(serde_json::from_value::<BrokerConfig>(config).unwrap(), Env::real()).await.unwrap()
         };
-        let brokers = [broker("source", None).await, broker("target", Some(&target_address)).await];
+        let at_source = broker("source", json!({})).await;
+        let sources = json!({ "legacy": { "bootstrap": at_source.address().to_string() } });
+        let at_target = broker("target", json!({ "advertised": target_address, "sources": sources })).await;
+        let brokers = [at_source, at_target];
         tasks.spawn(delay_mirror(proxy, brokers[1].address(), controls.clone()));
         let source_address = brokers[0].address().to_string();
         let (source, target) =

@@ -15,6 +15,7 @@ use towpath_plans::starvation;
 use crate::agenda::{AGENDA, Cleanup};
 use crate::commands::describe_alarms;
 use crate::estate::{ESTATE, Writes, cluster_name};
+use crate::freshness::Situation;
 use crate::history::{cover, note};
 use crate::ledger::{LEDGER, RecordId};
 use crate::runner::Runner;
@@ -176,7 +177,7 @@ impl GroupWatch {
         }
         let naming = alarms.iter().find(|alarm| names_as_starving(alarm, self.name));
         let report = naming.or_else(|| alarms.iter().find(|alarm| is_rightly_unknown(alarm)));
-        if report.is_some() {
+        if report.is_some() || Situation::named() == Some(Situation::DrillHold) {
             self.unreported_since = now();
         }
         let Some(starving) = ledger.starving(self.name) else { return };

@@ -15,7 +15,7 @@ use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
 use crate::producer::{Producer, produce_for};
 use crate::world::{self, Host, NEVER, sleep};
-use crate::{checker, expired_holds, faults, growth, seed, storage};
+use crate::{checker, crash_loops, expired_holds, faults, growth, seed, storage};
 
 pub const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
@@ -49,6 +49,10 @@ pub enum Case {
     CrashAmongDirectWrites,
     /// The holder's LeaveGroup request arrives after the members have resumed.
     DelayedEviction,
+    /// See [`crash_loops`].
+    CrashLoop,
+    /// The service gets almost no processor time, while both clusters are healthy.
+    StarvedService,
 }
 
 impl Case {
@@ -68,6 +72,8 @@ impl Case {
             HoldsExpire,
             CrashAmongDirectWrites,
             DelayedEviction,
+            CrashLoop,
+            StarvedService,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -121,6 +127,8 @@ impl Case {
                 group_cutover().repeat_until_done().await;
             }
             Case::HoldsExpire => expired_holds::run(operator).await,
+            Case::CrashLoop => crash_loops::run(operator).await,
+            Case::StarvedService => starve_service().await,
         }
     }
 }
@@ -216,6 +224,22 @@ async fn outage_before_evidence(operator: &mut Operator) {
     let cutovers =
         evidence.iter().filter(|it| matches!(it, Body::ProducersChanged { side: Side::Target, .. }));
     assert_eq!(cutovers.count(), 1, "the evidence does not have the producer cutover once");
+}
+
+async fn starve_service() {
+    for _ in 0..10 {
+        world::pause(active_host(), 6_000);
+        sleep(5_900).await;
+        // The source responds within 400 ms, but the service has lost the processor again by then.
+        world::pause(Host::Source, 400);
+        sleep(150).await;
+    }
+    produce_for(10).await;
+    for body in checker::evidence().await {
+        if let Body::Alarm { alarm: Some(alarm), .. } = body {
+            assert_ne!(alarm.kind, AlarmKind::ClusterUnreachable, "{alarm}");
+        }
+    }
 }
 
 pub fn group_cutover() -> Command {

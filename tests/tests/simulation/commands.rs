@@ -108,7 +108,7 @@ async fn link(service: &Arc<Service>, family: &str, request: &Request) -> Begun 
     service.link(&plan_file(family), &ESTATE.plan(family), request).await
 }
 
-fn operator_request() -> Request {
+pub fn operator_request() -> Request {
     Request::by(Actor { name: "operator".into(), authenticated: false, role: "unauthenticated".into() })
 }
 

@@ -24,12 +24,13 @@ use crate::ledger::{Fate, Fetch, LEDGER, TenureId};
 use crate::producer::Producer;
 use crate::seed::noise;
 use crate::world::{now, sleep};
-use crate::{assignor, topics};
+use crate::{assignor, crash_loops, topics};
 
 const HEARTBEAT_MS: u64 = 1_000;
 const COMMIT_MS: u64 = 2_000;
 const SESSION_MS: i32 = 20_000;
 const REBALANCE_MS: i32 = 30_000;
+const RESTART_MS: u64 = 10_000;
 
 pub struct Consumer {
     group: &'static Group,
@@ -129,12 +130,24 @@ impl Consumer {
             check(self.client.send(3, &request).await?.error_code)?;
             self.heartbeat_at = now() + HEARTBEAT_MS;
         }
+        if crash_loops::crashes_on(self.client.side) && !self.assigned.is_empty() {
+            return self.crash().await;
+        }
         if now() >= self.commit_at {
             self.commit_at = now() + COMMIT_MS;
             self.commit().await?;
         }
         self.consume().await?;
         sleep((300 + noise(900)).min(self.heartbeat_at.saturating_sub(now()))).await;
+        Ok(())
+    }
+
+    /// The process ends without a commit and without leaving the group, and its supervisor starts it again.
+    async fn crash(&mut self) -> Result<()> {
+        self.excuse();
+        LEDGER.lock().lose_member(self.group.name, self.client.side);
+        self.lose_membership(ResponseError::UnknownMemberId);
+        sleep(RESTART_MS).await;
         Ok(())
     }
 

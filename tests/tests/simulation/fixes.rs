@@ -46,7 +46,7 @@ pub enum Goal {
 enum Model {
     /// A fix without a command only asks to remove a fault, and the fault has ended.
     Nothing,
-    /// The cluster has returned. The command is only for a cluster that is lost permanently.
+    /// The fault has ended. The command is only for a cluster or an application that does not recover.
     AwaitCluster,
     /// The alarm ends with time.
     AwaitExpiry,
@@ -63,7 +63,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
     use AlarmKind::*;
     let action = alarm.fix.command.as_ref().map(|command| command.action);
     match alarm.kind {
-        ClusterUnreachable => Some(Model::AwaitCluster),
+        ClusterUnreachable | GroupStalled => Some(Model::AwaitCluster),
         RejectedWrites | WritesRetried | OppositeMirrors => Some(Model::AwaitExpiry),
         GroupWithoutMembers => Some(Model::StartMembers),
         OpenTransaction => Some(Model::EndTransaction),

@@ -6,12 +6,16 @@ use std::fmt::Write;
 use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
+use towpath_api::{OperationView, exit};
 use towpath_env::simulation::sample;
 use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::evidence::Body;
 use towpath_plans::readiness::{Check, GroupFreshness, Percentiles, Readiness};
 use towpath_plans::transition::MoveKind;
 
-use crate::commands::Command;
+use crate::commands::{Command, operator_request, status};
 use crate::daemons::{self, active_host};
 use crate::estate::{ESTATE, FAMILY, INPUT};
 use crate::history::note;
@@ -21,6 +25,7 @@ use crate::producer::Producer;
 use crate::runner::Runner;
 use crate::seed::{self, noise};
 use crate::world::{self, Host, now, sleep};
+use crate::{checker, completion};
 
 /// The consumers commit at their first poll after two seconds, which can take until 3.2 s.
 const BUDGET_MS: u64 = 4_000;
@@ -30,6 +35,9 @@ const WINDOW_SLACK_MS: u64 = WINDOW_MS / 40;
 /// The traffic before a situation, and after it. Together they fill the window.
 const BEFORE_MS: u64 = 20_000;
 const AFTER_MS: u64 = 13_000;
+const HOLD_MS: u64 = 30_000;
+/// The history observes every five seconds, so each end of a delay may be off by that time.
+const HISTORY_SLACK_MS: u64 = 12_000;
 /// A simulated process notices its timers late by up to this time.
 const TURN_MS: u64 = 100;
 
@@ -51,6 +59,19 @@ pub enum Situation {
     BlindService,
     /// The service restarts after a frozen broker has made the group fail.
     RestartAfterFailure,
+    /// A drill holds the group for [`HOLD_MS`].
+    DrillHold,
+    /// One of several members leaves gracefully during a drill of a consumer's failure.
+    ScaleDown,
+}
+
+/// The name under which [`crate::seed::ONLY`] lets a situation happen on the target of a completed family.
+#[derive(Debug)]
+struct AfterCompletion;
+
+/// Where the applications run.
+fn side() -> Side {
+    if seed::is_named(&AfterCompletion) { Side::Target } else { Side::Source }
 }
 
 impl Situation {
@@ -65,6 +86,8 @@ impl Situation {
             MovedGroup,
             BlindService,
             RestartAfterFailure,
+            DrillHold,
+            ScaleDown,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -74,20 +97,20 @@ impl Situation {
         match self {
             Situation::UsualTraffic => {}
             Situation::FrozenBroker | Situation::RestartAfterFailure => {
-                world::pause(Host::Source, 10_000);
+                world::pause(Host::of(side()), 10_000);
                 sleep(10_000).await;
             }
             Situation::KilledBroker | Situation::LongBrokerOutage => {
                 let outage_ms = if self == Situation::KilledBroker { 5_000 } else { 30_000 };
-                world::restart(Host::Source, outage_ms);
+                world::restart(Host::of(side()), outage_ms);
                 sleep(outage_ms).await;
             }
             Situation::BurstWithoutBuilder => {
-                operator.deployments.stop_group(group, Side::Source).await;
+                operator.deployments.stop_group(group, side()).await;
                 sleep(2_000).await;
-                write(&mut Producer::new(Side::Source, "burst", false), 0, 2, &[now(); 200]).await;
+                write(&mut Producer::new(side(), "burst", false), 0, 2, &[now(); 200]).await;
                 sleep(5_000).await;
-                operator.deployments.start_group(group, Side::Source).await;
+                operator.deployments.start_group(group, side()).await;
             }
             Situation::MovedGroup => {
                 let cutover = Command::Move { verb: MoveKind::Cutover, group: group.name, partitions: None };
@@ -97,8 +120,37 @@ impl Situation {
                 world::pause(active_host(), 8_000);
                 sleep(8_000).await;
             }
+            Situation::DrillHold => {
+                drill(
+                    json!({ "kind": "burst", "duration_ms": 1_000, "hold_ms": HOLD_MS, "group": group.name }),
+                )
+                .await;
+            }
+            Situation::ScaleDown => {
+                let extra = group.members;
+                operator.deployments.start_member(group, side(), extra).await;
+                sleep(10_000).await;
+                let scale_down = async {
+                    sleep(15_000).await;
+                    operator.deployments.stop_member(group, side(), extra).await;
+                };
+                let (ended, ()) =
+                    tokio::join!(drill(json!({ "kind": "recovery", "failure": "consumer" })), scale_down);
+                assert_eq!(ended.exit_code, Some(exit::GATE_INCONCLUSIVE), "{ended:?}");
+            }
         }
     }
+}
+
+async fn drill(body: Value) -> OperationView {
+    let ended = daemons::call(|service| {
+        async move {
+            let body = serde_json::from_value(body).unwrap();
+            service.drill(FAMILY, body, operator_request()).await.unwrap().ended().await
+        }
+        .boxed()
+    });
+    ended.await.unwrap()
 }
 
 /// Makes the plan measure freshness, if the run has a situation.
@@ -126,7 +178,7 @@ async fn write(producer: &mut Producer, partition: i32, stream: usize, created_a
 
 /// Creates records at a steady rate, whether or not the broker takes them.
 async fn produce(partition: i32, every_ms: u64) {
-    let mut producer = Producer::new(Side::Source, "steady", false);
+    let mut producer = Producer::new(side(), "steady", false);
     let mut next_at = now() + noise(every_ms);
     loop {
         sleep(next_at.saturating_sub(now()).max(1)).await;
@@ -192,6 +244,9 @@ async fn reported() -> (Vec<GroupFreshness>, Option<Readiness>) {
 /// The course of a run after the link.
 pub async fn run(situation: Situation, operator: &mut Operator) {
     crate::faults::mark_struck();
+    if side() == Side::Target {
+        completion::complete(operator).await;
+    }
     operator.deployments.stop_producer().await;
     let course = async {
         sleep(BEFORE_MS).await;
@@ -211,7 +266,7 @@ pub async fn run(situation: Situation, operator: &mut Operator) {
         let Some(truth) = Percentiles::of(times) else { continue };
         note(format_args!("the ledger has a p99 of {} ms, and the service {seen:?}", truth.p99_ms));
         compare(situation, seen, truth.p99_ms);
-        if truth.p99_ms > BUDGET_MS + BUDGET_MS / 10 {
+        if truth.p99_ms > BUDGET_MS + BUDGET_MS / 10 && situation != Situation::DrillHold {
             assert_ne!(result, Some(Readiness::Pass), "the scorecard passes a late group");
         }
     }
@@ -221,8 +276,61 @@ pub async fn run(situation: Situation, operator: &mut Operator) {
         Situation::FrozenBroker | Situation::BurstWithoutBuilder => assert_eq!(result, Some(Readiness::Fail)),
         Situation::RestartAfterFailure => restart_after_failure().await,
         Situation::MovedGroup => assert_eq!(groups.len(), 2, "a side has no records"),
-        Situation::KilledBroker | Situation::LongBrokerOutage => {}
+        Situation::DrillHold => check_hold().await,
+        Situation::KilledBroker | Situation::LongBrokerOutage | Situation::ScaleDown => {}
     }
+    if matches!(situation, Situation::LongBrokerOutage | Situation::DrillHold) {
+        let late_ms = late_time_ms(&commits);
+        let charted_ms = time_over_budget_ms().await;
+        assert!(
+            charted_ms.abs_diff(late_ms) <= HISTORY_SLACK_MS,
+            "late for {late_ms} ms, charted for {charted_ms} ms"
+        );
+    } else if side() == Side::Target && result == Some(Readiness::Fail) {
+        raise_budget_after_completion().await;
+    }
+}
+
+/// From the first record that was late until the last late commit.
+fn late_time_ms(commits: &BTreeMap<RecordId, (Side, u64)>) -> u64 {
+    let created_at = CREATED_AT.lock();
+    let times = created_at.iter().map(|(id, at)| (at + BUDGET_MS, commits[id].1));
+    let (due, committed): (Vec<u64>, Vec<u64>) = times.filter(|(due, committed)| committed > due).unzip();
+    committed.into_iter().max().unwrap() - due.into_iter().min().unwrap()
+}
+
+/// Waits until the late records have left the window.
+async fn time_over_budget_ms() -> u64 {
+    *STOP_AT.lock() = now() + WINDOW_MS;
+    produce(0, 450).await;
+    let history = daemons::call(|service| {
+        async move { service.measuring().freshness_history(FAMILY, ESTATE.groups[0].name) }.boxed()
+    });
+    history.await.flatten().unwrap().summaries().iter().map(|summary| summary.over_budget_ms).sum()
+}
+
+async fn check_hold() {
+    for body in checker::evidence().await {
+        assert!(!matches!(body, Body::Alarm { .. }), "the hold has raised an alarm: {body:?}");
+    }
+}
+
+/// The alarm ends without any new record, because the plan evaluates the recorded figure again.
+async fn raise_budget_after_completion() {
+    let is_late = |alarms: &[Alarm]| alarms.iter().any(|alarm| alarm.kind == AlarmKind::FreshnessExceeded);
+    completion::await_alarms("an exceeded budget", is_late).await;
+    let plan =
+        ESTATE.plan(FAMILY).replace(&format!("freshness_budget: {BUDGET_MS}ms"), "freshness_budget: 2m");
+    let linked = daemons::call(|service| {
+        async move { service.link("plan.yaml", &plan, &operator_request()).await.unwrap().ended().await }
+            .boxed()
+    });
+    assert_eq!(linked.await.unwrap().exit_code, Some(exit::DONE));
+    completion::await_alarms("no alarm", <[Alarm]>::is_empty).await;
+    world::restart(active_host(), 1_000);
+    assert_eq!(status().await.link.state, "completed");
+    assert_eq!(reported().await.0[0].budget_ms, 120_000);
+    checker::evidence().await;
 }
 
 fn compare(situation: Situation, seen: &GroupFreshness, truth_ms: u64) {
@@ -276,4 +384,26 @@ fn a_moved_group_has_the_freshness_of_the_ledger_on_each_side() {
 fn a_blind_service_passes_nothing_and_a_restart_ends_no_failure() {
     assert_true_freshness("BlindService", "Bundled", 0..1);
     assert_true_freshness("RestartAfterFailure", "Bundled", 1..2);
+}
+
+#[test]
+fn a_completed_family_keeps_its_freshness_and_its_alarm_without_the_source() {
+    assert_true_freshness("AfterCompletion,UsualTraffic", "Kafka", 0..1);
+    assert_true_freshness("AfterCompletion,BurstWithoutBuilder", "Bundled", 0..1);
+    assert_true_freshness("AfterCompletion,FrozenBroker", "Bundled", 1..2);
+}
+
+#[test]
+fn an_outage_after_the_completion_is_measured_as_before() {
+    assert_true_freshness("AfterCompletion,LongBrokerOutage", "Bundled", 0..2);
+}
+
+#[test]
+fn a_hold_is_charted_at_its_own_time_and_raises_no_alarm() {
+    assert_true_freshness("DrillHold,Fixes", "Bundled", 0..1);
+}
+
+#[test]
+fn a_graceful_scale_down_is_no_consumer_failure() {
+    assert_true_freshness("ScaleDown", "Bundled", 0..1);
 }

@@ -118,6 +118,9 @@ pub async fn run() {
     if !faults::have_struck() {
         cover(WITHOUT_FAULTS);
     }
+    if goal == Goal::Completed {
+        Box::pin(crate::completion::check_outages()).await;
+    }
 }
 
 impl Operator {

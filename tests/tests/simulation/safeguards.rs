@@ -23,6 +23,7 @@ const CAUGHT_BY_CASE: &[(Safeguard, Case, &str, &str)] = &[
     (FenceConfirmed, FenceExpiresBeforeSwitch, "Bundled,ShortHolds,Idempotent", "committed twice"),
     (MapSavedFirst, CrashWithUnsavedMap, "Kafka,Single,Transactional", "of events"),
     (SourceOpened, RestartWithoutTarget, "Bundled,Single,Idempotent", "stays held"),
+    (OwnDelayExcused, StarvedService, "Bundled,Single,Idempotent", "unreachable"),
 ];
 
 /// The same for the safeguards of workers, with the target.

@@ -30,6 +30,13 @@ const FROM_FILE: &[ConfigDef] = &[
     ConfigDef::new("advertised.listeners", ConfigType::String, "The address that clients connect to.")
         .read_only(),
     ConfigDef::new(
+        "allow.everyone.if.no.acl.found",
+        ConfigType::Boolean,
+        "Whether all users may use a resource without ACLs.",
+    )
+    .default("false")
+    .read_only(),
+    ConfigDef::new(
         "auto.create.topics.enable",
         ConfigType::Boolean,
         "Whether a request for an unknown topic creates it.",

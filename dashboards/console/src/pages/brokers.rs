@@ -1,4 +1,4 @@
-//! The bundled brokers of the linked families: their state, their load and the latest transfers.
+//! The bundled brokers of the families: their state, their load and the latest transfers.
 
 use axum::response::Response;
 use towpath_linker_base::cluster::brokers;
@@ -17,7 +17,7 @@ pub async fn page(visit: Visit) -> Response {
     let none = clusters.is_empty().then(|| {
         Notice::new(
             Tone::Plain,
-            "No bundled broker has reported yet. The service queries only the clusters of linked families.",
+            "No bundled broker has reported yet. The service queries only the clusters of linked and completed families.",
         )
         .fix("link a family, or run `towpath broker status`")
     });

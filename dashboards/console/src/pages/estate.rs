@@ -43,7 +43,8 @@ pub async fn families(visit: Visit) -> Response {
     let estate = visit.console.estate.get(visit.service());
     let mut linked: Vec<&Family> = estate.linked.iter().collect();
     linked.sort_by_cached_key(|family| (Reverse(urgency(family)), family.has_ended(), family.name()));
-    let (active, ended) = linked.split_at(linked.partition_point(|family| !family.has_ended()));
+    let is_active = |family: &&Family| !family.has_ended() || urgency(family) != Tone::Plain;
+    let (active, ended) = linked.split_at(linked.partition_point(is_active));
     let rows = active.iter().map(|family| Row::Linked(family));
     let rows = rows
         .chain(estate.unplanned.iter().map(Row::Unplanned))
@@ -153,7 +154,7 @@ fn producers(family: &Family) -> Cell {
     }
 }
 
-/// An ended family has no urgency, so it sorts after the others.
+/// An ended family has no urgency without an alarm, so it sorts after the others.
 fn urgency(family: &Family) -> Tone {
     let tones = [family.stage(), family.lag(), family.diff(), family.rollback_window(&family.status.groups)]
         .map(|cell| cell.tone);

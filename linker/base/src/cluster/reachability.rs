@@ -19,6 +19,8 @@ use towpath_wire::private::{BrokersStatus, MIRROR_APPEND};
 use super::addresses::Addresses;
 use crate::config::ServiceConfig;
 use crate::error::{LinkerError, Side};
+use crate::own_delay::with_own_delay;
+use crate::safeguard::Safeguard;
 
 /// Time between two probes of a cluster.
 pub const ASK_EVERY: Duration = Duration::from_secs(2);
@@ -29,6 +31,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// A cluster that does not respond for this long has an outage. A quick broker restart does not count.
 const OUTAGE_AFTER: Duration = Duration::from_secs(6);
+/// If the service's own timers are this late, a probe's timeout says nothing about the cluster.
+const OWN_DELAY_MAX: Duration = Duration::from_millis(500);
+/// After this many such timeouts in a row they count, so that a starved service still reports an outage.
+const STARVED_PROBES_MAX: u32 = 8;
 /// The limit on addresses that are tried concurrently. A response from any broker suffices.
 const ADDRESSES_MAX: usize = 16;
 /// A probe logs in again once in this many topic checks.
@@ -95,6 +101,7 @@ struct ProbeHistory {
     answered_ms: Option<i64>,
     /// When the first of the consecutive failed probes was sent.
     unanswered: Option<Duration>,
+    starved_probes: u32,
     unreachable: Option<Unreachable>,
     /// When the last outage ended.
     back_at: Option<Duration>,
@@ -148,16 +155,21 @@ impl Reachability {
     pub async fn ask(&self, cluster: &str) -> Option<Change> {
         let asked = self.clusters.get(cluster)?;
         let (at, at_ms) = (self.env.elapsed(), self.env.now_ms());
-        let answer = asked.answer(&self.env, self.login_interval).await;
+        let (answer, own_delay) =
+            with_own_delay(&self.env, Box::pin(asked.answer(&self.env, self.login_interval))).await;
         let mut history = asked.history.lock();
+        let was_starved = own_delay >= OWN_DELAY_MAX && Safeguard::OwnDelayExcused.is_on();
+        let has_timed_out = self.env.elapsed() >= at + PROBE_TIMEOUT;
+        history.starved_probes = if was_starved && answer.is_err() { history.starved_probes + 1 } else { 0 };
         match answer {
             Ok(()) => {
                 // A frozen broker fails no probe if it resumes while the probe connects again.
-                if self.env.elapsed() >= at + PROBE_TIMEOUT {
+                if has_timed_out && !was_starved {
                     history.unanswered.get_or_insert(at);
                 }
                 history.answer(self.env.elapsed(), self.env.now_ms())
             }
+            Err(_) if has_timed_out && (1..=STARVED_PROBES_MAX).contains(&history.starved_probes) => None,
             Err(error) => {
                 let failure = ProbeFailure::of(&error, &asked.config);
                 history.record_failure((at, at_ms), self.env.elapsed(), failure)

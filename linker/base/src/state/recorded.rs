@@ -36,6 +36,8 @@ pub enum Entry {
     },
     /// A plan was linked, or replaced by a newer version of the same family.
     Linked(Box<Linked>),
+    /// The plan of a completed family has other budgets or measurements. Version 0.5 rejects a journal that has one.
+    Amended(Box<Plan>),
     /// A link's state.
     Link(LinkRecord),
     /// The topics of a link that have changed; `None` for one that has left the plan. Version 0.4 rejects a journal
@@ -338,6 +340,12 @@ impl Recorded {
                         };
                         self.families.insert(name, record);
                     }
+                }
+            }
+            Entry::Amended(plan) => {
+                if let Some(family) = self.families.get_mut(&plan.family) {
+                    family.linked.plan_hash = plan.hash();
+                    family.linked.plan = (**plan).clone();
                 }
             }
             Entry::Armed(armed) => {

@@ -1,5 +1,5 @@
 //! `towpath evidence report` without a bundle: exports, verifies and renders the evidence of every family and
-//! table.
+//! table, or of one.
 
 use std::path::Path;
 
@@ -24,8 +24,18 @@ const FIGURES: [&str; 4] = ["equal", "lost or different", "possibly redelivered"
 
 pub async fn report(arguments: ReportArguments, output: Output) -> ExitResult {
     let (api, folder) = (arguments.talk.api()?, arguments.output.as_deref().unwrap_or(Path::new(FOLDER)));
-    let names: Names = api.get(&["v1", "families"], &[]).await?;
-    let status: ServiceStatus = api.get(&["v1", "status"], &[]).await?;
+    let mut names: Names = api.get(&["v1", "families"], &[]).await?;
+    let mut status: ServiceStatus = api.get(&["v1", "status"], &[]).await?;
+    if let Some(subject) = &arguments.subject {
+        names.families.retain(|one| subject == Path::new(&one.family));
+        status.tables.retain(|one| subject == Path::new(&one.table));
+        if names.families.is_empty() && status.tables.is_empty() {
+            return Err(Failure::caller(
+                format!("{} is neither a family, a table nor a file", subject.display()),
+                "run `towpath status` to list the families and tables",
+            ));
+        }
+    }
     let migrations = names.families.iter().flat_map(|one| one.earlier_evidence.iter().chain([&one.family]));
     let chains = Vec::from_iter(migrations.chain(status.tables.iter().map(|one| &one.table)));
     let Some(first) = chains.first() else {

@@ -15,6 +15,7 @@ use towpath_wording::report::ReportBuilder;
 pub use towpath_wording::scorecard::scorecard_page;
 use towpath_wording::sentence;
 
+pub use self::verify::is_bundle;
 use crate::failure::ExitResult;
 use crate::help;
 use crate::output::Output;
@@ -32,7 +33,7 @@ pub enum Command {
     /// Verify the hash chain and the signatures of a bundle, offline
     #[command(after_help = help::EVIDENCE_VERIFY)]
     Verify(verify::Arguments),
-    /// Write the HTML report of every family, or of one bundle
+    /// Write the HTML report of every family, of one family, or of a bundle
     #[command(after_help = help::EVIDENCE_REPORT)]
     Report(verify::ReportArguments),
 }
@@ -58,13 +59,19 @@ pub fn run(verb: Command) -> (Output, ExitResult) {
         Command::Verify(arguments) => {
             rendered::print("evidence-verify", arguments.json, verify::run(&arguments))
         }
-        Command::Report(arguments) => match (&arguments.file, &arguments.output) {
-            (Some(file), Some(page)) => rendered::print(
-                "evidence-report",
-                arguments.talk.json,
-                verify::render(file, page, arguments.trust.as_deref()),
-            ),
-            _ => crate::talk("evidence-report", arguments.talk.clone(), |out| estate::report(arguments, out)),
+        Command::Report(arguments) => match arguments.subject.as_deref().filter(|subject| is_bundle(subject))
+        {
+            Some(file) => {
+                let mut page = arguments.output.clone().unwrap_or_else(|| file.with_extension("html"));
+                if page == file {
+                    page.add_extension("html");
+                }
+                let rendered = verify::render(file, &page, arguments.trust.as_deref());
+                rendered::print("evidence-report", arguments.talk.json, rendered)
+            }
+            None => {
+                crate::talk("evidence-report", arguments.talk.clone(), |out| estate::report(arguments, out))
+            }
         },
     }
 }

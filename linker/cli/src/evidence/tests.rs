@@ -340,6 +340,22 @@ fn a_family_in_order_is_reported_so_first() {
 }
 
 #[test]
+fn a_move_with_an_offset_out_of_range_is_not_called_exact() {
+    let mut pen = Pen::new();
+    for line in good().lines().skip(1) {
+        let body = Line::parse(line).unwrap().entry().unwrap().body;
+        if let Body::Fenced { group, attempt, .. } = body.clone() {
+            pen.after(0, Body::OffsetsOutOfRange { group, attempt, sentence: "in views-0".into() });
+        }
+        if !matches!(body, Body::Opened { .. } | Body::Checkpoint { .. }) {
+            pen.after(1, body);
+        }
+    }
+    let sentence = pen.report_after(0).verdict.sentence;
+    assert!(sentence.contains("out of range") && !sentence.contains("exact"), "{sentence}");
+}
+
+#[test]
 fn the_report_begins_with_four_figures_and_a_stale_comparison_is_not_green() {
     let top = |bundle: &str| {
         let model = towpath_wording::report::report_model(bundle, &verify(bundle, None).unwrap());
@@ -446,7 +462,7 @@ fn an_alarm_has_one_row_with_its_effect_and_limits_the_verdict_only_until_it_end
     let open =
         pen.linked().alarm(&acls, None).alarm(&transaction, None).alarm(&starved, None).report_after(9);
     assert_eq!(open.verdict.tone, Tone::Bad);
-    assert!(open.verdict.sentence.ends_with("no difference. A critical alarm has no recorded end."));
+    assert!(open.verdict.sentence.starts_with("A critical alarm has no recorded end. The diff"));
 
     let until_ms = Some(BEGAN_MS + 120_000);
     assert_eq!(pen.alarm(&starved, until_ms).report_after(9).verdict.tone, Tone::Caution);
@@ -466,7 +482,7 @@ fn an_alarm_that_may_have_cost_records_is_a_fault_after_its_end() {
     let report = Pen::new().linked().alarm(&rejected, None).alarm(&rejected, Some(BEGAN_MS)).report_after(9);
     assert_eq!(report.verdict.tone, Tone::Bad);
     assert!(
-        report.verdict.sentence.ends_with("but faults occurred, including rejected_writes."),
+        report.verdict.sentence.starts_with("Faults occurred, including rejected_writes. The diff"),
         "{report:?}"
     );
 }

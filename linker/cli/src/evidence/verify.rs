@@ -36,10 +36,10 @@ pub struct Arguments {
 /// Arguments of `towpath evidence report`.
 #[derive(Args)]
 pub struct ReportArguments {
-    /// Bundle written by `towpath evidence export` [default: export the bundle of every family]
-    #[arg(value_name = "FILE", requires = "output")]
-    pub file: Option<PathBuf>,
-    /// HTML file to write; without a bundle, the folder for all bundles and reports [default: evidence]
+    /// A family or table, or a bundle written by `towpath evidence export` [default: every family and table]
+    #[arg(value_name = "FAMILY|FILE")]
+    pub subject: Option<PathBuf>,
+    /// Folder for the bundles and reports; with a bundle, the HTML file [default: evidence, or beside the bundle]
     #[arg(long, value_name = "PATH")]
     pub output: Option<PathBuf>,
     /// The signer's public key (PEM, or 64 hexadecimal digits); obtain it separately from the bundle
@@ -48,6 +48,14 @@ pub struct ReportArguments {
     /// Where the service is.
     #[command(flatten)]
     pub talk: Talk,
+}
+
+/// Whether the subject of a report is a file, and not the name of a family or a table. A mistyped file must not look
+/// like a name.
+pub fn is_bundle(subject: &Path) -> bool {
+    subject.is_file()
+        || subject.components().count() > 1
+        || subject.extension().is_some_and(|it| it == "evidence")
 }
 
 /// Checks a bundle offline. Exit code 1 and the first bad entry when it does not hold.

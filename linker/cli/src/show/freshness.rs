@@ -96,6 +96,10 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     if groups.iter().flat_map(|group| &group.stages).any(|it| it.added.is_lower_bound(it.added.p99_ms)) {
         rows.push_str("\n≥ is a lower bound, because records have not arrived or could not be observed");
     }
+    for group in groups.iter().filter(|group| group.is_sample()) {
+        let (name, samples) = (sanitized(&group.group), format_count(group.samples, "sample"));
+        rows.push_str(&format!("\nthe records of {name} on the {} are estimated from {samples}", group.side));
+    }
     paragraphs([verdict, rows, sanitized(&problems.join("\n")), format!("towpath scorecard {family}")])
 }
 

@@ -40,6 +40,7 @@ pub struct View {
 pub fn family(status: &FamilyStatus, view: View) -> String {
     let mut parts = vec![verdict(status)];
     if is_over(status) {
+        parts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
         if !status.groups.is_empty() {
             parts.push(groups(status, view));
         }
@@ -499,7 +500,7 @@ pub fn families(status: &ServiceStatus, view: View) -> String {
 pub fn service(status: &ServiceStatus, view: View) -> String {
     let mut shared: Vec<Alarm> = status.outages.iter().map(outage::alarm).collect();
     shared.extend(status.alarm_details.iter().cloned());
-    let listed = of_service(&shared, &status.families);
+    let listed = of_service(&shared, status.families.iter().chain(&status.ended));
     let mut texts: Vec<String> = listed.shown.iter().map(|it| alarms::alarm(it.owner, it.alarm)).collect();
     texts.extend(alarms::sentences(None, &status.alarms, &status.alarm_details));
     let of_older_service: usize = status.families.iter().map(|family| own_sentences(family, status)).sum();
@@ -536,7 +537,13 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
         lines.add_row([comfy_table::Cell::new(family), cell("starting", Tone::Odd)]);
     }
     for family in &status.ended {
-        lines.add_row([comfy_table::Cell::new(&family.family), comfy_table::Cell::new(&family.link.state)]);
+        let mut cells =
+            vec![comfy_table::Cell::new(&family.family), comfy_table::Cell::new(&family.link.state)];
+        if !family.alarms.is_empty() {
+            cells.resize(heads.len() - 1, comfy_table::Cell::new(""));
+            cells.push(alarms_cell(family));
+        }
+        lines.add_row(cells);
     }
     numbers(&mut lines, &[2, 3, 4, 7]);
     at_most(&mut lines, 0, 35);
@@ -788,6 +795,8 @@ mod tests {
         };
         status.topics.clear();
         status.groups.clear();
+        status.alarms.clear();
+        status.alarm_details.clear();
         status
     }
 

@@ -53,6 +53,8 @@ pub struct Removed {
     /// Members that were removed immediately or after the timeout. They may continue to process until they
     /// notice.
     pub late: Vec<GroupMember>,
+    /// Whether some of `late` may not have been removed, because the coordinator did not respond in time.
+    pub is_unconfirmed: bool,
     /// Members that were removed so that the holder becomes the leader, and have since rejoined.
     pub displaced: Vec<GroupMember>,
     /// Why the displaced members could not be made to revoke their partitions first.

@@ -58,6 +58,7 @@ impl Drop for EvictionReport<'_> {
         }
         if !unreported.is_empty() {
             self.removed.obstacle = Some("the coordinator did not confirm their removal in time".into());
+            self.removed.is_unconfirmed = true;
             self.removed.late.extend(unreported.into_values());
         }
     }
@@ -83,6 +84,7 @@ mod tests {
             unconfirmed.track(&env, &[GroupMember::default()], request).await
         };
         let _ = tokio::time::timeout(Duration::from_secs(60), stop).await;
+        assert_eq!(removed.is_unconfirmed, !removed.late.is_empty());
         removed.late.len()
     }
 

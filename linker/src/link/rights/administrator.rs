@@ -10,15 +10,12 @@ use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::{acls_of_cluster, add_acls, list_acls};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::acls::{Acl, CLUSTER_NAME, is_without_acl};
+use towpath_plans::acls::Acl;
 use towpath_plans::gates::{Condition, Right};
-use towpath_wire::client::admin::{group_operations, may_write_transactional_ids, topic_operations};
-use towpath_wire::client::{Capability, Client, ClientError};
+use towpath_wire::client::{Capability, Client};
 
-use super::principal;
+use super::{DefaultAccess, principal};
 
-/// Names that no application uses. They have no common prefix, so a prefixed ACL covers at most one.
-const UNUSED_NAMES: [&str; 2] = ["towpath-permissions-probe", "0-towpath-permissions-probe"];
 /// Brokers learn of new ACLs a moment after the controller, and the next command would miss them.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -73,37 +70,8 @@ impl Administrator {
     /// # Errors
     /// The cluster does not respond.
     pub async fn denies_by_default(&self, service: &Client) -> Result<bool, LinkerError> {
-        let unused = |kind| -> Vec<String> {
-            UNUSED_NAMES
-                .iter()
-                .filter(|name| is_without_acl(&self.acls, (kind, name)))
-                .take(1)
-                .map(|name| (*name).to_owned())
-                .collect()
-        };
-        let probed = async {
-            let is_denied = |error: &ClientError| {
-                matches!(
-                    error.code(),
-                    Some(ResponseError::GroupAuthorizationFailed | ResponseError::ClusterAuthorizationFailed)
-                )
-            };
-            let topics = topic_operations(service, unused(ResourceType::Topic)).await?;
-            Ok::<_, ClientError>(
-                topics.values().any(|topic| topic.allowed == 0)
-                    || may_write_transactional_ids(service, unused(ResourceType::TransactionalId))
-                        .await?
-                        .values()
-                        .any(|may| !may)
-                    || group_operations(service, &unused(ResourceType::Group))
-                        .await?
-                        .values()
-                        .any(|group| group.as_ref().is_err_and(is_denied))
-                    || (is_without_acl(&self.acls, (ResourceType::Cluster, CLUSTER_NAME))
-                        && acls_of_cluster(service).await.as_ref().is_err_and(is_denied)),
-            )
-        };
-        probed.await.map_err(LinkerError::cluster(self.side, "check the access to resources without ACLs"))
+        let failed = LinkerError::cluster(self.side, "check the access to resources without ACLs");
+        Ok(DefaultAccess::probe(service, &self.acls).await.map_err(failed)? == DefaultAccess::Denied)
     }
 
     /// Creates the ACLs, and waits until a broker lists them.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::error::Side;
 use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
 use towpath_linker_groups::members::Members;
@@ -20,8 +21,8 @@ use towpath_linker_groups::route::{TargetGroup, positions_of};
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
-use towpath_plans::model::{GroupPlan, format_count};
-use towpath_plans::rollout::{Counts, Member, Poll, Rollout, Stopped};
+use towpath_plans::model::{GroupPlan, format_count, format_rounded};
+use towpath_plans::rollout::{Counts, Member, Poll, ProgressPoll, Rollout, StallWatch, Stopped};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
@@ -53,6 +54,7 @@ const WARN_AFTER: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Polls {
     rollout: Rollout,
+    stall: StallWatch,
     target_members: TargetMembers,
     /// When the latest poll was requested.
     requested: Duration,
@@ -304,7 +306,8 @@ impl RolloutWatch {
         at_source: &Committed,
         target: &LinkGroupState,
     ) {
-        let active = consuming_side(&self.journal.record());
+        let record = self.journal.record();
+        let active = consuming_side(&record);
         let positions =
             if active == Some(Side::Target) { positions_of(target) } else { to_positions(at_source) };
         let subscribed = source.topics();
@@ -374,6 +377,32 @@ impl RolloutWatch {
             watched.target_members.observe(target, &topics, poll.at);
             if active == Some(Side::Source) {
                 poll.target.retain(|member| watched.target_members.is_instance(&member.member_id));
+            }
+            if let Some(side) = active {
+                let on_target = Vec::from_iter(target.members.iter().filter(|it| !it.held));
+                let member_ids = match side {
+                    Side::Source => poll.source.iter().map(|it| it.member_id.clone()).collect(),
+                    Side::Target => on_target.iter().map(|it| it.member_id.clone()).collect(),
+                };
+                // A group keeps the offsets of topics that it no longer reads.
+                let is_read = |at: &&Position| {
+                    side == Side::Source
+                        || on_target.is_empty()
+                        || on_target.iter().any(|it| it.topics.is_empty() || it.topics.contains(&at.topic))
+                };
+                let at_cutover: i128 =
+                    record.cutover_finals().iter().map(|at| i128::from(at.target_offset)).sum();
+                let is_unchanged = record.state == GroupState::OnTarget && poll.committed == at_cutover;
+                let unchanged_ms = if is_unchanged { self.link.env.now_ms() - record.since_ms } else { 0 };
+                watched.stall.observe(ProgressPoll {
+                    at: poll.at,
+                    side,
+                    committed: poll.committed,
+                    has_lag: poll.has_lag && positions.iter().filter(is_read).any(has_lag),
+                    member_ids,
+                    uses_target: side == Side::Target || poll.forwarded > 0,
+                    unchanged_since_move: Duration::from_millis(unchanged_ms.max(0) as u64),
+                });
             }
             watched.rollout.observe(active, poll);
             self.changed.notify_one();
@@ -459,6 +488,48 @@ impl RolloutWatch {
         };
         // A group that stops again soon after its move waits on the other cluster, which is another alarm.
         Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name).of_cluster(to))
+    }
+
+    /// # Errors
+    /// The group has not shown that it works on the target.
+    pub fn check_progress(&self) -> Result<(), LinkerError> {
+        if let Some(alarm) = self.stalled_alarm() {
+            return Err(LinkerError::refused(alarm.headline(), alarm.fix.to_string()));
+        }
+        if self.polls.lock().stall.lacks_first_commit() {
+            return Err(LinkerError::refused(
+                format!(
+                    "group {} has committed nothing since its cutover, although records wait",
+                    self.group.name
+                ),
+                "wait for its first commit, and check the logs of its consumers",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The alarm of a group whose members use the target, and commit nothing.
+    pub fn stalled_alarm(&self) -> Option<Alarm> {
+        let waited =
+            self.polls.lock().stall.stalled_for(Duration::from_millis(self.group.freshness_max_ms))?;
+        let (name, source) = (&self.group.name, &self.link.source);
+        let cause = format!(
+            "the group has had members through {} for {}, but has committed nothing although records wait",
+            self.link.target.name,
+            format_rounded(waited.as_millis() as u64)
+        );
+        let advice = format!(
+            "check the logs of its consumers, or raise groups[{name}].freshness_max if it commits less often; to return \
+             to {}, start them with bootstrap.servers={}",
+            source.name,
+            source.config.bootstrap.join(",")
+        );
+        let fix = if self.journal.with_record(consuming_side) == Some(Side::Target) {
+            Fix::with(self.move_command(MoveKind::Rollback), |command| format!("{advice}, and run {command}"))
+        } else {
+            Fix::from(advice)
+        };
+        Some(Alarm::new(AlarmKind::GroupStalled, cause, fix).of_group(name))
     }
 
     /// The command that moves the group.

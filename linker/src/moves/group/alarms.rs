@@ -12,7 +12,7 @@ impl LinkedGroup {
             return Vec::new();
         }
         let mut alarms = self.findings.alarms();
-        alarms.extend(self.rollout.stopped_alarm());
+        alarms.extend(self.rollout.stopped_alarm().or_else(|| self.rollout.stalled_alarm()));
         if state == GroupState::OnSource {
             alarms.extend(self.family.survey.unsupported_alarm(self.name()));
         }

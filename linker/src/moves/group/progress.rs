@@ -40,6 +40,7 @@ pub struct OpenPause {
 struct Progress {
     /// A poll that was requested earlier may have offsets from before the last move.
     since: Duration,
+    polled_at: Option<Duration>,
     /// Each committed offset, with the end offset at the time when that commit was first seen.
     offsets: BTreeMap<TopicPartition, Offsets>,
     last: Option<LastDelivery>,
@@ -78,9 +79,12 @@ impl Progress {
             (false, false) => Some(PauseStart::NoLag),
             (false, true) => (has_members && self.last.is_none()).then_some(PauseStart::FirstPoll),
         };
-        self.last = sign.map(|sign| LastDelivery { at, sign }).or(self.last);
+        // OffsetFetch returns no timestamp, so a commit is known only to be later than the previous poll.
+        let previous = self.polled_at.replace(at).unwrap_or(self.since);
+        let error = if has_advanced && has_lag { at.saturating_sub(previous) } else { Duration::ZERO };
+        self.last = sign.map(|sign| LastDelivery { at, sign, error }).or(self.last);
         if self.last.is_some_and(|last| last.at < without_lag_until) {
-            self.last = Some(LastDelivery { at: without_lag_until, sign: PauseStart::NoLag });
+            self.last = Some(LastDelivery::at(without_lag_until, PauseStart::NoLag));
         }
         if has_advanced {
             Some(PauseEnd::FirstCommit)
@@ -145,10 +149,14 @@ impl ProgressTracker {
     pub fn restart(&self, side: Side, finals: &[Position], open: Option<OpenPause>) {
         let since = self.env.elapsed();
         // A group that moves again before it has resumed is still in the same pause.
-        let last =
-            open.as_ref().map_or(LastDelivery { at: since, sign: PauseStart::FirstPoll }, |open| open.start);
-        *self.progress.lock() =
-            Progress { since, offsets: self.with_ends(side, finals), last: Some(last), open };
+        let last = open.as_ref().map_or(LastDelivery::at(since, PauseStart::FirstPoll), |open| open.start);
+        *self.progress.lock() = Progress {
+            since,
+            polled_at: None,
+            offsets: self.with_ends(side, finals),
+            last: Some(last),
+            open,
+        };
     }
 
     fn with_ends(&self, side: Side, positions: &[Position]) -> BTreeMap<TopicPartition, Offsets> {
@@ -197,6 +205,17 @@ mod tests {
         assert_eq!(last_after(&[(0, 9), (5, 9), (5, 20), (5, 30)], true), Some((1, PauseStart::LastCommit)));
         assert_eq!(last_after(&[(5, 9), (5, 20)], true), Some((0, PauseStart::FirstPoll)));
         assert_eq!(last_after(&[(5, 9), (5, 20)], false), None);
+    }
+
+    #[test]
+    fn a_commit_may_be_as_old_as_the_previous_poll() {
+        let mut progress = Progress::default();
+        for (second, committed) in [(10, 0), (15, 5), (20, 5)] {
+            let offsets =
+                [(TopicPartition::new("views", 0), Offsets { committed, end: 20, last_idle: None })];
+            progress.observe(Duration::from_secs(second), offsets.into(), true);
+        }
+        assert_eq!(progress.last.map(|last| (last.at.as_secs(), last.error.as_secs())), Some((15, 5)));
     }
 
     #[test]

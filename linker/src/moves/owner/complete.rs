@@ -74,6 +74,13 @@ impl LinkedGroup {
             let problem = format!("group {group} is {}: complete is rejected", refused.state);
             LinkerError::refused(problem, refused.fix)
         })?;
+        if let Err(error) = self.rollout.check_progress()
+            && !request.allows(Risk::MembersReady)
+        {
+            let (cause, fix) = error.message_and_fix();
+            let fix = format!("{fix}; to complete nevertheless, pass --accept members-ready");
+            return Err(LinkerError::overridable(Risk::MembersReady, cause, fix));
+        }
         let topics = Vec::from_iter(self.link.mirror.topics());
         let stop =
             match StopCheck::of_groups(&self.link.source).run(std::slice::from_ref(group), &topics).await {

@@ -143,7 +143,7 @@ impl Run {
 
     /// Reports the members that were removed when a holder stopped the group on this side.
     pub fn report_removed(&mut self, side: Side, stop: StopMode, removed: Removed) {
-        let Removed { late, displaced, obstacle, bypassed, leader_stall } = removed;
+        let Removed { late, is_unconfirmed, displaced, obstacle, bypassed, leader_stall } = removed;
         if let Some(stall) = leader_stall {
             self.pause.add_earlier(stall);
             let sentence = format!(
@@ -172,8 +172,10 @@ impl Run {
             ));
         }
         if !late.is_empty() && stop == StopMode::InOrder {
+            let (removed, then) =
+                if is_unconfirmed { ("may have been", "if so, ") } else { ("had to be", "") };
             self.alarm(format!(
-                "{} had to be removed before all members had stopped{why}; their uncommitted records are redelivered{}",
+                "{} {removed} removed before all members had stopped{why}; {then}their uncommitted records are redelivered{}",
                 format_count(late.len(), "member"),
                 names(&late)
             ));
@@ -183,18 +185,26 @@ impl Run {
             .chain(&late)
             .map(|member| member.instance_id.as_deref().unwrap_or(&member.client_id))
             .collect();
-        self.record_evictions(side, &clients);
+        if is_unconfirmed {
+            self.record_removal(side, &clients, "may have been evicted");
+        } else {
+            self.record_evictions(side, &clients);
+        }
         self.evictions.has_late |= !late.is_empty();
         self.evictions.add_by_holder(side, displaced.into_iter().chain(late));
     }
 
-    /// Hosts are omitted, because the evidence may contain them only as pseudonyms.
     pub fn record_evictions(&mut self, side: Side, clients: &[&str]) {
+        self.record_removal(side, clients, "were evicted");
+    }
+
+    /// Hosts are omitted, because the evidence may contain them only as pseudonyms.
+    fn record_removal(&mut self, side: Side, clients: &[&str], what: &str) {
         if clients.is_empty() {
             return;
         }
         let sentence = format!(
-            "members of {} were evicted on the {side}; their uncommitted records are redelivered: {}",
+            "members of {} {what} on the {side}; the uncommitted records of evicted members are redelivered: {}",
             self.group,
             clients.join(", ")
         );

@@ -18,6 +18,14 @@ pub struct LastDelivery {
     /// On the monotonic clock.
     pub at: Duration,
     pub sign: PauseStart,
+    /// The delivery may have been earlier by this time.
+    pub error: Duration,
+}
+
+impl LastDelivery {
+    pub fn at(at: Duration, sign: PauseStart) -> LastDelivery {
+        LastDelivery { at, sign, error: Duration::ZERO }
+    }
 }
 
 /// When delivery stopped on one side and began on the other, on the monotonic clock.
@@ -116,8 +124,15 @@ impl Pause {
     /// expires.
     pub fn count_from(&mut self, last: Option<LastDelivery>, has_evicted: bool) {
         let margin = if has_evicted { COMMITS_WITHIN } else { Duration::ZERO };
-        self.stalled =
-            last.filter(|last| !self.is_held && self.left.is_some_and(|left| last.at + margin < left));
+        // The final offsets can have a commit that no poll has seen, and that may be as old as the last poll.
+        let precedes_stop = |last: &LastDelivery| {
+            self.left.is_some_and(|left| last.at.saturating_sub(last.error) + margin < left)
+        };
+        let last = last.filter(|last| !self.is_held && precedes_stop(last));
+        self.stalled = last.zip(self.left).map(|(last, left)| {
+            let at = last.at.min(left);
+            LastDelivery { at, error: last.error - (last.at - at), ..last }
+        });
     }
 
     /// Records that the other side may now deliver records.
@@ -152,7 +167,7 @@ impl Pause {
 
     /// Where the reported pause begins.
     pub fn start(&self) -> Option<LastDelivery> {
-        self.stalled.or(self.left.map(|at| LastDelivery { at, sign: PauseStart::Stop }))
+        self.stalled.or(self.left.map(|at| LastDelivery::at(at, PauseStart::Stop)))
     }
 
     pub fn basis(&self) -> Option<PauseBasis> {
@@ -160,6 +175,7 @@ impl Pause {
             from: self.start()?.sign,
             until: self.delivered.map_or(PauseEnd::NotObserved, |(_, sign)| sign),
             blocked_ms: between(self.left?, self.opened?)?.max(self.earlier_ms),
+            start_error_ms: self.start()?.error.as_millis() as u64,
         })
     }
 
@@ -224,15 +240,12 @@ mod tests {
             }
             env.sleep(seconds(3)).await;
             pause.opened();
-            pause.count_from(
-                Some(LastDelivery { at: seconds(commit_s), sign: PauseStart::LastCommit }),
-                has_evicted,
-            );
+            pause.count_from(Some(LastDelivery::at(seconds(commit_s), PauseStart::LastCommit)), has_evicted);
             assert_eq!(pause.possible_ms(), Some(pause_s * 1_000));
             let from = if pause_s == 3 { PauseStart::Stop } else { PauseStart::LastCommit };
             assert_eq!(
                 pause.basis(),
-                Some(PauseBasis { from, until: PauseEnd::NotObserved, blocked_ms: 3_000 })
+                Some(PauseBasis { from, until: PauseEnd::NotObserved, blocked_ms: 3_000, start_error_ms: 0 })
             );
             assert_eq!(pause.deadline(), Some(seconds(55)));
         }

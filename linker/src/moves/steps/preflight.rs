@@ -121,6 +121,15 @@ impl Preflight {
             let reason = format!("{} did not pass", blocking(&report));
             return Ok(Event::GatesRefused { reason });
         }
+        if !self.out_of_range.is_empty() {
+            let partitions = named(&Vec::from_iter(self.out_of_range.iter().map(String::as_str)));
+            let sentence = format!("a committed offset of {} is out of range in {partitions}", group.name());
+            run.add_evidence([Body::OffsetsOutOfRange {
+                group: group.name().into(),
+                attempt: record.attempt,
+                sentence,
+            }]);
+        }
         group.findings.forget_conditions();
         group.source.forget();
         if let Some(extra) = self.extra_pause {

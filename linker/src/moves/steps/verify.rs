@@ -7,7 +7,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::members::names;
 use towpath_linker_groups::route::positions_of;
 use towpath_linker_groups::seats::Seats;
-use towpath_plans::evidence::{Body, PauseEnd, PauseKind, PauseStart, Redelivery, RedeliveryBasis};
+use towpath_plans::evidence::{Body, PauseEnd, PauseKind, Redelivery, RedeliveryBasis};
 use towpath_plans::model::format_rounded;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, MoveKind, Position};
 use towpath_wire::private::LinkGroupMember;
@@ -223,14 +223,6 @@ impl LinkedGroup {
             (Some(pause), None) => format!("paused for more than {pause}{how}"),
             (None, _) => "the pause was not measured".to_owned(),
         });
-        // OffsetFetch returns no timestamp, so a commit has the time of the poll that first saw it.
-        if basis.is_some_and(|basis| basis.from == PauseStart::LastCommit) {
-            run.step(format!(
-                "the consumers may have stopped earlier than measured, because their commits are polled only \
-                 every {} (sync_interval)",
-                format_rounded(self.link.plan.link.sync_interval_ms)
-            ));
-        }
         let basis = basis.filter(|basis| basis.until == PauseEnd::NotObserved)?;
         Some(OpenPause { attempt: record.attempt, verb, start: run.pause.start()?, basis })
     }

@@ -43,7 +43,7 @@ pub(super) struct Disruption {
     /// The topics that the failing component writes.
     pub outputs: BTreeSet<String>,
     /// Only the departure of one of these members is a failure.
-    members_before: BTreeSet<String>,
+    members_before: BTreeMap<String, BTreeSet<String>>,
     /// The brokers that have led one of the partitions.
     leaders_seen: BTreeSet<i32>,
     previous: Snapshot,
@@ -52,6 +52,10 @@ pub(super) struct Disruption {
     /// The longest wait before the failure, by group; writes have no group.
     usual_ms: BTreeMap<Option<String>, i64>,
     is_armed: bool,
+    /// Whether a group has lost all the members that it had before the failure.
+    has_lost_all_members: bool,
+    /// Whether the first sign was a change of members or leaders, and not a stall.
+    began_with_change: bool,
     /// The first sign of the failure, and when it began.
     pub sign: Option<(String, i64)>,
     /// The longest stall.
@@ -73,13 +77,15 @@ impl Disruption {
         let mut new = Disruption {
             kind,
             outputs: BTreeSet::new(),
-            members_before: BTreeSet::new(),
+            members_before: BTreeMap::new(),
             leaders_seen: BTreeSet::new(),
             previous,
             previous_ms: now_ms,
             waits,
             usual_ms,
             is_armed: false,
+            has_lost_all_members: false,
+            began_with_change: false,
             sign: None,
             gap_ms: 0,
             disturbed_ms: 0,
@@ -98,7 +104,7 @@ impl Disruption {
     /// Ends the baseline. What has not advanced until now cannot stall.
     pub fn arm(&mut self) {
         self.is_armed = true;
-        self.members_before = self.previous.members.values().flatten().cloned().collect();
+        self.members_before = self.previous.members.clone();
         self.waits
             .retain(|signal, wait| wait.advances >= if matches!(signal, Signal::Writes(_)) { 2 } else { 1 });
     }
@@ -106,6 +112,14 @@ impl Disruption {
     /// Whether every signal has advanced after `since_ms`, and none is stalled.
     pub fn is_calm_since(&self, since_ms: i64) -> bool {
         self.disturbed_ms < self.previous_ms && self.waits.values().all(|wait| wait.clear_ms > since_ms)
+    }
+
+    /// Whether members have only handed their partitions over to others, as in a scale-down. The rebalance can stall
+    /// the others too, but only a member that fails stalls its partitions before it leaves.
+    pub fn was_graceful(&self) -> bool {
+        matches!(self.kind, FailureKind::Consumer | FailureKind::Processor)
+            && self.began_with_change
+            && !self.has_lost_all_members
     }
 
     /// `None`: the cluster has not responded.
@@ -133,9 +147,14 @@ impl Disruption {
         match snapshot {
             Some(snapshot) => {
                 if let Some(change) = self.change(&snapshot).filter(|_| self.is_armed) {
+                    self.began_with_change |= self.sign.is_none();
                     self.sign.get_or_insert((change, self.previous_ms));
                     self.disturbed_ms = now_ms;
                 }
+                self.has_lost_all_members |= self.members_before.iter().any(|(group, before)| {
+                    !before.is_empty()
+                        && snapshot.members.get(group).is_none_or(|now| now.is_disjoint(before))
+                });
                 self.leaders_seen.extend(snapshot.leaders.values().filter_map(|(leader, _)| *leader));
                 self.previous = snapshot;
             }
@@ -194,7 +213,7 @@ impl Disruption {
             return changed.map(|(id, _)| format!("the leader of {id} changed or restarted"));
         }
         let has_left = |group: &String, member| {
-            self.members_before.contains(member)
+            self.members_before.get(group).is_some_and(|before| before.contains(member))
                 && !now.members.get(group).is_some_and(|now| now.contains(member))
         };
         let left = self
@@ -247,6 +266,32 @@ mod tests {
         assert_eq!(disruption.sign, None);
         disruption.observe(Some(cluster(1, &[1])), 600);
         assert_eq!(disruption.sign, Some(("broker 2 went down or restarted".into(), 400)));
+    }
+
+    #[test]
+    fn a_member_has_failed_only_if_its_partitions_stall_before_it_leaves() {
+        for (stalled, is_graceful) in [(10_000..13_000, true), (4_000..13_000, false)] {
+            let at = |now_ms: i64| {
+                let id = TopicPartition::new("views", 0);
+                let committed = if stalled.contains(&now_ms) { stalled.start } else { now_ms };
+                let members = ["a", "b"].into_iter().take(if now_ms < 10_000 { 2 } else { 1 });
+                Snapshot {
+                    ends: [(id.clone(), now_ms)].into(),
+                    committed: [(("ranker".into(), id), committed)].into(),
+                    members: [("ranker".into(), members.map(String::from).collect())].into(),
+                    ..Snapshot::default()
+                }
+            };
+            let mut disruption = Disruption::new(FailureKind::Consumer, at(0), 0);
+            for now_ms in (200..15_000).step_by(200) {
+                disruption.observe(Some(at(now_ms)), now_ms);
+                if now_ms == 2_000 {
+                    disruption.arm();
+                }
+            }
+            assert!(disruption.gap_ms >= 3_000);
+            assert_eq!(disruption.was_graceful(), is_graceful);
+        }
     }
 
     #[test]

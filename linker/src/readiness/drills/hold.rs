@@ -15,7 +15,7 @@ use towpath_linker_base::operation::CommandResult;
 use towpath_linker_groups::members::describe_group;
 use towpath_plans::Side;
 use towpath_plans::model::{GroupPlan, format_rounded};
-use towpath_plans::readiness::{Capacity, CapacityEstimator, PartitionOffsets};
+use towpath_plans::readiness::{Capacity, CapacityEstimator, PartitionOffsets, ProbedSample};
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_wire::client::admin::{OffsetSpec, offset_fetch};
 use towpath_wire::client::{Client, TopicPartition};
@@ -31,11 +31,13 @@ const POLL_PART: i64 = 100;
 const POLL_MS_MIN: i64 = 50;
 /// A group that needs longer has shown its capacity by then.
 const DRAIN_MS_MAX: i64 = 60_000;
+const SAMPLES_POLL: Duration = Duration::from_millis(250);
 
 /// One group's hold.
 struct Hold<'a> {
     drill: &'a Drill,
     group: &'a str,
+    has_probe: bool,
     side: Side,
     client: Client,
     partitions: Vec<TopicPartition>,
@@ -92,7 +94,8 @@ impl Drill {
             Ok((client, partitions))
         });
         let (client, partitions) = connected.await?;
-        let hold = Hold { drill: self, group: name, side, client, partitions };
+        let has_probe = group.feature_store.is_some() || group.ranker.is_some();
+        let hold = Hold { drill: self, group: name, has_probe, side, client, partitions };
         self.operation.step(Some(name), format!("holding the group with a {verb} that is always undone"));
         let request = self.hold_request();
         let _excused = self.freshness.as_ref().and_then(|freshness| freshness.begin_hold(name));
@@ -108,8 +111,8 @@ impl Drill {
         let drained = family.interruptible(&self.operation, hold.watch_drain(stopped)).await?;
         let Some(found) = drained else {
             return Err(LinkerError::refused(
-                "the group has committed too few records after the hold",
-                "check that its producers and consumers run, or hold it longer",
+                "the group has processed too few records after the hold",
+                "check that its producers, consumers and probes work, or hold it longer",
             ));
         };
         self.operation.step(Some(name), format!("the group processes {found}"));
@@ -226,6 +229,26 @@ impl Hold<'_> {
             env.sleep(Duration::from_millis(pause_ms as u64)).await;
         }
         found.extend(estimator.finish());
-        Ok(found.into_iter().reduce(Capacity::with))
+        let of_commits = found.into_iter().reduce(Capacity::with);
+        Ok(if self.has_probe { self.watch_last_stage(of_commits, resumed_ms).await } else { of_commits })
+    }
+
+    /// The commits show the capacity only if the probes find the backlog no later.
+    async fn watch_last_stage(&self, of_commits: Option<Capacity>, resumed_ms: i64) -> Option<Capacity> {
+        let (env, freshness) = (self.drill.family.env(), self.drill.freshness.as_ref()?);
+        let deadline_ms = env.now_ms() + DRAIN_MS_MAX;
+        let backlog = loop {
+            let mut backlog = freshness.probed_samples(self.group, resumed_ms);
+            backlog.retain(|sample| sample.trace.appended_ms <= resumed_ms);
+            if env.now_ms() >= deadline_ms || backlog.iter().all(|sample| !sample.trace.last().is_waiting()) {
+                break backlog;
+            }
+            env.sleep(SAMPLES_POLL).await;
+        };
+        let at_least = Capacity::of_backlog(&backlog, resumed_ms)?;
+        if backlog.iter().any(ProbedSample::trails_commit) {
+            return Some(Capacity::of_queue(&backlog).map_or(at_least, |queue| at_least.with(queue)));
+        }
+        of_commits
     }
 }

@@ -17,7 +17,7 @@ use towpath_api::{DrillBody, DrillKind, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::model::format_rounded;
-use towpath_plans::readiness::{Measurement, Percentiles, Shortfall};
+use towpath_plans::readiness::{LIVE_RATE_FIGURE, Measurement, Percentiles, Shortfall};
 
 use super::MeasuredFamily;
 use super::freshness::Freshness;
@@ -25,6 +25,8 @@ use super::freshness::Freshness;
 const DURATION_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 /// A longer hold could exceed the consumers' timeouts.
 const HOLD_MS: std::ops::RangeInclusive<u64> = 1_000..=30_000;
+/// A shorter observation shows no rate of traffic.
+const RATE_MS_MIN: u64 = 10_000;
 
 /// One run of a drill.
 pub(crate) struct Drill {
@@ -111,6 +113,9 @@ impl Drill {
         }
         measurement = measurement
             .with_figures([("live_fresh_groups", fresh_groups), ("live_delayed_groups", delayed_groups)]);
+        let watched = freshness.report().groups.into_iter().filter(|group| group.covered_ms >= RATE_MS_MIN);
+        let per_min = watched.map(|group| group.records.saturating_mul(60_000) / group.covered_ms).max();
+        measurement = measurement.with_figures(per_min.map(|per_min| (LIVE_RATE_FIGURE, per_min)));
         let [before, during] =
             all.map(|totals| Percentiles::of(totals.into_iter()).map(|found| found.p99_ms));
         let said = |p99_ms: Option<u64>| {

@@ -421,7 +421,14 @@ impl Watch<'_> {
         } else {
             format!("the longest stall was {}", format_rounded(gap_ms))
         };
+        let graceful = disruption.was_graceful().then(|| {
+            Shortfall::unknown(
+                "a member left its group before any partition had stalled, which cannot be distinguished from a scale-down",
+                "run the drill again, and stop all members of the group, or kill one that commits several times per session.timeout.ms",
+            )
+        });
         let measurement = measurement
+            .lacking(graceful)
             .with_figures([("gap_ms", gap_ms), ("groups", self.groups.len() as u64)])
             .with_details(disruption.sign.map(|(sign, _)| sign).into_iter().chain([gap]));
         let Some(running) = family.running() else {

@@ -1,7 +1,7 @@
 //! The replay drill: reads as a rebuild would, and projects the time to the topics' full retention. That
 //! measures the broker. Each group's rebuild is predicted from its capacity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use towpath_wire::client::{Client, TopicPartition};
 
 use super::Drill;
 use super::groups::sum_for;
-use crate::readiness::governance::retention_of;
+use crate::readiness::governance::{TopicRetention, retention_figures, retention_of};
 use crate::readiness::reading::{
     READERS, REQUEST_TIMEOUT, RangeReader, Ranges, Throttle, length, stored, write_rates,
 };
@@ -148,7 +148,9 @@ impl Drill {
         ranges: Ranges,
     ) -> Result<Replayed, LinkerError> {
         let (family, env) = (&self.family, self.family.env());
-        let retained = retained_offsets(client, side, stored).await?;
+        let topics = BTreeSet::from_iter(stored.keys().map(|id| id.topic.clone()));
+        let limits = retention_of(client, side, &Vec::from_iter(topics)).await?;
+        let retained = retained_offsets(client, side, stored, &limits).await?;
         let (requests_before, began_ms) = (counters(client, side).await, env.now_ms());
         let by_topic: Arc<Mutex<BTreeMap<String, Read>>> = Arc::default();
         let (counted, next) = (by_topic.clone(), Mutex::new(BTreeMap::new()));
@@ -210,6 +212,7 @@ impl Drill {
             ("retention_bytes", full_bytes),
             ("range_percent", range_percent),
         ])
+        .with_figures(retention_figures(&limits))
         .with_figures((!is_complete).then(|| ("cut_off_ms", self.duration(DURATION).as_millis() as u64)))
         .with_details([
             format!(
@@ -286,10 +289,10 @@ async fn retained_offsets(
     client: &Client,
     side: Side,
     stored: &Ranges,
+    limits: &BTreeMap<String, TopicRetention>,
 ) -> Result<BTreeMap<String, Retained>, LinkerError> {
     let mut retained: BTreeMap<String, Retained> =
         stored.keys().map(|id| (id.topic.clone(), Retained::default())).collect();
-    let limits = retention_of(client, side, &Vec::from_iter(retained.keys().cloned())).await?;
     for (id, per_s) in write_rates(client, side, stored, RATE_WINDOW_MS).await? {
         let (Some(topic), Some(limit), Some(range)) =
             (retained.get_mut(&id.topic), limits.get(&id.topic), stored.get(&id))

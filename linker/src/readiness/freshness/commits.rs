@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use towpath_env::{Env, Problem};
+use futures::future::join_all;
+use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::own_delay::with_own_delay;
+use towpath_linker_mirror::arrivals::span_of;
 use towpath_plans::Side;
 use towpath_plans::readiness::FreshnessStage;
 use towpath_plans::readiness::freshness::Cursor;
-use towpath_wire::client::admin::{CommittedOffset, Each, offset_fetch_groups};
+use towpath_wire::client::admin::{CommittedOffset, Each, first_batch, offset_fetch_groups};
 use towpath_wire::client::{TopicPartition, Urgency};
 
 use super::clients::Clients;
@@ -27,12 +30,13 @@ const OFFSETS_PER_MS: u64 = 20;
 /// Polls continue while no record waits, so that one is pending when a frozen broker continues.
 const CALM_POLL_MS: u64 = 500;
 /// A poll that succeeds later than this after it was due ends an interruption.
-const INTERRUPTION_MS: i64 = 1_000;
+pub(super) const INTERRUPTION_MS: i64 = 1_000;
 /// After an interruption, the mirror needs this time to report the records that it has missed.
 const CATCH_UP_MS: i64 = 2_000;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_millis(200);
-const HEARTBEAT: Duration = Duration::from_millis(250);
+/// Without the mirror, this many committed records are read after an interruption.
+const COMMITS_READ_MAX: usize = 8;
 /// The budget of a group with a probe does not apply to its commits, which may be as rare as a Flink job's
 /// checkpoints.
 const PROBED_COMMIT_MS_MAX: u64 = 900_000;
@@ -48,20 +52,8 @@ struct Poll<'a> {
     read_ms: Range<i64>,
     /// If the poll ends an interruption: when the poll was due.
     interrupted_ms: Option<i64>,
-}
-
-/// Also returns whether this process was suspended meanwhile, so that the result may be old.
-async fn with_suspension<T>(env: &Env, work: impl Future<Output = T>) -> (T, bool) {
-    let mut work = std::pin::pin!(work);
-    let mut was_suspended = false;
-    loop {
-        let began_ms = env.now_ms();
-        let result = tokio::time::timeout(HEARTBEAT, &mut work).await;
-        was_suspended |= env.now_ms() - began_ms > INTERRUPTION_MS;
-        if let Ok(result) = result {
-            return (result, was_suspended);
-        }
-    }
+    /// If it does, and no mirror has reported the records: the time of the newest committed one.
+    newest_commit_ms: Option<i64>,
 }
 
 impl Session {
@@ -108,6 +100,46 @@ impl Session {
         std::future::pending().await
     }
 
+    /// Reads the last committed records where the groups have advanced most. `None` if that fails.
+    async fn newest_commit_ms(
+        &self,
+        side: Side,
+        indexes: &BTreeMap<String, usize>,
+        fetched: &Fetched,
+    ) -> Option<i64> {
+        let mut advances = Vec::new();
+        {
+            let state = self.freshness.state.lock();
+            for (name, committed) in fetched {
+                for (id, committed) in committed.iter().flatten() {
+                    let cursor = state.partitions.get(id).and_then(|it| it.cursors.get(indexes.get(name)?));
+                    let advance = cursor.map_or(0, |cursor| committed.offset - cursor.committed());
+                    if advance > 0 {
+                        advances.push((advance, id, committed.offset));
+                    }
+                }
+            }
+        }
+        advances.sort_unstable();
+        let read = async {
+            let client = self.retrying.of(&self.freshness, side).await.ok()?;
+            let largest = advances.iter().rev().take(COMMITS_READ_MAX);
+            let reads = Vec::from_iter(largest.map(|(_, id, offset)| async move {
+                let (_, batch) = first_batch(client, id, offset - 1, *offset).await.ok()??;
+                Some(if batch.is_control() {
+                    batch.max_timestamp_ms()
+                } else {
+                    span_of(&batch, self.now_ms()).event_ms(offset - 1)
+                })
+            }));
+            join_all(reads)
+                .await
+                .into_iter()
+                .try_fold(i64::MIN, |newest_ms, at_ms| Some(newest_ms.max(at_ms?)))
+        };
+        tokio::time::timeout(RETRY_AFTER, read).await.ok()?
+    }
+
     /// Returns the number of committed offsets; `None` if no group consumes on this side.
     pub async fn poll_commits(&self, side: Side, due_ms: i64) -> Result<Option<u64>, LinkerError> {
         let (freshness, family) = (&self.freshness, &self.freshness.family);
@@ -136,7 +168,8 @@ impl Session {
                 fetched = Box::pin(self.keep_retrying(side, &names)) => Ok(fetched),
             }
         };
-        let (fetched, was_suspended) = with_suspension(family.env(), request).await;
+        let (fetched, own_delay) = with_own_delay(family.env(), request).await;
+        let was_suspended = own_delay.as_millis() as i64 > INTERRUPTION_MS * 3 / 4;
         let now_ms = self.now_ms();
         let interrupted_ms = (now_ms.saturating_sub(due_ms) > INTERRUPTION_MS).then_some(due_ms);
         let report = |name: &str, error: &LinkerError| {
@@ -159,7 +192,12 @@ impl Session {
         // A batch also waits for the coordinators of other groups.
         let may_be_old = was_suspended || urgency == Urgency::Periodic;
         let read_ms = if may_be_old { sent_ms..now_ms } else { now_ms..now_ms };
-        let poll = Poll { side, link: link.as_deref(), read_ms, interrupted_ms };
+        let has_mirror = link.as_ref().is_some_and(|link| !link.is_paused());
+        let mut newest_commit_ms = None;
+        if interrupted_ms.is_some() && !has_mirror && side == family.origin() {
+            newest_commit_ms = Box::pin(self.newest_commit_ms(side, &polled, &fetched)).await;
+        }
+        let poll = Poll { side, link: link.as_deref(), read_ms, interrupted_ms, newest_commit_ms };
         if was_suspended {
             freshness.state.lock().blind_until_ms = now_ms;
         }
@@ -211,6 +249,7 @@ impl State {
             group.side = side;
         }
         let (mut has_advanced, mut has_gone_on, mut stalled) = (false, topics.is_empty(), None);
+        let mut longest_stall_ms = 0;
         for (id, partition) in &mut self.partitions {
             if route.get(id.partition as usize) != Some(&true) {
                 continue;
@@ -235,31 +274,36 @@ impl State {
             let cursor = partition.cursors.entry(index).or_insert(first);
             if cursor.observe(offset.unwrap_or(0), side, poll.read_ms.clone()) {
                 has_advanced = true;
-                let event_ms = partition.timeline.event_ms(cursor.committed() - 1);
+                let event_ms = poll.newest_commit_ms.or(partition.timeline.event_ms(cursor.committed() - 1));
                 has_gone_on |= poll.interrupted_ms.is_some_and(|since_ms| {
                     event_ms.is_none_or(|event_ms| event_ms > since_ms + INTERRUPTION_MS / 2)
                 });
             }
-            if cursor.stalled_ms(&partition.timeline).is_some_and(|stalled_ms| stalled_ms > stall_ms_max) {
+            let stalled_ms = cursor.stalled_ms(&partition.timeline).unwrap_or(0);
+            longest_stall_ms = longest_stall_ms.max(stalled_ms);
+            if stalled_ms > stall_ms_max {
                 stalled = Some(id.clone());
             }
         }
+        group.silence.observe(has_advanced, longest_stall_ms, now_ms);
         // An outage that has stopped the group too has delayed the records. Otherwise it has only hidden them.
         if poll.interrupted_ms.is_some() && has_gone_on {
             self.blind_until_ms = now_ms;
         } else if poll.interrupted_ms.is_some() {
             self.stalled_until_ms = now_ms;
         }
+        self.polled_ms = now_ms;
         let is_blind = topics.is_empty() && !group.has_probe() && self.arrived_ms.is_some();
         group.topics = Some(topics);
         let name = group.plan.name.clone();
         self.update_samples(index, route, poll);
-        let windows = &mut self.groups[index].committed;
+        let group = &mut self.groups[index];
         for partition in self.partitions.values_mut() {
             let Some(cursor) = partition.cursors.get_mut(&index) else { continue };
             cursor.count(&partition.timeline, |trace, records| {
                 if let Some(timing) = trace.timing(budget_ms, now_ms) {
-                    windows[trace.side as usize].add(&timing, records, now_ms);
+                    group.committed[trace.side as usize].add(&timing, records, now_ms);
+                    group.recently_committed[trace.side as usize].add(&timing, records, now_ms);
                 }
             });
         }

@@ -1,9 +1,8 @@
-//! Reads one sampled record, and follows it to the feature store and the ranker of each group.
+//! Reads one sampled record, and follows it to the feature store and the ranker of its group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_mirror::arrivals::span_of;
@@ -25,6 +24,8 @@ const CANDIDATES_MAX: usize = 32;
 /// A stage is polled after this part of its time so far. Its end is taken to be midway between two polls.
 const POLL_PART: i64 = 6;
 const POLL_MS_MIN: i64 = 25;
+/// A drill measures the capacity from the arrivals of the records that it has held, so it needs their times.
+const HELD_POLL_MS_MAX: i64 = 250;
 /// After this time, a probe that has never found an entity is reported.
 const DOUBT_AFTER_MS: i64 = 3_000;
 /// A record that the group has not committed is probed for at most this time.
@@ -52,31 +53,25 @@ pub(super) async fn run(freshness: Arc<Freshness>, clients: Arc<Clients>, unread
     if let Ok((records, _)) = &read {
         freshness.fields.learn(unread.origin, &unread.id.topic, records).await;
     }
-    let mut probing = Vec::new();
-    for (index, sample) in &unread.samples {
-        let group = freshness.state.lock().groups[*index].plan.clone();
-        let following = Following { freshness: &freshness, index: *index, group, id: &unread.id, sample };
-        let Ok((records, hidden_ms)) = &read else {
-            following.hide();
-            continue;
-        };
-        let queries = following.prepare(records, *hidden_ms);
+    let (index, sample) = (unread.group, &unread.sample);
+    let group = freshness.state.lock().groups[index].plan.clone();
+    let following = Following { freshness: &freshness, index, group, id: &unread.id, sample };
+    // The sample must not keep its batch in memory.
+    let queries = read.ok().map(|(records, hidden_ms)| following.prepare(&records, hidden_ms));
+    if let Some(queries) = &queries {
         freshness.set_problem(
             Some(&following.group.name),
             FreshnessStage::Append,
             queries.as_ref().err().cloned(),
         );
-        match queries {
-            Ok(queries) => probing.push(following.probe_each(queries)),
-            Err(_) => following.hide(),
-        }
+        let is_selected = sample.lock().records > 0;
+        freshness.state.lock().groups[index].sampler.count_read(is_selected);
     }
-    // The samples must not keep their batch in memory.
-    drop(read);
-    join_all(probing).await;
-    for (_, sample) in &unread.samples {
-        sample.lock().has_task = false;
+    match queries {
+        Some(Ok(queries)) => following.probe_each(queries).await,
+        Some(Err(_)) | None => following.hide(),
     }
+    sample.lock().has_task = false;
 }
 
 /// The chosen record and the next ones of its batch, and by how much their timestamps may be too late.
@@ -208,15 +203,20 @@ impl Following<'_> {
                 }
             }
             let now_ms = env.now_ms();
+            let is_held = self.freshness.state.lock().groups[self.index].is_held;
             if now_ms >= until_ms {
                 let mut sample = self.sample.lock();
-                let Some(more_ms) = extension_ms(sample.trace.committed, now_ms - began_ms) else {
+                let more_ms = extension_ms(sample.trace.committed, now_ms - began_ms);
+                let Some(more_ms) = more_ms.or(is_held.then_some(HELD_POLL_MS_MAX)) else {
                     return false;
                 };
                 until_ms = now_ms + more_ms;
                 sample.until_ms = until_ms;
             }
-            let pause_ms = ((now_ms - began_ms) / part).min(until_ms - now_ms).max(POLL_MS_MIN);
+            let mut pause_ms = ((now_ms - began_ms) / part).min(until_ms - now_ms).max(POLL_MS_MIN);
+            if is_held && part == POLL_PART {
+                pause_ms = pause_ms.min(HELD_POLL_MS_MAX);
+            }
             env.sleep(Duration::from_millis(pause_ms as u64)).await;
         }
     }

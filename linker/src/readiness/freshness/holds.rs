@@ -28,24 +28,28 @@ pub(crate) struct HoldInProgress<'a> {
 impl Drop for HoldInProgress<'_> {
     fn drop(&mut self) {
         let now_ms = self.freshness.family.env().now_ms();
-        if let Some(hold) = &mut self.freshness.state.lock().groups[self.index].hold {
+        let group = &mut self.freshness.state.lock().groups[self.index];
+        group.is_held = false;
+        if let Some(hold) = &mut group.hold {
             hold.ended_ms = Some(now_ms);
         }
     }
 }
 
 impl Freshness {
-    /// Excuses the group's late records from now until it has caught up. Returns `None` for a group whose
-    /// freshness already fails, because it could pass with only its fresh records.
+    /// Excuses the group's late records from now until it has caught up, unless its freshness already fails: it
+    /// could then pass with only its fresh records.
     pub fn begin_hold(&self, group: &str) -> Option<HoldInProgress<'_>> {
-        if self.failed_window_ms(group, self.family.side_of(group, 0)).is_some() {
-            return None;
-        }
+        let has_failed = self.failed_window_ms(group, self.family.side_of(group, 0)).is_some();
         let now_ms = self.family.env().now_ms();
         let mut state = self.state.lock();
         let index = state.groups.iter().position(|known| known.plan.name == group)?;
-        let began_ms = state.groups[index].hold.map_or(now_ms, |earlier| earlier.began_ms);
-        state.groups[index].hold = Some(DrillHold { began_ms, ended_ms: None });
+        let group = &mut state.groups[index];
+        group.is_held = true;
+        if !has_failed {
+            let began_ms = group.hold.map_or(now_ms, |earlier| earlier.began_ms);
+            group.hold = Some(DrillHold { began_ms, ended_ms: None });
+        }
         Some(HoldInProgress { freshness: self, index })
     }
 }

@@ -15,8 +15,9 @@ use towpath_plans::readiness::freshness::{Cursor, Span, between};
 use towpath_wire::client::admin::{OffsetSpec, empty_tails, first_batch, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
+use super::commits::INTERRUPTION_MS;
 use super::session::Session;
-use super::state::Partition;
+use super::state::{Interrupted, Partition};
 
 /// The pauses between two listings: with a current mirror, and while records are looked up.
 const CHECK_MS: u64 = 1_000;
@@ -39,6 +40,44 @@ pub(super) struct Gap {
     offsets: Range<i64>,
     /// The records became readable within this time.
     readable_ms: Range<i64>,
+    /// The records have waited in their producers for different times, so no estimate fits them.
+    follows_outage: bool,
+}
+
+impl Partition {
+    /// A gap that an earlier listing has found. `None` until a poll of the commits has shown whether an interruption
+    /// was an outage, in which the records could not be read, or has only hidden them from the service.
+    fn earlier_gap(
+        &self,
+        id: &TopicPartition,
+        offsets: Range<i64>,
+        polls: Polls,
+        now_ms: i64,
+    ) -> Option<Gap> {
+        let mut gap = Gap { id: id.clone(), offsets, readable_ms: 0..self.listed_ms, follows_outage: false };
+        let interrupted = self.after_interruption.as_ref();
+        let Some(Interrupted { offsets, during_ms }) =
+            interrupted.filter(|it| it.offsets.contains(&gap.offsets.start))
+        else {
+            return Some(gap);
+        };
+        if polls.latest_ms < during_ms.end && between(during_ms.end, now_ms) < ESTIMATE_MS_MAX {
+            return None;
+        }
+        if polls.stalled_until_ms > during_ms.start {
+            gap.offsets.end = gap.offsets.end.min(offsets.end);
+            gap.readable_ms = polls.stalled_until_ms.min(during_ms.end)..during_ms.end;
+            gap.follows_outage = true;
+        }
+        Some(gap)
+    }
+}
+
+/// What the polls of the commits have found.
+#[derive(Clone, Copy)]
+struct Polls {
+    latest_ms: i64,
+    stalled_until_ms: i64,
 }
 
 impl Gap {
@@ -47,20 +86,20 @@ impl Gap {
     }
 
     fn is_recent(&self) -> bool {
-        between(self.readable_ms.start, self.readable_ms.end) <= ESTIMATE_MS_MAX
+        !self.follows_outage && between(self.readable_ms.start, self.readable_ms.end) <= ESTIMATE_MS_MAX
     }
 
     fn timed(&self, span: Span) -> Span {
         Span { readable_ms: span.last_ms.max(self.readable_ms.start).min(self.readable_ms.end), ..span }
     }
 
-    /// The span of records that were `age_ms` old when they became readable, at an even rate.
-    fn estimate(&self, age_ms: i64, hidden_ms: u64) -> Span {
+    /// The span of records that became readable at an even rate, and had these ages then, from the first to the last.
+    fn estimate(&self, [first_age_ms, age_ms]: [i64; 2], hidden_ms: u64) -> Span {
         let Range { start, end } = self.readable_ms;
         let margin_ms = (end - start).max(0) / (2 * self.length());
         Span {
             records: self.length() as u64,
-            first_ms: start + margin_ms - age_ms,
+            first_ms: start + margin_ms - first_age_ms,
             last_ms: end - margin_ms - age_ms,
             hidden_ms: hidden_ms + between(start, end),
             readable_ms: end,
@@ -71,7 +110,7 @@ impl Gap {
 
     /// Reads a small gap, or the middle of a large one.
     async fn read(&self, client: &Client) -> Result<Vec<Span>, ClientError> {
-        let Gap { id, offsets, readable_ms } = self;
+        let Gap { id, offsets, readable_ms, .. } = self;
         let mut from = offsets.start;
         if self.length() > READ_OFFSETS_MAX {
             from = offsets.start.midpoint(offsets.end);
@@ -115,14 +154,16 @@ impl Session {
     pub async fn keep_listing(&self) {
         let mut known = None;
         let mut has_failed = false;
+        let mut due_ms = self.now_ms();
         loop {
-            let result = self.list_and_look_up(&mut known).await;
+            let result = self.list_and_look_up(&mut known, due_ms).await;
             match &result {
                 Ok(has_gaps) => {
                     self.freshness.set_problem(None, FreshnessStage::Mirror, None);
                     let is_mirror_current = self.freshness.state.lock().is_mirror_current;
                     let min_ms = if is_mirror_current && !has_gaps { CHECK_MS } else { LOOKUP_MS };
                     self.rest(min_ms, if *has_gaps { min_ms } else { self.pause_ms(min_ms) }).await;
+                    due_ms = self.now_ms();
                 }
                 Err(error) => {
                     known = None;
@@ -140,8 +181,8 @@ impl Session {
     }
 
     /// Returns whether there were gaps.
-    async fn list_and_look_up(&self, known: &mut KnownPartitions) -> Result<bool, LinkerError> {
-        let (origin, mut gaps) = self.urgency().scope(self.list_ends(known)).await?;
+    async fn list_and_look_up(&self, known: &mut KnownPartitions, due_ms: i64) -> Result<bool, LinkerError> {
+        let (origin, mut gaps) = self.urgency().scope(self.list_ends(known, due_ms)).await?;
         if gaps.is_empty() {
             return Ok(false);
         }
@@ -168,28 +209,32 @@ impl Session {
         result
     }
 
-    /// Takes the times of many new records from the listings, and their age from one record among them.
+    /// Takes the times of many new records from the listings, and their ages from two records among them.
+    /// The first of those is older than the other if a producer sends its backlog.
     async fn estimate(&self, client: &Client, origin: Side, gaps: &[&Gap]) -> Result<(), ClientError> {
         let total: i64 = gaps.iter().map(|gap| gap.length()).sum();
         let mut position = (self.freshness.family.env().random_u64() % total.max(1) as u64) as i64;
-        let (mut age_ms, mut hidden_ms) = (0, 0);
+        let (mut ages_ms, mut hidden_ms) = ([0; 2], 0);
         for gap in gaps {
             if position >= gap.length() {
                 position -= gap.length();
                 continue;
             }
-            let offset = gap.offsets.start + position;
-            if let Some((_, batch)) = first_batch(client, &gap.id, offset, gap.offsets.end).await? {
-                let span = span_of(&batch, gap.readable_ms.end);
-                if span.records > 0 {
-                    age_ms = (gap.readable_ms.start - span.event_ms(offset.max(span.from))).max(0);
-                    hidden_ms = span.hidden_ms + between(gap.readable_ms.end, span.last_ms);
+            for (age_ms, offset) in ages_ms.iter_mut().zip([gap.offsets.start, gap.offsets.start + position])
+            {
+                if let Some((_, batch)) = first_batch(client, &gap.id, offset, gap.offsets.end).await? {
+                    let span = span_of(&batch, gap.readable_ms.end);
+                    if span.records > 0 {
+                        *age_ms = (gap.readable_ms.start - span.event_ms(offset.max(span.from))).max(0);
+                        hidden_ms = span.hidden_ms + between(gap.readable_ms.end, span.last_ms);
+                    }
                 }
             }
+            ages_ms[0] = ages_ms[0].max(ages_ms[1]);
             break;
         }
         for gap in gaps {
-            self.add(origin, &gap.id, &[gap.estimate(age_ms, hidden_ms)]);
+            self.add(origin, &gap.id, &[gap.estimate(ages_ms, hidden_ms)]);
         }
         Ok(())
     }
@@ -206,7 +251,11 @@ impl Session {
 
     /// Lists the ends on the side that is written first. Returns that side, and the gaps that the mirror will
     /// not fill in time.
-    pub async fn list_ends(&self, known: &mut KnownPartitions) -> Result<(Side, Vec<Gap>), LinkerError> {
+    pub async fn list_ends(
+        &self,
+        known: &mut KnownPartitions,
+        due_ms: i64,
+    ) -> Result<(Side, Vec<Gap>), LinkerError> {
         let (freshness, family) = (&self.freshness, &self.freshness.family);
         let origin = family.origin();
         freshness.check_mirror();
@@ -240,6 +289,8 @@ impl Session {
             .partitions
             .retain(|id, partition| stable.get(id).is_some_and(|end| *end >= partition.listed_end));
         let (mut hanging, mut skipping) = (None, None);
+        let is_interrupted = now_ms.saturating_sub(due_ms) > INTERRUPTION_MS;
+        let polls = Polls { latest_ms: state.polled_ms, stalled_until_ms: state.stalled_until_ms };
         for (id, stable) in stable {
             let end = ends.get(&id).copied().unwrap_or(stable).max(stable);
             let partition =
@@ -265,12 +316,15 @@ impl Session {
             }
             partition.timeline.grow(stable);
             for offsets in partition.timeline.gaps(partition.needed_from()..partition.listed_end) {
-                gaps.push(Gap { id: id.clone(), offsets, readable_ms: 0..partition.listed_ms });
+                gaps.extend(partition.earlier_gap(&id, offsets, polls, now_ms));
             }
-            if !state.is_mirror_current {
-                let readable_ms = partition.listed_ms.max(state.stalled_until_ms)..now_ms;
+            if is_interrupted && !state.is_mirror_current {
+                let (offsets, during_ms) = (partition.listed_end..stable, partition.listed_ms..now_ms);
+                partition.after_interruption = Some(Interrupted { offsets, during_ms });
+            } else if !state.is_mirror_current {
                 for offsets in partition.timeline.gaps(partition.listed_end..stable) {
-                    gaps.push(Gap { id: id.clone(), offsets, readable_ms: readable_ms.clone() });
+                    let readable_ms = partition.listed_ms..now_ms;
+                    gaps.push(Gap { id: id.clone(), offsets, readable_ms, follows_outage: false });
                 }
             }
             partition.overdue_end = partition.listed_end;

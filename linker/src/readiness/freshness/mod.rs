@@ -9,7 +9,9 @@ mod holds;
 mod lookups;
 mod metrics;
 mod report;
+mod sampler;
 mod session;
+mod silence;
 mod state;
 
 use std::collections::BTreeMap;
@@ -23,7 +25,7 @@ use towpath_env::Problem;
 use towpath_linker_base::cluster::shared_query::PerCluster;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::readiness::freshness::Trace;
-use towpath_plans::readiness::{FreshnessStage, Measurement};
+use towpath_plans::readiness::{FreshnessStage, Measurement, ProbedSample};
 use towpath_plans::{Plan, Side};
 
 pub(crate) use self::clients::SharedPolls;
@@ -157,6 +159,25 @@ impl Freshness {
         let state = self.state.lock();
         let groups = state.groups.iter().filter(|known| known.plan.name == group);
         groups.flat_map(|group| &group.samples).map(|sample| sample.lock().trace.clone()).collect()
+    }
+
+    /// The samples of a group with a probe that have not arrived before `since_ms`, oldest first.
+    pub fn probed_samples(&self, group: &str, since_ms: i64) -> Vec<ProbedSample> {
+        let state = self.state.lock();
+        let groups = state.groups.iter().filter(|known| known.plan.name == group && known.has_probe());
+        let (mut samples, mut previous) = (Vec::new(), None);
+        for sample in groups.flat_map(|group| &group.samples) {
+            let sample = sample.lock();
+            if sample.records == 0 || sample.trace.last().by_ms().unwrap_or(sample.until_ms) < since_ms {
+                continue;
+            }
+            // The records that the probes do not select take their time too.
+            let records = previous
+                .replace(sample.position)
+                .map_or(sample.records, |previous| sample.position - previous);
+            samples.push(ProbedSample { records, trace: sample.trace.clone() });
+        }
+        samples
     }
 
     pub fn begin_drill(&self) -> DrillInProgress<'_> {

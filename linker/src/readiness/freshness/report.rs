@@ -11,7 +11,7 @@ use towpath_plans::readiness::{
     Check, CheckScore, FreshnessStage, GroupFreshness, Measurement, Readiness, Shortfall,
 };
 
-use super::state::State;
+use super::state::{RECENT_MS, State};
 use super::{Freshness, measured_groups};
 
 const SIDES: [Side; 2] = [Side::Source, Side::Target];
@@ -32,6 +32,8 @@ struct Records {
     counted: Tally,
     /// The records that a drill has delayed.
     excused: Tally,
+    /// Of both kinds, the records that have just arrived, or still wait.
+    recent: Tally,
     /// The number of records that may still arrive within the budget.
     pending: u64,
 }
@@ -41,6 +43,7 @@ struct Figures {
     reported: GroupFreshness,
     /// Without the records that a drill has delayed.
     scored: GroupFreshness,
+    recent: Tally,
     pending: u64,
     /// Whether the group consumes its first partition on this side.
     is_current: bool,
@@ -77,27 +80,31 @@ impl State {
     /// All records up to the commit, including those that still wait.
     fn committed_records(&self, index: usize, now_ms: i64) -> [Records; 2] {
         let group = &self.groups[index];
-        let mut sides = group.committed.each_ref().map(|window| Records {
-            counted: window.counted(),
-            excused: window.excused(),
+        let mut sides = SIDES.map(|side| Records {
+            counted: group.committed[side as usize].counted(),
+            excused: group.committed[side as usize].excused(),
+            recent: group.recently_committed[side as usize].counted(),
             pending: 0,
         });
         for partition in self.partitions.values() {
             let Some(cursor) = partition.cursors.get(&index) else { continue };
             cursor.uncounted(&partition.timeline, |trace, records| {
                 let side = &mut sides[trace.side as usize];
-                match trace.timing(group.plan.freshness_budget_ms, now_ms) {
-                    Some(timing) if group.is_delayed_by_hold(&timing) => {
-                        side.excused.add(&timing, records, records);
-                    }
-                    Some(timing) => side.counted.add(&timing, records, records),
-                    None => side.pending += records,
-                }
+                let Some(timing) = trace.timing(group.plan.freshness_budget_ms, now_ms) else {
+                    side.pending += records;
+                    return;
+                };
+                let tally =
+                    if group.is_delayed_by_hold(&timing) { &mut side.excused } else { &mut side.counted };
+                tally.add(&timing, records, records);
+                side.recent.add(&timing, records, records);
             });
             // Recent offsets are about to be reported or looked up.
             for gap in partition.timeline.gaps(cursor.counted_to()..partition.overdue_end) {
                 let offsets = between(gap.start, gap.end);
-                sides[cursor.side() as usize].counted.add(&Timing::unobserved(now_ms), offsets, 0);
+                let side = &mut sides[cursor.side() as usize];
+                side.counted.add(&Timing::unobserved(now_ms), offsets, 0);
+                side.recent.add(&Timing::unobserved(now_ms), offsets, 0);
             }
         }
         sides
@@ -109,17 +116,38 @@ impl State {
         for sample in &group.samples {
             let sample = sample.lock();
             let side = &mut sides[sample.trace.side as usize];
-            match sample.trace.timing(group.plan.freshness_budget_ms, now_ms) {
-                // Its event time is still being read.
-                Some(_) if sample.has_task && !group.has_probe() => side.pending += 1,
-                Some(timing) if sample.is_delayed_by_drill || group.is_delayed_by_hold(&timing) => {
-                    side.excused.add(&timing, sample.records, 1);
-                }
-                Some(timing) => side.counted.add(&timing, sample.records, 1),
-                None => side.pending += 1,
+            let is_being_read = sample.has_task && !group.has_probe();
+            let (Some(timing), false) =
+                (sample.trace.timing(group.plan.freshness_budget_ms, now_ms), is_being_read)
+            else {
+                side.pending += 1;
+                continue;
+            };
+            let is_excused = sample.is_delayed_by_drill || group.is_delayed_by_hold(&timing);
+            let tally = if is_excused { &mut side.excused } else { &mut side.counted };
+            tally.add(&timing, sample.records, 1);
+            let seen_ms = sample.trace.last().by_ms().unwrap_or(sample.until_ms);
+            if between(seen_ms, now_ms) <= RECENT_MS {
+                side.recent.add(&timing, sample.records, 1);
             }
         }
         sides
+    }
+
+    /// Since when the oldest of the `recent` records has been late. The records of an outage are found only after
+    /// it, but old event times in a backfill say nothing about a time in which other records were fresh.
+    fn late_since_ms(&mut self, index: usize, recent: &Tally, now_ms: i64) -> Option<i64> {
+        let group = &mut self.groups[index];
+        let budget_ms = group.plan.freshness_budget_ms;
+        if recent
+            .total()
+            .is_some_and(|total| total.p99_ms <= budget_ms && !total.is_lower_bound(total.p99_ms))
+        {
+            group.fresh_until_ms = now_ms.saturating_sub_unsigned(RECENT_MS);
+        }
+        let watched_ms = group.watched_ms.iter().flatten().map(|period| period.start).min()?;
+        let due_ms = recent.first_late_event_ms()?.saturating_add_unsigned(budget_ms);
+        Some(due_ms.max(group.fresh_until_ms).max(watched_ms))
     }
 }
 
@@ -190,6 +218,7 @@ impl Freshness {
             figures.push(Figures {
                 reported: of(&all),
                 scored: of(&records.counted),
+                recent: records.recent.clone(),
                 pending: records.pending,
                 is_current: side == current,
             });
@@ -245,6 +274,8 @@ impl Freshness {
             side,
             budget_ms: group.freshness_budget(),
             reading,
+            late_since_ms: None,
+            is_in_drill: false,
             has_history: family
                 .ledger
                 .with_measurements(|recorded| recorded.history().has_periods(&group.name)),
@@ -277,8 +308,16 @@ impl Freshness {
                 let problem = if side.is_current { problem_of(&problems, group) } else { None };
                 findings.measurements.extend(self.measurement(side, problem, excuse.as_ref()));
                 if side.is_current {
-                    let reading = side.reported.reading(is_idle, problem.is_some());
-                    findings.observations.push(observation(group, side.reported.side, reading));
+                    let reading = side.reported.reading(&side.recent, is_idle, problem.is_some());
+                    let late_since_ms = self.state.lock().late_since_ms(index, &side.recent, now_ms);
+                    let is_drilled =
+                        has_drill && self.failed_window_ms(&group.name, side.reported.side).is_none();
+                    let window_from_ms = now_ms.saturating_sub_unsigned(family.plan.freshness.window_ms);
+                    findings.observations.push(Observation {
+                        late_since_ms: late_since_ms.map(|since_ms| since_ms.max(window_from_ms)),
+                        is_in_drill: is_drilled || (side.reported.is_late() && !side.scored.is_late()),
+                        ..observation(group, side.reported.side, reading)
+                    });
                 }
             }
         }

@@ -138,7 +138,7 @@ impl Session {
     /// Finds the ends and the committed offsets. Returns whether the family is known to be idle.
     async fn survey(&self) -> bool {
         self.freshness.collect();
-        if self.list_ends(&mut None).await.is_err() {
+        if self.list_ends(&mut None, i64::MAX).await.is_err() {
             return false;
         }
         for side in [Side::Source, Side::Target] {

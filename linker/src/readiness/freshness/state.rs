@@ -16,6 +16,8 @@ use towpath_wire::client::TopicPartition;
 
 use super::holds::DrillHold;
 use super::measured_groups;
+use super::sampler::Sampler;
+use super::silence::Silence;
 use crate::link::Link;
 
 /// The spans that a family keeps, which its partitions share within the limits that follow.
@@ -26,12 +28,14 @@ const PARTITION_SPANS_MAX: usize = 1_024;
 const SAMPLES_MAX: usize = 10_000;
 /// A further sample of a group counts as unobserved while this many are followed.
 const FOLLOWED_MAX: usize = 1_000;
-/// The groups take turns, so that the cost of a sample does not grow with their number.
+/// The groups whose result needs no samples take turns, so that the cost does not grow with their number.
 const GROUPS_PER_SAMPLE: usize = 4;
 /// The service waits for a sample for this many budgets, and at least for `WAIT_MS_MIN`. A probe waits longer
 /// for a record that the group has not committed.
 const BUDGETS_TO_WAIT: u64 = 3;
 const WAIT_MS_MIN: u64 = 10_000;
+/// The history sees the records that have arrived within this time, which covers the time between its observations.
+pub(super) const RECENT_MS: u64 = 6_000;
 
 pub(super) struct State {
     /// The side whose offsets `partitions` has.
@@ -53,6 +57,9 @@ pub(super) struct State {
     pub blind_until_ms: i64,
     /// The end of the last outage that stopped the groups too.
     pub stalled_until_ms: i64,
+    /// The latest successful poll of the commits.
+    pub polled_ms: i64,
+    /// For the groups whose result needs no samples.
     stride: Stride,
     turn: usize,
 }
@@ -68,6 +75,14 @@ pub(super) struct Partition {
     pub overdue_end: i64,
     /// Since when an open transaction has kept the last stable offset where it is.
     pub unstable_since_ms: Option<i64>,
+    pub after_interruption: Option<Interrupted>,
+}
+
+/// The offsets that a listing has found at the end of an interruption.
+pub(super) struct Interrupted {
+    pub offsets: Range<i64>,
+    /// From the previous listing to that one.
+    pub during_ms: Range<i64>,
 }
 
 pub(super) struct Group {
@@ -80,6 +95,14 @@ pub(super) struct Group {
     pub topics: Option<BTreeSet<String>>,
     /// By side: the way of all records to the commit.
     pub committed: [Window; 2],
+    /// The same for the last [`RECENT_MS`].
+    pub recently_committed: [Window; 2],
+    /// The last time at which the history found recent records, and none of them late.
+    pub fresh_until_ms: i64,
+    pub sampler: Sampler,
+    pub silence: Silence,
+    /// Whether a drill holds the group, or watches it drain that backlog.
+    pub is_held: bool,
     /// By side: when the service has watched the group there. The current period ends at `i64::MAX`.
     pub watched_ms: [Vec<Range<i64>>; 2],
     /// Oldest first.
@@ -97,6 +120,8 @@ pub(super) struct Sample {
     pub offset: i64,
     /// The number of records that it stands for; zero if the group's probes do not select it.
     pub records: u64,
+    /// The records that this sample and the group's earlier ones stand for, whether or not its probes select them.
+    pub position: u64,
     pub trace: Trace,
     /// When the service stops waiting for it.
     pub until_ms: i64,
@@ -110,12 +135,25 @@ pub(super) struct Sample {
     pub is_delayed_by_drill: bool,
 }
 
-/// A chosen record, and its sample for each group by index.
+/// A record that was chosen just now.
+#[derive(Clone, Copy)]
+struct Found<'a> {
+    origin: Side,
+    id: &'a TopicPartition,
+    span: &'a Span,
+    choice: Choice,
+    is_in_metrics: bool,
+    now_ms: i64,
+}
+
+/// A chosen record, and its sample.
 pub(super) struct Unread {
     pub origin: Side,
     pub id: TopicPartition,
     pub offset: i64,
-    pub samples: Vec<(usize, SharedSample)>,
+    /// The index of the group.
+    pub group: usize,
+    pub sample: SharedSample,
 }
 
 impl Partition {
@@ -128,6 +166,7 @@ impl Partition {
             listed_ms,
             overdue_end: end,
             unstable_since_ms: None,
+            after_interruption: None,
         }
     }
 
@@ -163,6 +202,48 @@ impl Group {
         }
     }
 
+    /// Adds a sample that stands for `records`. Returns it unless too many samples are followed.
+    fn sample(&mut self, found: &Found<'_>, records: u64) -> Option<SharedSample> {
+        let Found { origin, id, span, choice, is_in_metrics, now_ms } = *found;
+        let event_ms = span.event_ms(choice.offset);
+        let stage = |exists: bool| {
+            if exists { Milestone::After(event_ms.min(span.readable_ms)) } else { Milestone::Absent }
+        };
+        let is_followed = self.followed.len() < FOLLOWED_MAX;
+        let wait_ms = self.plan.freshness_budget_ms.saturating_mul(BUDGETS_TO_WAIT).max(WAIT_MS_MIN);
+        let trace = Trace {
+            side: self.side,
+            origin,
+            event_ms,
+            hidden_ms: span.hidden_ms,
+            appended_ms: span.readable_ms,
+            mirrored: stage(true),
+            committed: stage(self.topics.as_ref().is_some_and(|topics| !topics.is_empty())),
+            stored: stage(self.plan.feature_store.is_some()),
+            served: stage(self.plan.ranker.is_some()),
+        };
+        let sample = Arc::new(Mutex::new(Sample {
+            id: id.clone(),
+            offset: choice.offset,
+            records,
+            position: self.sampler.advance(records),
+            trace,
+            until_ms: now_ms.saturating_add_unsigned(wait_ms),
+            has_task: self.is_sampled && is_followed,
+            is_confirmed: false,
+            is_in_metrics,
+            is_delayed_by_drill: false,
+        }));
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample.clone());
+        if is_followed {
+            self.followed.push(sample.clone());
+        }
+        is_followed.then_some(sample)
+    }
+
     fn consumes(&self, topic: &str) -> bool {
         // An application such as a Flink job may never commit.
         self.topics
@@ -182,6 +263,11 @@ impl State {
             side: Side::Source,
             topics: None,
             committed: [window.clone(), window.clone()],
+            recently_committed: [Window::new(RECENT_MS), Window::new(RECENT_MS)],
+            fresh_until_ms: 0,
+            sampler: Sampler::new(plan, group),
+            silence: Silence::default(),
+            is_held: false,
             watched_ms: Default::default(),
             samples: VecDeque::new(),
             followed: Vec::new(),
@@ -199,6 +285,7 @@ impl State {
             is_mirror_current: false,
             blind_until_ms: 0,
             stalled_until_ms: 0,
+            polled_ms: 0,
             stride: Stride::new(plan.freshness.interval_ms, plan.burst_budget_ms()),
             turn: 0,
         }
@@ -246,70 +333,40 @@ impl State {
         let now_ms = env.now_ms();
         for span in &new {
             self.arrived_ms = Some(now_ms);
+            let is_in_metrics =
+                |choice: &Choice| !choice.is_dense || env.random_u64().is_multiple_of(DENSITY_OF_OLD_RECORDS);
+            let (origin, mut others) = (self.origin, Vec::new());
+            for (index, group) in self.groups.iter_mut().enumerate().filter(|(_, it)| it.consumes(&id.topic))
+            {
+                if !group.is_sampled {
+                    others.push(group);
+                    continue;
+                }
+                for choice in group.sampler.choose(span, group.is_held, env) {
+                    let found =
+                        Found { origin, id, span, choice, is_in_metrics: is_in_metrics(&choice), now_ms };
+                    if let Some(sample) = group.sample(&found, choice.records) {
+                        self.unread.push(Unread {
+                            origin,
+                            id: id.clone(),
+                            offset: choice.offset,
+                            group: index,
+                            sample,
+                        });
+                    }
+                }
+            }
+            // The samples of the other groups serve only the drills and the histograms, and cost no request.
+            let (count, taken) = (others.len(), others.len().min(GROUPS_PER_SAMPLE));
             for choice in self.stride.choose(span, now_ms, || env.random_u64()) {
-                let is_in_metrics =
-                    !choice.is_dense || env.random_u64().is_multiple_of(DENSITY_OF_OLD_RECORDS);
-                self.sample(id, span, choice, is_in_metrics, now_ms);
+                let found = Found { origin, id, span, choice, is_in_metrics: is_in_metrics(&choice), now_ms };
+                for _ in 0..taken {
+                    self.turn = self.turn.wrapping_add(1);
+                    others[self.turn % count].sample(&found, choice.records * count as u64 / taken as u64);
+                }
             }
         }
         !new.is_empty()
-    }
-
-    fn sample(&mut self, id: &TopicPartition, span: &Span, choice: Choice, is_in_metrics: bool, now_ms: i64) {
-        self.turn = self.turn.wrapping_add(GROUPS_PER_SAMPLE);
-        let mut unread =
-            Unread { origin: self.origin, id: id.clone(), offset: choice.offset, samples: Vec::new() };
-        // The samples of the other groups serve only the drills and the histograms, and cost no request.
-        for is_sampled in [true, false] {
-            let mut groups = Vec::from_iter(self.groups.iter_mut().enumerate());
-            groups.retain(|(_, group)| group.is_sampled == is_sampled && group.consumes(&id.topic));
-            let count = groups.len().max(1);
-            groups.rotate_left(self.turn % count);
-            let records = choice.records * count as u64 / count.min(GROUPS_PER_SAMPLE) as u64;
-            for (index, group) in groups.into_iter().take(GROUPS_PER_SAMPLE) {
-                let event_ms = span.event_ms(choice.offset);
-                let stage = |exists: bool| {
-                    if exists { Milestone::After(event_ms.min(span.readable_ms)) } else { Milestone::Absent }
-                };
-                let is_followed = group.followed.len() < FOLLOWED_MAX;
-                let wait_ms = group.plan.freshness_budget_ms.saturating_mul(BUDGETS_TO_WAIT).max(WAIT_MS_MIN);
-                let trace = Trace {
-                    side: group.side,
-                    origin: self.origin,
-                    event_ms,
-                    hidden_ms: span.hidden_ms,
-                    appended_ms: span.readable_ms,
-                    mirrored: stage(true),
-                    committed: stage(group.topics.as_ref().is_some_and(|topics| !topics.is_empty())),
-                    stored: stage(group.plan.feature_store.is_some()),
-                    served: stage(group.plan.ranker.is_some()),
-                };
-                let sample = Arc::new(Mutex::new(Sample {
-                    id: id.clone(),
-                    offset: choice.offset,
-                    records,
-                    trace,
-                    until_ms: now_ms.saturating_add_unsigned(wait_ms),
-                    has_task: is_sampled && is_followed,
-                    is_confirmed: false,
-                    is_in_metrics,
-                    is_delayed_by_drill: false,
-                }));
-                if is_followed {
-                    group.followed.push(sample.clone());
-                    if is_sampled {
-                        unread.samples.push((index, sample.clone()));
-                    }
-                }
-                if group.samples.len() == SAMPLES_MAX {
-                    group.samples.pop_front();
-                }
-                group.samples.push_back(sample);
-            }
-        }
-        if !unread.samples.is_empty() {
-            self.unread.push(unread);
-        }
     }
 
     /// Takes in the mirror's acknowledgements, and drops the spans that are no longer needed. Returns whether
@@ -354,7 +411,9 @@ impl State {
     /// left the window.
     pub fn expire(&mut self, window_ms: u64, now_ms: i64, mut ended: impl FnMut(&GroupPlan, &Trace)) {
         self.mirrored.expire(now_ms);
-        for Group { plan, committed, watched_ms, samples, followed, .. } in &mut self.groups {
+        for Group { plan, committed, recently_committed, watched_ms, samples, followed, .. } in
+            &mut self.groups
+        {
             followed.retain(|sample| {
                 let sample = sample.lock();
                 let is_waiting = sample.trace.committed.is_waiting() || sample.trace.mirrored.is_waiting();
@@ -369,7 +428,7 @@ impl State {
                 let ended_ms = sample.trace.last().by_ms().unwrap_or(sample.until_ms);
                 sample.records > 0 && between(ended_ms, now_ms) <= window_ms
             });
-            for window in committed {
+            for window in committed.iter_mut().chain(recently_committed) {
                 window.expire(now_ms);
             }
             for periods in watched_ms {

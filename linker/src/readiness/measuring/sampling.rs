@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 use towpath_linker_base::state::FamilyRecord;
+use towpath_plans::Side;
+use towpath_plans::alarms::{Alarm, AlarmKind, StartTimes};
+use towpath_plans::readiness::FailedChecks;
 use towpath_plans::transition::LinkState;
 
 use super::Measuring;
@@ -19,6 +22,9 @@ const CLEAN_EVERY: Duration = Duration::from_secs(30);
 pub(super) struct Sampler {
     pub family: MeasuredFamily,
     pub freshness: Arc<Freshness>,
+    /// These two are for the alarms after the completion, which no running family collects.
+    failed_checks: FailedChecks,
+    alarm_starts: StartTimes,
     _stop: DropGuard,
 }
 
@@ -72,11 +78,13 @@ impl Measuring {
         let sampler = Sampler {
             family: family.clone(),
             freshness: freshness.clone(),
+            failed_checks: FailedChecks::default(),
+            alarm_starts: StartTimes::default(),
             _stop: stop.clone().drop_guard(),
         };
         samplers.insert(family.name().to_owned(), sampler);
         let (following, stop_following) =
-            (capacity::follow(family.clone(), freshness.progress()), stop.clone());
+            (capacity::follow(family.clone(), freshness.clone(), freshness.progress()), stop.clone());
         self.tasks.spawn(async move {
             stop_following.run_until_cancelled(following).await;
         });
@@ -84,6 +92,22 @@ impl Measuring {
             stop.run_until_cancelled(running.run()).await;
         });
         Some(freshness)
+    }
+
+    /// The groups of a completed family that exceed their budgets or have stopped, for as long as the service measures them.
+    pub(crate) fn alarms_after_completion(&self, name: &str) -> Vec<Alarm> {
+        let sampled = self.samplers.lock().get(name).map(|it| (it.family.clone(), it.freshness.clone()));
+        let Some((family, freshness)) = sampled else { return Vec::new() };
+        let silent = freshness.silent_groups();
+        let now_ms = self.env.now_ms();
+        let scorecard = family.ledger.with_measurements(|recorded| recorded.scorecard(&family.plan, now_ms));
+        let mut samplers = self.samplers.lock();
+        let Some(sampler) = samplers.get_mut(name) else { return Vec::new() };
+        let mut alarms = sampler.failed_checks.alarms(&scorecard, |_| Side::Target);
+        alarms.retain(|alarm| alarm.kind == AlarmKind::FreshnessExceeded);
+        alarms.extend(silent);
+        sampler.alarm_starts.stamp(&mut alarms, now_ms);
+        alarms
     }
 
     fn is_sampled(&self, record: &FamilyRecord) -> bool {

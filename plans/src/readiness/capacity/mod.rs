@@ -1,15 +1,17 @@
 //! A group's capacity: the records per second that it can process, when they are spread over the partitions
 //! as the family's traffic is.
 //!
-//! [`CapacityEstimator`] derives it from polls of the group's offsets. A [`Demand`] turns it into a
-//! prediction for a burst or for a rebuild.
+//! [`CapacityEstimator`] derives it from polls of the group's offsets, and [`queue`] from its probes. A
+//! [`Demand`] turns it into a prediction for a burst or for a rebuild.
 
 mod estimator;
 mod prediction;
+mod queue;
 
 pub use estimator::{CapacityEstimator, PartitionOffsets};
 pub use prediction::Demand;
 pub(super) use prediction::{counts_while_unknown, over_budget};
+pub use queue::ProbedSample;
 
 use super::{Check, Measurement, Measurements, RecordedMeasurement};
 use crate::{Plan, Side};

@@ -19,7 +19,7 @@ pub struct Choice {
     pub is_dense: bool,
 }
 
-/// Chooses about one record of a family in each interval.
+/// Chooses about one record in each interval.
 #[derive(Clone, Debug)]
 pub struct Stride {
     interval_ms: u64,
@@ -41,6 +41,12 @@ impl Stride {
             updated_ms: 0,
             left: 0.5,
         }
+    }
+
+    pub fn set_interval(&mut self, interval_ms: u64) {
+        // The count of recent records is proportional to the interval.
+        self.recent *= interval_ms.max(1) as f64 / self.interval_ms as f64;
+        self.interval_ms = interval_ms.max(1);
     }
 
     pub fn choose(&mut self, span: &Span, now_ms: i64, mut random: impl FnMut() -> u64) -> Vec<Choice> {

@@ -122,6 +122,11 @@ impl Tally {
         self.cells_of(timeliness).map(|cell| cell.samples).sum()
     }
 
+    /// The event time of the oldest late record.
+    pub fn first_late_event_ms(&self) -> Option<i64> {
+        self.cells_of(Timeliness::Late).map(|cell| cell.first_event_ms).min()
+    }
+
     /// Nearest-rank p50, p95 and p99.
     fn ranks(&self) -> Option<[Rank; 3]> {
         let mut cells = Vec::from_iter(&self.cells);

@@ -148,9 +148,15 @@ fn a_move_is_followed_by_no_gap_and_its_pause_is_weighed_against_both_sides() {
     let moved = Coverage { covered_ms: 3_000, watched_ms: 3_000, failed_window_ms: None };
     let fresh = trace(Side::Target, [15, 20, 40].map(Milestone::at));
     let first = freshness(&tally_of(&fresh, 8), moved);
-    assert!(matches!(first.reading(false, false), Reading::Measured { records: 8, covered_ms: 3_000, .. }));
+    let recent = tally_of(&fresh, 8);
+    assert!(matches!(
+        first.reading(&recent, false, false),
+        Reading::Measured { records: 8, covered_ms: 3_000, .. }
+    ));
+    let mut hidden = Tally::default();
+    hidden.add(&Timing::unobserved(0), 8, 0);
     assert_eq!(
-        [first.reading(false, true), with_pause(false).reading(false, false)],
+        [first.reading(&recent, false, true), with_pause(false).reading(&hidden, false, false)],
         [Reading::Unobserved; 2]
     );
 
@@ -185,4 +191,22 @@ fn the_samples_of_an_outage_stand_for_all_of_its_records() {
     let choices = stride.choose(&span(100_000, 110_000, 110_000), 110_000, || 512);
     let records: u64 = choices.iter().map(|choice| choice.records).sum();
     assert!(choices.len() >= 15 && records.abs_diff(10_000) < 1_000, "{choices:?}");
+}
+
+#[test]
+fn a_pass_needs_enough_samples_for_the_percentile_unless_every_record_is_one() {
+    let of = |fresh_samples: u64, late_samples: u64, weight: u64| {
+        let fresh = trace(Side::Source, [15, 20, 40].map(Milestone::at));
+        let late = Trace { stored: Milestone::After(5_000), ..fresh.clone() };
+        let mut tally = Tally::default();
+        for (trace, samples) in [(fresh, fresh_samples), (late, late_samples)] {
+            tally.add(&trace.timing(BUDGET_MS, 9_000).unwrap(), samples * weight, samples);
+        }
+        result(&freshness(&tally, WHOLE), "2s")
+    };
+    // A builder that drops 2.7% of its events shows such samples once in twelve windows.
+    assert_eq!(of(149, 1, 10), None);
+    assert_eq!(of(299, 1, 10), None);
+    assert_eq!([of(300, 0, 10), of(499, 1, 10), of(149, 1, 1)], [Some(Readiness::Pass); 3]);
+    assert_eq!(of(146, 4, 10), Some(Readiness::Fail));
 }

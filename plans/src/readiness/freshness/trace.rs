@@ -228,7 +228,7 @@ impl Timing {
         self.added_ms[stage as usize]
     }
 
-    pub(super) fn end_ms(&self) -> i64 {
+    pub fn end_ms(&self) -> i64 {
         self.event_ms.saturating_add_unsigned(self.total_ms)
     }
 }

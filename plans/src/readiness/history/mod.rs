@@ -1,7 +1,7 @@
 //! Each group's freshness over the whole dual run, from replaying a family's evidence.
 //!
 //! The evidence contains [`Period`]s, and [`Recorder`] decides when they are written. A period keeps the worst
-//! p99 of its windows, because percentiles cannot be averaged. Time that no period covers was not measured.
+//! p99 of its observations, because percentiles cannot be averaged. Time that no period covers was not measured.
 
 mod period;
 mod recorder;
@@ -59,7 +59,7 @@ pub struct GroupHistory {
 pub struct FreshnessSummary {
     /// Where the group consumed.
     pub side: Side,
-    /// The highest p99 of any window, in milliseconds; null if nothing was measured.
+    /// The highest observed p99, in milliseconds; null if nothing was measured.
     #[schema(required)]
     pub worst_p99_ms: Option<u64>,
     /// Whether the true p99 may be higher, because late records had not arrived or were not observed.
@@ -70,6 +70,9 @@ pub struct FreshnessSummary {
     pub measured_ms: u64,
     /// The part of `measured_ms` in which the p99 exceeded the budget of that time.
     pub over_budget_ms: u64,
+    /// The part of `over_budget_ms` that drills explain.
+    #[serde(default)]
+    pub drill_ms: u64,
     /// The time without records, in milliseconds.
     pub idle_ms: u64,
     /// The time for which nothing is known, in milliseconds.
@@ -203,6 +206,7 @@ impl GroupHistory {
                 records: all.records,
                 measured_ms: all.measured_ms,
                 over_budget_ms: all.over_budget_ms,
+                drill_ms: all.drill_ms,
                 idle_ms: all.idle_ms,
                 unmeasured_ms: periods().map(Period::unmeasured_ms).fold(0, u64::saturating_add),
             })

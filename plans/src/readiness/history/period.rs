@@ -1,4 +1,4 @@
-//! A summary of consecutive windows of one group, and how summaries are joined without hiding a failure.
+//! A summary of consecutive observations of one group, and how summaries are joined without hiding a failure.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,23 @@ pub struct Period {
     pub side: Side,
     /// The group's budget at that time; `None` if it was undecided.
     pub budget_ms: Option<u64>,
-    /// The highest p99 of the windows that ended in the period.
+    /// The highest p99 that was observed in the period.
     pub worst_p99_ms: Option<u64>,
-    /// Whether the p99 of any of these windows is only a lower bound.
+    /// Whether any observed p99 is only a lower bound.
     pub is_lower_bound: bool,
     /// Estimated from the windows' rates, because the windows overlap.
     pub records: u64,
     pub measured_ms: u64,
     /// The part of `measured_ms` in which the p99 exceeded the budget.
     pub over_budget_ms: u64,
+    /// The part of `over_budget_ms` that drills explain.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub drill_ms: u64,
     pub idle_ms: u64,
+}
+
+fn is_zero(ms: &u64) -> bool {
+    *ms == 0
 }
 
 impl Period {
@@ -45,6 +52,7 @@ impl Period {
             records: 0,
             measured_ms: 0,
             over_budget_ms: 0,
+            drill_ms: 0,
             idle_ms: 0,
         }
     }
@@ -64,7 +72,13 @@ impl Period {
     /// Whether a chart loses only detail if this period and the `next` one are merged.
     pub(super) fn is_like(&self, next: &Period) -> bool {
         let kind = |period: &Period| {
-            let parts = [period.measured_ms, period.over_budget_ms, period.idle_ms, period.unmeasured_ms()];
+            let parts = [
+                period.measured_ms,
+                period.over_budget_ms,
+                period.drill_ms,
+                period.idle_ms,
+                period.unmeasured_ms(),
+            ];
             (period.side, period.budget_ms, parts.map(|ms| ms > 0))
         };
         self.until_ms == next.from_ms && kind(self) == kind(next)
@@ -85,8 +99,17 @@ impl Period {
             records: self.records.saturating_add(next.records),
             measured_ms: self.measured_ms.saturating_add(next.measured_ms),
             over_budget_ms: self.over_budget_ms.saturating_add(next.over_budget_ms),
+            drill_ms: self.drill_ms.saturating_add(next.drill_ms),
             idle_ms: self.idle_ms.saturating_add(next.idle_ms),
         }
+    }
+
+    /// After the period has been shortened.
+    fn limit_parts(&mut self) {
+        self.measured_ms = self.measured_ms.min(self.length_ms());
+        self.over_budget_ms = self.over_budget_ms.min(self.measured_ms);
+        self.drill_ms = self.drill_ms.min(self.over_budget_ms);
+        self.idle_ms = self.idle_ms.min(self.length_ms() - self.measured_ms);
     }
 }
 
@@ -94,15 +117,33 @@ impl Period {
 /// repeated, and the clock of a standby may be behind, so periods can overlap.
 pub(super) fn append(known: &mut Vec<Period>, new: &[Period], linked_ms: i64) {
     for period in new {
-        let reached_ms = known.last().map_or(linked_ms, |last| last.until_ms);
-        let mut period = Period { from_ms: period.from_ms.max(reached_ms), ..period.clone() };
-        if period.from_ms >= period.until_ms {
-            continue;
+        let mut period = period.clone();
+        if period.is_over_budget() && known.last().is_some_and(|last| last.until_ms < period.until_ms) {
+            make_room(known, &mut period);
         }
-        period.measured_ms = period.measured_ms.min(period.length_ms());
-        period.over_budget_ms = period.over_budget_ms.min(period.measured_ms);
-        period.idle_ms = period.idle_ms.min(period.length_ms() - period.measured_ms);
-        known.push(period);
+        period.from_ms = period.from_ms.max(known.last().map_or(linked_ms, |last| last.until_ms));
+        if period.from_ms < period.until_ms {
+            period.limit_parts();
+            known.push(period);
+        }
+    }
+}
+
+/// The records that wait in their producers during an outage are found only after it. Their `late` period
+/// therefore replaces the time that looked idle or unmeasured.
+fn make_room(known: &mut Vec<Period>, late: &mut Period) {
+    while let Some(last) = known.last_mut()
+        && last.until_ms > late.from_ms
+        && last.side == late.side
+        && !last.is_over_budget()
+    {
+        if last.from_ms < late.from_ms {
+            last.until_ms = late.from_ms;
+            last.limit_parts();
+        } else {
+            late.records = late.records.saturating_add(last.records);
+            known.pop();
+        }
     }
 }
 

@@ -22,10 +22,10 @@ const OBSERVED_MS_MAX: i64 = 15_000;
 /// The unwritten periods of one group.
 const OPEN_MAX: usize = 16;
 
-/// What a group's current window shows.
+/// What a group's latest records show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// The window has no records, and the service would have seen them.
+    /// There are no records, and the service would have seen them.
     Idle,
     Unobserved,
     Measured {
@@ -45,6 +45,10 @@ pub struct Observation {
     /// `None` if the budget is undecided.
     pub budget_ms: Option<u64>,
     pub reading: Reading,
+    /// When the oldest of the late records exceeded the budget.
+    pub late_since_ms: Option<i64>,
+    /// Whether a drill explains the late records.
+    pub is_in_drill: bool,
     /// Whether the evidence already has periods of the group.
     pub has_history: bool,
 }
@@ -145,11 +149,12 @@ impl Recorder {
         if from_ms >= now_ms {
             return;
         }
-        for Observation { group, side, budget_ms, reading, has_history } in observations {
-            let pending = self.groups.entry(group).or_default();
-            pending.has_figures |= has_history;
+        for observation in observations {
+            let (side, budget_ms) = (observation.side, observation.budget_ms);
+            let pending = self.groups.entry(observation.group.clone()).or_default();
+            pending.has_figures |= observation.has_history;
             let earlier_side = pending.side.replace(side);
-            pending.add(Period { budget_ms, ..Period::unmeasured(from_ms, now_ms, side) }, reading);
+            pending.add(Period { budget_ms, ..Period::unmeasured(from_ms, now_ms, side) }, &observation);
             if earlier_side == Some(side.other()) && pending.has_figures {
                 pending.has_moved = true;
                 self.steady_since_ms = now_ms;
@@ -221,9 +226,9 @@ impl Recorder {
 }
 
 impl Pending {
-    fn add(&mut self, mut period: Period, reading: Reading) {
+    fn add(&mut self, mut period: Period, observation: &Observation) {
         let length_ms = period.length_ms();
-        match reading {
+        match observation.reading {
             Reading::Idle => period.idle_ms = length_ms,
             Reading::Unobserved => {}
             Reading::Measured { p99_ms, is_lower_bound, records, covered_ms } => {
@@ -234,21 +239,23 @@ impl Pending {
                 period.records = records as u64;
                 period.worst_p99_ms = Some(p99_ms);
                 period.is_lower_bound = is_lower_bound;
-                period.measured_ms = length_ms;
                 if period.budget_ms.is_some_and(|budget_ms| p99_ms > budget_ms) {
-                    period.over_budget_ms = length_ms;
+                    period.from_ms = period.from_ms.min(observation.late_since_ms.unwrap_or(i64::MAX));
+                    period.over_budget_ms = period.length_ms();
+                    period.drill_ms = if observation.is_in_drill { period.length_ms() } else { 0 };
                 }
+                period.measured_ms = period.length_ms();
             }
         }
         self.has_crossed_budget |= self.is_over_budget != period.is_over_budget();
         self.is_over_budget = period.is_over_budget();
-        match self.open.last_mut() {
-            Some(last) if last.is_like(&period) => *last = last.merged(&period),
-            _ => {
-                // After the clock was set back, the new period overlaps the open ones.
-                period::append(&mut self.open, &[period], i64::MIN);
-                period::compact(&mut self.open, OPEN_MAX);
-            }
+        period::append(&mut self.open, &[period], i64::MIN);
+        if let [.., previous, last] = self.open.as_mut_slice()
+            && previous.is_like(last)
+        {
+            *previous = previous.merged(last);
+            self.open.pop();
         }
+        period::compact(&mut self.open, OPEN_MAX);
     }
 }

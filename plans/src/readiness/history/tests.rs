@@ -85,6 +85,8 @@ impl Run {
                 side: self.side,
                 budget_ms: Some(self.budget_ms),
                 reading,
+                late_since_ms: None,
+                is_in_drill: false,
                 has_history: self.recorded.history().has_periods(GROUP),
             };
             self.recorder.observe(self.now_ms, [observation]);
@@ -221,4 +223,17 @@ fn a_crash_while_records_are_late_is_an_interruption_that_may_hide_a_worse_p99()
     run.write(&Scope::All);
     let history = run.history();
     assert_eq!((history.interrupted_ms(), history.summaries()[0].is_lower_bound), (10_000, true));
+}
+
+#[test]
+fn the_records_of_an_outage_replace_the_time_that_looked_idle_also_if_a_write_is_repeated() {
+    let period = |from_ms, until_ms| Period::unmeasured(from_ms, until_ms, Side::Source);
+    let fresh = |from_ms, until_ms| Period { measured_ms: 10, ..period(from_ms, until_ms) };
+    let mut known = vec![fresh(0, 10), Period { idle_ms: 30, ..period(10, 40) }];
+    let written = [Period { measured_ms: 30, over_budget_ms: 30, ..period(15, 45) }, fresh(45, 55)];
+    for _ in 0..2 {
+        period::append(&mut known, &written, 0);
+        let parts = Vec::from_iter(known.iter().map(|it| (it.until_ms, it.idle_ms, it.over_budget_ms)));
+        assert_eq!(parts, [(10, 0, 0), (15, 5, 0), (45, 0, 30), (55, 0, 0)]);
+    }
 }

@@ -4,6 +4,7 @@ use serde_json::json;
 use towpath_api::Request;
 use towpath_linker::producers::Direct;
 use towpath_plans::Side;
+use towpath_plans::acls::{Operation, ResourceType};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::{assert_done, request};
 
@@ -49,5 +50,33 @@ async fn a_rollback_keeps_the_owners_denial_and_does_not_open_the_topic() {
 async fn the_printed_permissions_let_the_link_read_the_claims_on_its_source() {
     let (brokers, estate) = Brokers::start(json!({})).await;
     assert!(estate.optional.iter().any(|acl| acl.side == Side::Source && acl.name == "__towpath-claims"));
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_without_acls_moves_to_a_target_that_allows_everyone() {
+    let (brokers, mut estate) = Brokers::start(json!({ "allow_everyone_if_no_acl_found": true })).await;
+    estate.add(&estate.optional).await;
+    let is_on_resource = |acl: &&Acl| acl.side == Side::Target && acl.kind != ResourceType::Cluster;
+    estate.remove(estate.granted.iter().chain(&estate.optional).filter(is_on_resource)).await;
+    estate.remove([&producer_at_source()]).await;
+    let forwarder = |acl: &&Acl| acl.principal == "User:forwarder";
+    estate.remove(estate.granted.iter().chain(&estate.optional).filter(forwarder)).await;
+    let of_cluster = Acl {
+        side: Side::Target,
+        principal: "User:towpath".into(),
+        kind: ResourceType::Cluster,
+        name: "kafka-cluster".into(),
+        operation: Operation::Alter,
+        ..producer_at_source()
+    };
+    estate.add([&of_cluster]).await;
+    estate.plan.push_str("security: copy\n");
+    estate.succeeds(Command::Link).await;
+    estate.both_sides_end_at(10).await;
+    let dry_run = Request { dry_run: true, ..request() };
+    let moved = estate.service.move_groups(MoveKind::Cutover, FAMILY, None, &dry_run).await;
+    let problem = moved.unwrap().ended().await.problem.unwrap_or_default();
+    assert!(!problem.contains("access"), "{problem}");
     brokers.stop(estate).await;
 }

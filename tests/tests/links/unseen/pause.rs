@@ -35,7 +35,8 @@ async fn a_pause_counts_from_the_last_commit_until_the_first_one_on_the_other_si
     assert!(moved.pause_ms >= Some(DOWN_MS as u64) && moved.pause_delivered_ms.is_none(), "{moved:#?}");
     let basis = moved.pause_basis.unwrap();
     assert_eq!((basis.from, basis.until), (PauseStart::LastCommit, PauseEnd::NotObserved));
-    assert!(view.steps.iter().any(|step| step.text.contains("polled only every 500 ms")), "{view:#?}");
+    assert!(basis.start_error_ms > 0, "{basis:?}");
+    assert!(view.steps.iter().any(|step| step.text.contains("and may be up to")), "{view:#?}");
 
     let down_ms = Env::real().now_ms() - last_commit_ms;
     commit(&connect(&estate.target.address().to_string()).await.unwrap(), "ranker", 3).await;

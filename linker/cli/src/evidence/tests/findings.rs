@@ -138,6 +138,7 @@ fn time_over_the_budget_is_on_the_first_page_and_in_a_chart_after_the_link_is_ca
         records: 600,
         measured_ms: 60_000,
         over_budget_ms: 60_000,
+        drill_ms: 0,
         idle_ms: 0,
     };
     let recorded = history::entries(Periods::from([("<i>ranker".to_owned(), vec![period])])).remove(0);

@@ -109,7 +109,12 @@ fn results(moves: &[&GroupOutcome], colours: bool) -> String {
         let late = pause.zip(limit).is_some_and(|(pause, limit)| pause > limit);
         let basis = executed.and_then(|executed| executed.pause_basis);
         let is_open = basis.is_some_and(|basis| basis.is_lower_bound());
-        let pause = format!("{}{}", if is_open { "> " } else { "" }, ms(pause));
+        let longest = pause.zip(basis).map(|(pause, basis)| pause + basis.start_error_ms);
+        let pause = match (is_open, longest > pause) {
+            (true, _) => format!("> {}", ms(pause)),
+            (false, true) => format!("{} to {}", ms(pause), ms(longest)),
+            (false, false) => ms(pause),
+        };
         lines.add_row([
             Cell::new(one.group()),
             cell(one.result().map_or_else(|| NOTHING.into(), |result| result.to_string()), tone),
