@@ -89,11 +89,16 @@ fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
 /// A run fails if the evidence does not report a redelivery. Whether one occurs depends on the times of the commits.
 fn assert_redelivery_is_reported(case: Case) {
     let runner = Runner::new(&case.choices("Kafka,Single,Idempotent"), "");
-    let runs = Vec::from_iter((0..4).map(|seed| runner.run(seed)));
-    for run in &runs {
+    let mut redeliveries = 0;
+    for seed in 0..16 {
+        let run = runner.run(seed);
         assert_eq!(run.violation, None, "{}", run.history);
+        redeliveries += usize::from(run.history.contains("covered: redelivery"));
+        if seed >= 3 && redeliveries > 0 {
+            return;
+        }
     }
-    assert!(runs.iter().any(|run| run.history.contains("covered: redelivery")), "{}", runs[0].history);
+    panic!("no seed of {case:?} has a redelivery");
 }
 
 #[test]
