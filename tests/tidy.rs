@@ -132,7 +132,7 @@ const DEPENDENCIES: [(&str, &[&str]); 20] = [
 const LAYERS: [(&str, &str); 3] = [
     (
         "linker/base/src/",
-        "error text safeguard failpoint files own_delay metrics config operation cluster state outage evidence",
+        "changes error text safeguard failpoint files own_delay metrics config operation cluster state outage evidence",
     ),
     ("linker/mirror/src/", "budget maps * diff worker_session"),
     (

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
-use towpath_linker_base::cluster::coalesced::Coalesced;
+use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Linked;
@@ -152,8 +152,8 @@ pub(crate) struct Claims {
     lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
     /// The families that a later process runs under this service's tenure.
     duplicated: Mutex<BTreeSet<String>>,
-    /// By target. A release reads the claims of all families, so the families that end together share one.
-    releases: Coalesced<String, ()>,
+    /// A release reads the claims of all families, so the families that end together share one.
+    releases: PerCluster<SharedQuery<()>>,
 }
 
 impl Claims {
@@ -168,7 +168,7 @@ impl Claims {
             name: own_name(&shared.config),
             lost_tenures: Mutex::default(),
             duplicated: Mutex::default(),
-            releases: Coalesced::default(),
+            releases: PerCluster::default(),
         })
     }
 
@@ -300,10 +300,7 @@ impl Claims {
                         }
                     }
                 };
-                tokio::select! {
-                    () = claims.tasks.stop().cancelled() => {}
-                    () = renewing => {}
-                }
+                claims.tasks.stop().run_until_cancelled(renewing).await;
             });
         }
     }

@@ -12,8 +12,8 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::operation::{CommandResult, Operation, Operations, Scope};
 use towpath_linker_base::state::journal::Journal;
-use towpath_plans::PlanHash;
 use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::{OperationKind, PlanHash};
 
 use crate::family::Running;
 use crate::handles::Handles;
@@ -41,7 +41,7 @@ impl Runner {
     /// caller's future, the compiler would check the whole command for `Send` again and again.
     pub(crate) fn spawn<'a, F, Work>(
         &'a self,
-        verb: &'a str,
+        verb: OperationKind,
         running: &'a Arc<Running>,
         group: Option<&'a str>,
         request: Request,
@@ -56,7 +56,7 @@ impl Runner {
 
     async fn spawn_boxed(
         &self,
-        verb: &str,
+        verb: OperationKind,
         running: &Arc<Running>,
         group: Option<&str>,
         request: Request,
@@ -64,19 +64,19 @@ impl Runner {
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
         let link = &running.link;
-        link.mirror.mark_active();
-        let entry = requested(verb, group, &request, link.plan_hash);
+        link.mirror.polls.mark_active();
+        let entry = requested(verb.clone(), group, &request, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), entry).await?;
-        let operation = self.operations.begin(verb, link.family(), &request);
+        let operation = self.operations.begin(verb.clone(), link.family(), &request);
         if let Some(group) = group {
             operation.limit_to(Scope::Group(group.to_owned()));
         }
         let work = work(operation.clone());
         // The exit code of an incomplete diff is that of an inconclusive gate.
-        if request.dry_run || verb == "diff" {
+        if request.dry_run || verb == OperationKind::Diff {
             self.run(&operation, work);
         } else {
-            let (verb, group) = (verb.to_owned(), group.map(str::to_owned));
+            let group = group.map(str::to_owned);
             self.run(&operation, record_if_blocked(work, link.ledger.clone(), request.actor, verb, group));
         }
         Ok(operation)
@@ -107,24 +107,28 @@ async fn record_if_blocked(
     work: BoxFuture<'static, CommandResult>,
     ledger: Ledger,
     actor: Actor,
-    verb: String,
+    verb: OperationKind,
     group: Option<String>,
 ) -> CommandResult {
     let result = work.await;
-    if let Some(entry) = blocked(&verb, group.as_deref(), &result) {
+    if let Some(entry) = blocked(verb, group.as_deref(), &result) {
         record_blocked(ledger, actor, vec![entry]).await;
     }
     result
 }
 
 /// The evidence entry for `result`, if a gate or a check has blocked the command.
-pub(crate) fn blocked<T>(verb: &str, group: Option<&str>, result: &CommandResult<T>) -> Option<Body> {
+pub(crate) fn blocked<T>(
+    verb: OperationKind,
+    group: Option<&str>,
+    result: &CommandResult<T>,
+) -> Option<Body> {
     if !matches!(result.exit_code, exit::GATE_FAILED | exit::GATE_INCONCLUSIVE) {
         return None;
     }
     let checks: BTreeSet<String> =
         result.overrides.iter().map(|offered| offered.risk.spec().name.to_owned()).collect();
-    Some(Body::Blocked { verb: verb.into(), group: group.map(str::to_owned), checks: Vec::from_iter(checks) })
+    Some(Body::Blocked { verb, group: group.map(str::to_owned), checks: Vec::from_iter(checks) })
 }
 
 pub(crate) async fn record_blocked(ledger: Ledger, actor: Actor, entries: Vec<Body>) {
@@ -135,9 +139,9 @@ pub(crate) async fn record_blocked(ledger: Ledger, actor: Actor, entries: Vec<Bo
 }
 
 /// The first evidence entry of every command.
-pub(crate) fn requested(verb: &str, group: Option<&str>, request: &Request, plan: PlanHash) -> Body {
+pub(crate) fn requested(verb: OperationKind, group: Option<&str>, request: &Request, plan: PlanHash) -> Body {
     Body::Requested {
-        verb: verb.into(),
+        verb,
         group: group.map(str::to_owned),
         dry_run: request.dry_run,
         reason: request.reason.clone(),

@@ -67,7 +67,7 @@ pub async fn run(mut spec: WorkerSpec, mut services: Vec<ServiceEndpoint>) -> Pr
         if !was_accepted && let Some(problem) = rejection {
             return problem;
         }
-        env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+        delays.wait().await;
     }
 }
 

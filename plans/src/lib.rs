@@ -45,6 +45,7 @@ pub mod migration;
 pub mod model;
 pub mod offset_copies;
 pub mod offsets;
+mod operation_kind;
 pub mod readiness;
 pub mod removal;
 pub mod rollout;
@@ -58,6 +59,7 @@ pub mod transition;
 pub mod waves;
 
 pub use model::{Plan, PlanError, PlanHash, check_plans};
+pub use operation_kind::OperationKind;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

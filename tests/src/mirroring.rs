@@ -25,6 +25,7 @@ use towpath_linker_base::metrics::LinkMetrics;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::idle::SharedCluster;
 use towpath_linker_mirror::maps::{Both, Maps};
+use towpath_linker_mirror::pace::FetchLimits;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_wire::batch::{Batch, BatchBuilder, split};
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
@@ -120,6 +121,13 @@ impl Link {
         topics: &[&str],
     ) -> Result<Link> {
         let metrics = LinkMetrics::register(&Registry::new(), &options.name)?;
+        let plan = towpath_plans::model::LinkOptions {
+            backoff_fetch_ms: 500,
+            bandwidth_bytes_per_s_max: options.bandwidth_bytes_per_s,
+            pins_bandwidth_max: true,
+            ..Default::default()
+        };
+        let share = Budgets::new(&Env::real(), &options.limits).for_family(&source.cluster_id(), u64::MAX);
         let mirror = Mirror::new(MirrorSpec {
             streams_applications: Vec::new(),
             link: options.name,
@@ -131,10 +139,7 @@ impl Link {
             shared: options.shared,
             workers: Default::default(),
             limits: options.limits,
-            backoff_fetch_ms: 500,
-            bandwidth_bytes_per_s: options.bandwidth_bytes_per_s,
-            limits_live_writes: true,
-            share: Budgets::new(&Env::real(), &options.limits).for_family(&source.cluster_id(), u64::MAX),
+            fetch_limits: FetchLimits::new(plan, share),
             metrics: metrics.clone(),
             features: TargetFeatures::of(target).await?,
             maps: Maps::read(options.store, "link", &Env::real()).await?,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use towpath_env::retry::RetryPolicy;
 
 use tokio::time::timeout;
 
@@ -22,8 +23,7 @@ const STORE_LOST_MAX: Duration = Duration::from_secs(2);
 /// The time to connect, for a broker that has never been heard. After an outage of the whole cluster, it is
 /// also the time to start.
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
-const TAKEOVER_RETRY: Duration = Duration::from_secs(1);
-const TAKEOVER_RETRY_MAX: Duration = Duration::from_secs(30);
+const TAKEOVER_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Starts a detector for each other broker that has ever joined.
 pub(super) async fn watch_members(broker: Arc<Shared>, cluster: Arc<Cluster>) {
@@ -211,7 +211,7 @@ impl Detector {
                 || image.incarnation(node_id) != failed
                 || image.member(node_id).is_none_or(|member| member.state == MemberState::TakenOver)
         };
-        let mut delay = TAKEOVER_RETRY;
+        let mut failures = 0;
         while !is_over(&cluster.metadata.image()) {
             let taken = self.broker.partitions.take_over(failed, &reason, |partitions| {
                 // Their load is unknown: only the failed broker has measured it.
@@ -235,13 +235,14 @@ impl Detector {
                 }
                 Err(problem) => {
                     cluster.request_read();
+                    failures += 1;
+                    let delay = TAKEOVER_RETRIES.delay_after(failures);
                     if timeout(delay, cluster.metadata.wait_for(is_over)).await.is_err() {
                         tracing::warn!(
                             broker = node_id,
                             "cannot take over a broker, so its partitions are offline; retrying: {problem}"
                         );
                     }
-                    delay = (2 * delay).min(TAKEOVER_RETRY_MAX);
                 }
             }
         }

@@ -20,11 +20,7 @@ const VERSION: i16 = 1;
 /// Afterwards the producer gets a retriable error.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 /// The usual reason for a retry is that the markers of a transaction are being written.
-const RETRIES: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(2),
-    delay_max: Duration::from_millis(200),
-    total_max: None,
-};
+const RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(2), Duration::from_millis(200));
 
 /// The coordinator of one transactional ID on a source. COORDINATOR_LOAD_IN_PROGRESS is its only retriable
 /// error, and leaves the outcome unknown.
@@ -125,7 +121,7 @@ impl SourceCoordinator<'_> {
                     error if error.is_retriable() => self.client.forget_route(&to),
                     error => return Err(error),
                 }
-                env.sleep(delays.next_delay().unwrap_or(RETRIES.delay_max)).await;
+                delays.wait().await;
             }
         };
         timeout(RESPONSE_WITHIN, Box::pin(attempts)).await.unwrap_or(Err(E::CoordinatorLoadInProgress))

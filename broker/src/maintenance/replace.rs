@@ -207,8 +207,7 @@ impl Shared {
                 Err(ProposeError::Closed) => return Replaced::Closed,
                 Err(error) => {
                     tracing::warn!(%object, %error, "could not commit merged or compacted segments; retrying");
-                    let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-                    self.env.sleep(delay).await;
+                    delays.wait().await;
                 }
             }
         }

@@ -390,8 +390,7 @@ impl Uploader {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "could not commit a segment; retrying");
-                    let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-                    self.shared.env.sleep(delay).await;
+                    delays.wait().await;
                 }
             }
         }

@@ -32,11 +32,7 @@ use crate::partition::{Durable, Marker, Refusal};
 use crate::safeguard::Safeguard;
 
 /// A partition is usually unavailable only for the duration of a transfer.
-const RETRIES: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(10),
-    delay_max: Duration::from_millis(200),
-    total_max: None,
-};
+const RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(10), Duration::from_millis(200));
 /// How long a request waits for the markers of the producer's previous transaction.
 const COMPLETION_WAIT: Duration = Duration::from_secs(2);
 
@@ -140,7 +136,7 @@ impl Inner {
                         return;
                     }
                 }
-                inner.env.sleep(delays.next_delay().unwrap_or(RETRIES.delay_max)).await;
+                delays.wait().await;
             }
         });
     }

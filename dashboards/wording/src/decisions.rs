@@ -8,7 +8,7 @@ use towpath_dashboards::report::{Finding, FindingKind, Tone};
 use towpath_plans::evidence::{Actor, Body, Entry};
 use towpath_plans::readiness::{Check, drill_weakness};
 use towpath_plans::transition::{GroupState, LinkState};
-use towpath_plans::{Plan, PlanHash, Side};
+use towpath_plans::{OperationKind, Plan, PlanHash, Side};
 
 use super::sentence::{self, because, requester};
 
@@ -47,7 +47,7 @@ impl Decisions {
                     self.add(FindingKind::Override, at, sentence, entry.sequence);
                 }
                 let is_repeated = group.as_ref().is_some_and(|group| self.completed_groups.contains(group));
-                if verb == "complete" && !is_repeated {
+                if *verb == OperationKind::Complete && !is_repeated {
                     self.completions.push(Completion {
                         group: group.clone(),
                         actor: entry.actor.clone(),
@@ -73,7 +73,7 @@ impl Decisions {
                 }
             }
             Body::Blocked { verb, group, .. } => {
-                if verb == "complete" {
+                if *verb == OperationKind::Complete {
                     self.take_completion(group.as_deref(), entry);
                 }
                 let sentence = format!("{}; requested by {}", sentence::of(&entry.body), who());
@@ -128,7 +128,7 @@ impl Decisions {
     pub fn finish(mut self) -> Vec<Finding> {
         // Version 0.4 and earlier recorded only the request of a blocked command.
         for request in std::mem::take(&mut self.completions) {
-            let command = sentence::request("complete", request.group.as_deref(), false, &[]);
+            let command = sentence::request(&OperationKind::Complete, request.group.as_deref(), false, &[]);
             let who = requester(request.actor.as_ref());
             let sentence = format!("{command} did not lead to a completion; requested by {who}");
             self.add(FindingKind::BlockedCommand, request.at, sentence, request.entry);

@@ -9,7 +9,7 @@ use towpath_plans::evidence::{Body, Entry, GateRecord, TableEvent};
 use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::{CheckScore, Measurement, Measurements, Readiness, Scorecard};
 use towpath_plans::transition::GroupState;
-use towpath_plans::{Plan, Side};
+use towpath_plans::{OperationKind, Plan, Side};
 
 use super::sentence::{self, millis, plural};
 
@@ -98,7 +98,7 @@ impl FailedChecks {
                 }
             }
             Body::Requested { verb, group: None, dry_run, .. }
-                if matches!(verb.as_str(), "cutover" | "rollback" | "migrate") =>
+                if verb.is_move() || *verb == OperationKind::Migrate =>
             {
                 self.is_dry_run = *dry_run;
             }

@@ -2,6 +2,7 @@
 
 use towpath_dashboards::quantity::{At, Count, Millis};
 use towpath_dashboards::report::{Alarm, Final, Gate, Move, Pause, Request, State, Tone};
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::{Body, Entry, GateRecord, Translation};
 use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::DRILL_HOLD;
@@ -14,7 +15,7 @@ use super::sentence;
 pub struct Moves {
     moves: Vec<Attempt>,
     /// Requests that no move has begun for yet, by verb and group.
-    asked: Vec<(String, Option<String>, Request)>,
+    asked: Vec<(OperationKind, Option<String>, Request)>,
 }
 
 /// One attempt, or a dry run of one.
@@ -33,8 +34,8 @@ struct Attempt {
 
 impl Moves {
     /// Keeps what was asked for until a move begins that it fits.
-    pub fn asked(&mut self, verb: &str, group: Option<&str>, request: &Request) {
-        self.asked.push((verb.to_owned(), group.map(str::to_owned), request.clone()));
+    pub fn asked(&mut self, verb: &OperationKind, group: Option<&str>, request: &Request) {
+        self.asked.push((verb.clone(), group.map(str::to_owned), request.clone()));
     }
 
     /// Takes what an entry says about a move.
@@ -110,7 +111,7 @@ impl Moves {
     }
 
     fn show_as_hold(&mut self, index: usize) {
-        let drill = self.asked.iter().rfind(|(asked, _, _)| asked == "drill-burst");
+        let drill = self.asked.iter().rfind(|(asked, _, _)| *asked == OperationKind::DrillBurst);
         let hold = &mut self.moves[index];
         hold.shown.title = format!("Hold of {} by a drill", hold.group);
         hold.shown.asked = drill.map(|(_, _, request)| request.clone());
@@ -139,9 +140,10 @@ impl Moves {
         let title = format!("{} of {group}", sentence::verb_word(verb));
         let attempt = number.map_or_else(|| "dry run".into(), |number| format!("attempt {number}"));
         // A request without a group is for all of them: it stays for the next one.
-        let asked = self.asked.iter().rposition(|(asked, of, _)| {
-            *asked == verb.to_string() && of.as_deref().is_none_or(|of| of == group)
-        });
+        let asked = self
+            .asked
+            .iter()
+            .rposition(|(asked, of, _)| *asked == verb.into() && of.as_deref().is_none_or(|of| of == group));
         let asked = asked.map(|index| match self.asked[index].1 {
             Some(_) => self.asked.remove(index).2,
             None => self.asked[index].2.clone(),

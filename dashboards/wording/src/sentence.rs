@@ -1,7 +1,6 @@
 //! Each entry of evidence in one sentence, for `evidence list` and the report.
 
 use towpath_dashboards::quantity::{At, Count, Millis};
-use towpath_plans::Side;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{
     Actor, Body, GateRecord, MemberTrace, PartitionCompared, PauseKind, RangeCompared, Translation,
@@ -9,6 +8,7 @@ use towpath_plans::evidence::{
 use towpath_plans::gates::Verdict;
 use towpath_plans::steps::describe_change;
 use towpath_plans::transition::{GroupState, LinkState, MoveKind, Origin, Repeated};
+use towpath_plans::{OperationKind, Side};
 
 /// What an entry says, in a sentence without a full stop.
 pub fn of(body: &Body) -> String {
@@ -339,7 +339,7 @@ pub fn requester(who: Option<&Actor>) -> String {
 }
 
 /// What was asked for.
-pub fn request(verb: &str, group: Option<&str>, dry_run: bool, accepted: &[String]) -> String {
+pub fn request(verb: &OperationKind, group: Option<&str>, dry_run: bool, accepted: &[String]) -> String {
     let group = group.map(|group| format!(" {group}")).unwrap_or_default();
     let accepting = match accepted {
         [] => String::new(),

@@ -1,6 +1,7 @@
 //! Operations: commands that the service runs in the background, with their steps and their result.
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::{Acceptance, Risk};
 use utoipa::ToSchema;
@@ -160,7 +161,8 @@ pub struct OperationView<O = Outcome> {
     /// Unique until the service restarts. An armed move keeps its ID.
     pub id: String,
     /// The command, for example `cutover`.
-    pub verb: String,
+    #[schema(value_type = String)]
+    pub verb: OperationKind,
     /// Family name.
     pub family: String,
     /// The caller and the options.
@@ -244,7 +246,8 @@ pub struct UnderWay {
     /// Operation ID.
     pub operation: String,
     /// The command, for example `cutover`.
-    pub verb: String,
+    #[schema(value_type = String)]
+    pub verb: OperationKind,
     /// Family name.
     pub family: String,
     /// When the operation started, in milliseconds since the epoch.

@@ -4,7 +4,6 @@ pub mod acls;
 pub mod addresses;
 pub mod authorizer;
 pub mod brokers;
-pub mod coalesced;
 pub mod defaults;
 pub mod denied;
 mod features;

@@ -304,6 +304,7 @@ mod tests {
     #[test]
     fn every_error_has_a_message_and_a_fix_of_its_own() {
         let cluster = LinkerError::cluster(Side::Source, "list topics")(ClientError::Unreachable {
+            is_advertised: false,
             address: "a:1".into(),
             reason: "refused".into(),
             fix: "start it".into(),

@@ -13,8 +13,10 @@ use towpath_api::{
     OperationState, OperationView, Outcome, Progress, Request, STEPS_FIRST_KEPT, StepSeen, exit,
 };
 use towpath_env::{Env, Problem};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::Acceptance;
 
+use crate::changes::FamilyChanges;
 use crate::error::{Kind, LinkerError};
 
 /// How an operation, or one part of it with a result of type `T`, ends.
@@ -88,6 +90,7 @@ pub struct Operation {
     /// By group.
     pauses: Mutex<BTreeMap<String, PauseSoFar>>,
     ended: Arc<Notify>,
+    changes: FamilyChanges,
     scope: OnceLock<Scope>,
     is_silent: bool,
 }
@@ -115,7 +118,7 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationSummary {
     pub id: String,
-    pub verb: String,
+    pub verb: OperationKind,
     pub family: String,
     pub scope: Scope,
     pub request: Request,
@@ -143,6 +146,7 @@ impl Operation {
             abort: self.abort.clone(),
             pauses: Mutex::default(),
             ended: Arc::default(),
+            changes: FamilyChanges::default(),
             scope: self.scope.clone(),
             is_silent: true,
         })
@@ -227,6 +231,7 @@ impl Operation {
             true
         });
         self.ended.notify_one();
+        self.changes.announce(&self.view.borrow().family);
     }
 
     /// The operation as it is now.
@@ -242,6 +247,7 @@ impl Operation {
     /// Requests an abort. A move honors the request only until its record step.
     pub fn abort(&self, reason: impl Into<String>) {
         self.abort.send_replace(Some(reason.into()));
+        self.changes.announce(&self.view.borrow().family);
     }
 
     /// The reason for stopping, once `abort` was called.
@@ -286,6 +292,7 @@ pub struct Operations {
     /// Oldest first. Locked after `all`.
     by_family: Mutex<BTreeMap<String, Vec<Arc<Operation>>>>,
     changed: Arc<Notify>,
+    changes: FamilyChanges,
 }
 
 impl Operations {
@@ -298,14 +305,20 @@ impl Operations {
             all: Mutex::default(),
             by_family: Mutex::default(),
             changed: Arc::default(),
+            changes: FamilyChanges::default(),
         }
     }
 
-    pub fn begin(&self, verb: &str, family: &str, request: &Request) -> Arc<Operation> {
-        self.begin_as(self.new_id(verb), self.env.now_ms(), verb, family, request)
+    /// Announces there when an operation begins, is aborted, or ends.
+    pub fn announcing(self, changes: FamilyChanges) -> Operations {
+        Operations { changes, ..self }
     }
 
-    pub fn new_id(&self, verb: &str) -> String {
+    pub fn begin(&self, verb: OperationKind, family: &str, request: &Request) -> Arc<Operation> {
+        self.begin_as(self.new_id(&verb), self.env.now_ms(), verb, family, request)
+    }
+
+    pub fn new_id(&self, verb: &OperationKind) -> String {
         format!("{verb}-{}", &self.env.uuid().simple().to_string()[..ID_DIGITS])
     }
 
@@ -314,13 +327,13 @@ impl Operations {
         &self,
         id: String,
         started_ms: i64,
-        verb: &str,
+        verb: OperationKind,
         family: &str,
         request: &Request,
     ) -> Arc<Operation> {
         let view = OperationView {
             id,
-            verb: verb.into(),
+            verb,
             family: family.into(),
             request: request.clone(),
             started_ms,
@@ -342,6 +355,7 @@ impl Operations {
             abort: watch::Sender::new(None),
             pauses: Mutex::default(),
             ended: self.changed.clone(),
+            changes: self.changes.clone(),
             scope: OnceLock::new(),
             is_silent: false,
         });
@@ -351,6 +365,7 @@ impl Operations {
         let mut by_family = self.by_family.lock();
         by_family.entry(family.to_owned()).or_default().push(operation.clone());
         self.changed.notify_one();
+        self.changes.announce(family);
         // Pruning visits the operations of every family, so a large estate is pruned less often.
         let prune_every = by_family.len().div_ceil(FAMILIES_PRUNED_PER_OPERATION);
         if !next.is_multiple_of(prune_every as u64) {
@@ -421,7 +436,7 @@ impl Operations {
 fn may_be_awaited(operation: &Arc<Operation>, of_family: &[Arc<Operation>]) -> bool {
     let latest_migration = of_family.iter().rfind(|other| {
         let view = other.view.borrow();
-        view.verb == "migrate" && !view.request.dry_run
+        view.verb == OperationKind::Migrate && !view.request.dry_run
     });
     of_family.last().into_iter().chain(latest_migration).any(|kept| Arc::ptr_eq(kept, operation))
 }
@@ -435,6 +450,8 @@ const FAMILIES_PRUNED_PER_OPERATION: usize = 50;
 
 #[cfg(test)]
 mod tests {
+    use towpath_plans::OperationKind::{Complete, Cutover, Diff};
+
     use towpath_plans::evidence::Actor;
     use towpath_plans::gates::Risk;
 
@@ -451,7 +468,7 @@ mod tests {
     #[tokio::test]
     async fn a_late_watcher_sees_every_step() {
         let operations = Operations::new(Env::seeded(1, 0), 10);
-        let operation = operations.begin("cutover", "views", &request());
+        let operation = operations.begin(Cutover, "views", &request());
         operation.step(Some("ranker"), "fenced");
         operation.end(CommandResult::done(would("pause")));
         operation.end(CommandResult::done(would("resume")));
@@ -463,7 +480,7 @@ mod tests {
 
     #[test]
     fn a_problem_is_one_text_for_people_and_fields_for_scripts() {
-        let operation = Operations::new(Env::seeded(1, 0), 10).begin("cutover", "views", &request());
+        let operation = Operations::new(Env::seeded(1, 0), 10).begin(Cutover, "views", &request());
         operation.end(CommandResult::failed(&LinkerError::refused("a group is away", "roll it back")));
         let view = operation.view();
         assert_eq!(view.problem.as_deref(), Some("a group is away\nfix: roll it back"));
@@ -475,7 +492,7 @@ mod tests {
     fn the_overrides_of_an_error_do_not_depend_on_the_words_of_its_fix() {
         let operations = Operations::new(Env::seeded(1, 0), 10);
         let overrides_of = |error: LinkerError| {
-            let operation = operations.begin("complete", "views", &request());
+            let operation = operations.begin(Complete, "views", &request());
             operation.end(CommandResult::<()>::blocked(&error).with(would("complete")));
             operation.view().overrides
         };
@@ -486,7 +503,7 @@ mod tests {
 
     #[test]
     fn an_operation_keeps_its_first_steps_and_its_latest_and_counts_the_others() {
-        let operation = Operations::new(Env::seeded(1, 0), 10).begin("cutover", "views", &request());
+        let operation = Operations::new(Env::seeded(1, 0), 10).begin(Cutover, "views", &request());
         let count = STEPS_KEPT_MAX + 7;
         (0..count).for_each(|number| operation.step(None, number.to_string()));
         let view = operation.view();
@@ -498,7 +515,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_abort_drops_work_that_waits_and_keeps_what_was_done() {
-        let operation = Operations::new(Env::seeded(1, 0), 10).begin("cutover", "views", &request());
+        let operation = Operations::new(Env::seeded(1, 0), 10).begin(Cutover, "views", &request());
         assert_eq!(operation.unless_aborted(async { 7 }).await, Ok(7));
         let waiting = operation.unless_aborted(std::future::pending::<()>());
         operation.abort("wrong day");
@@ -508,11 +525,11 @@ mod tests {
     #[test]
     fn ended_operations_are_forgotten_beyond_the_limit_and_running_ones_never() {
         let operations = Operations::new(Env::seeded(1, 0), 2);
-        let running = operations.begin("diff", "views", &request());
+        let running = operations.begin(Diff, "views", &request());
         for _ in 0..5 {
-            operations.begin("status", "views", &request()).end(CommandResult::done(would("pause")));
+            operations.begin(Diff, "views", &request()).end(CommandResult::done(would("pause")));
         }
-        operations.begin("status", "views", &request());
+        operations.begin(Diff, "views", &request());
         assert_eq!(operations.views(None).len(), 1 + 2 + 1);
         assert_eq!(operations.views(Some(OperationState::Running)).len(), 2);
         assert!(operations.get(&running.view().id).is_some());
@@ -523,10 +540,12 @@ mod tests {
         let operations = Operations::new(Env::seeded(1, 0), 2);
         for verb in ["link", "migrate", "diff", "pause"] {
             for family in 0..10 {
-                operations.begin(verb, &family.to_string(), &request()).end(CommandResult::done(would(verb)));
+                operations
+                    .begin(verb.into(), &family.to_string(), &request())
+                    .end(CommandResult::done(would(verb)));
             }
         }
-        assert_eq!(operations.map_of("0", |view| view.verb.clone()), ["migrate", "pause"]);
+        assert_eq!(operations.map_of("0", |view| view.verb.to_string()), ["migrate", "pause"]);
         assert_eq!(operations.views(None).len(), 20);
     }
 
@@ -534,7 +553,7 @@ mod tests {
     fn the_operations_of_a_large_estate_stay_bounded() {
         let operations = Operations::new(Env::seeded(1, 0), 2);
         for family in (0..200).cycle().take(1_000) {
-            operations.begin("diff", &family.to_string(), &request()).end(CommandResult::done(would("diff")));
+            operations.begin(Diff, &family.to_string(), &request()).end(CommandResult::done(would("diff")));
         }
         assert!((200..204).contains(&operations.views(None).len()));
     }

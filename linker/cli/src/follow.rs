@@ -237,7 +237,7 @@ async fn follow_once(
 }
 
 fn lost(view: &ReceivedOperation, failure: &Failure) -> Failure {
-    let status = if view.verb.starts_with("table-") { "table status" } else { "status" };
+    let status = if view.verb.is_of_table() { "table status" } else { "status" };
     let problem = Problem::new(
         format!("cannot follow {} any longer: {}; its outcome is unknown", view.id, failure.problem.message),
         format!("check `towpath {status} {}`; retrying the command is safe", view.family),

@@ -224,12 +224,23 @@ impl Holder {
     ) -> Result<(JoinGroupResponse, Arc<Connection>), LinkerError> {
         self.remove_trigger().await?;
         let connection = self.connection().await?;
+        Ok((self.join_as_leader(&connection, member_id, assignors, stop_timeout, late).await?, connection))
+    }
+
+    async fn join_as_leader(
+        &self,
+        connection: &Connection,
+        member_id: &str,
+        assignors: &[String],
+        stop_timeout: Option<Duration>,
+        late: &mut Vec<GroupMember>,
+    ) -> Result<JoinGroupResponse, LinkerError> {
         loop {
             let join =
-                self.begin(&connection, self.join(member_id, assignors, self.leader_subscription())).await?;
+                self.begin(connection, self.join(member_id, assignors, self.leader_subscription())).await?;
             let joined = self.await_join_response(join, stop_timeout, late).await?;
             if !self.session.retries_after(&joined) {
-                return Ok((joined, connection));
+                return Ok(joined);
             }
         }
     }

@@ -14,7 +14,6 @@ use crate::fence::{Fence, Membership};
 use crate::holder::{Holder, Parking};
 use crate::members::{self, Members};
 use crate::positions::Committed;
-use crate::query_batcher::GroupQueryBatcher;
 use crate::seats::{Seats, consumed_partitions, is_seat_member};
 use crate::watch;
 
@@ -55,15 +54,6 @@ impl KafkaGroup {
     /// The coordinator is unavailable, or rejects the request.
     pub async fn describe_group(&self) -> Result<Members, LinkerError> {
         members::describe_group(&self.client, Side::Source, &self.group, &self.own_instance_ids()).await
-    }
-
-    /// Like [`KafkaGroup::describe_group`], but waits briefly to share a request with other groups.
-    ///
-    /// # Errors
-    /// As [`KafkaGroup::describe_group`].
-    pub async fn describe_batched(&self, groups: &GroupQueryBatcher) -> Result<Members, LinkerError> {
-        let described = groups.describe(&self.group).await.map(Some);
-        members::read(Side::Source, &self.group, described, &self.own_instance_ids())
     }
 
     /// See [`consumed_partitions`].

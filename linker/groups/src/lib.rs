@@ -15,7 +15,6 @@ pub mod memberless;
 pub mod members;
 pub mod pause_limit;
 pub mod positions;
-pub mod query_batcher;
 pub mod route;
 pub mod seats;
 mod session;

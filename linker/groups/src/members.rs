@@ -8,7 +8,7 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{GroupId, LeaveGroupRequest, LeaveGroupResponse};
 use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::client::admin::{GroupDescription, GroupMember, GroupType, describe_groups, leave_group};
+use towpath_wire::client::admin::{GroupMember, GroupType, describe_groups, leave_group};
 use towpath_wire::client::{Client, ClientError, Connection, Pending};
 use towpath_wire::consumer::STREAMS;
 
@@ -81,24 +81,8 @@ pub async fn describe_group(
     group: &str,
     own_instance_ids: &[&str],
 ) -> Result<Members, LinkerError> {
-    let described = match describe_groups(client, &[group]).await {
-        Ok(mut described) => described.remove(group).transpose(),
-        Err(error) => Err(error),
-    };
-    read(side, group, described, own_instance_ids)
-}
-
-/// Converts a description as [`describe_group`] does. `Ok(None)` means that the group does not exist.
-///
-/// # Errors
-/// `described` is an error other than GROUP_ID_NOT_FOUND.
-pub fn read(
-    side: Side,
-    group: &str,
-    described: Result<Option<GroupDescription>, ClientError>,
-    own_instance_ids: &[&str],
-) -> Result<Members, LinkerError> {
-    let mut found = match described {
+    let described = describe_groups(client, &[group]).await;
+    let mut found = match described.and_then(|mut described| described.remove(group).transpose()) {
         Ok(Some(found)) => found,
         Err(error) if error.code() != Some(ResponseError::GroupIdNotFound) => {
             return Err(LinkerError::cluster(side, format!("describe group {group}"))(error));

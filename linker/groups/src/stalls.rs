@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kafka_protocol::messages::MetadataRequest;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use towpath_env::Env;
@@ -104,14 +103,13 @@ impl StallWatch {
     /// A healthy broker also delays the shared connection: it mutes a connection that has exceeded a quota
     /// (KIP-219), and handles one request at a time. The handshake of a new connection waits for neither.
     async fn responds(&self, client: &Client, broker: i32) -> bool {
-        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         let separate = async {
             self.env.sleep(SHARED_RESPONSE_MAX).await;
             client.connection(To::Broker(broker)).await
         };
         tokio::select! {
             biased;
-            Ok(_) = client.send(To::Broker(broker), request) => true,
+            Ok(()) = client.ping(broker) => true,
             Ok(_) = separate => true,
             else => false,
         }

@@ -2,9 +2,10 @@
 //! listing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use parking_lot::RwLock;
@@ -12,6 +13,7 @@ use towpath_acl::Operation;
 use towpath_api::{Activity, ListingGap, UnplannedGroup, UnplannedGroups};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::permissions::lacking;
+use towpath_linker_base::cluster::shared_query::{SharedQuery, Sharing};
 use towpath_linker_base::outage::named;
 use towpath_plans::Plan;
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -37,10 +39,8 @@ const CHECK_BROKERS: &str = "check that all brokers of the source are available"
 /// The latest result, and the history of commits.
 #[derive(Default)]
 pub struct GroupSurvey {
-    /// Refreshes do not overlap, so that results are recorded in order.
-    /// The value is the number of the last finished refresh, counted from 0, and its mode.
-    refreshing: tokio::sync::Mutex<Option<(u64, Denied)>>,
-    refreshes_begun: AtomicU64,
+    /// Refreshes do not overlap, so that results are recorded in order. Each returns its mode.
+    refreshes: SharedQuery<Denied, Infallible>,
     latest: RwLock<SurveyResult>,
 }
 
@@ -91,22 +91,22 @@ impl GroupSurvey {
     ///
     /// The callers that are waiting when a refresh begins share that refresh.
     pub async fn refresh(&self, cluster: &Cluster, denied: Denied) {
-        let env = cluster.client.env();
-        let next_number = self.refreshes_begun.load(Ordering::SeqCst);
-        let mut finished = self.refreshing.lock().await;
-        if finished
-            .is_some_and(|(number, mode)| number >= next_number && (mode == denied || mode == Denied::Retry))
-        {
-            return;
+        loop {
+            let query = self.record_survey(cluster, denied).map(|()| Ok(denied));
+            let Ok(mode) = self.refreshes.get(cluster.client.env(), Sharing::default(), query).await;
+            if *mode == denied || *mode == Denied::Retry {
+                return;
+            }
         }
-        let number = self.refreshes_begun.fetch_add(1, Ordering::SeqCst);
+    }
+
+    async fn record_survey(&self, cluster: &Cluster, denied: Denied) {
         let surveyed = tokio::select! {
             surveyed = self.survey(cluster, denied) => surveyed.map_err(|error| error.to_string()),
-            () = env.sleep(REFRESH_TIMEOUT) => {
+            () = cluster.client.env().sleep(REFRESH_TIMEOUT) => {
                 Err(format!("no result within {} s", REFRESH_TIMEOUT.as_secs()))
             }
         };
-        *finished = Some((number, denied));
         match surveyed {
             Ok(surveyed) => *self.latest.write() = surveyed,
             Err(cause) => {

@@ -72,26 +72,23 @@ const COMPARISONS_MAX: usize = 16;
 /// Reads all partitions of the route until it has none, or until `stop`.
 pub(crate) async fn run(mirror: Arc<Mirror>, route: BrokerRoute, stop: CancellationToken) {
     let broker = route.broker;
-    let used = mirror.broker_limits.lock().entry((mirror.origin(), broker)).or_default().clone();
+    let (pace, backlog) = mirror.fetch_limits.of_broker(mirror.origin(), broker);
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
-    let limit = mirror.bandwidth_bytes_per_s();
-    let (total_limit, backlog_limit) = if mirror.limits_live_writes { (limit, 0) } else { (0, limit) };
     let mut fetcher = Fetcher {
         mirror: &mirror,
         route,
         session: Session::default(),
         followers: Followers::new(mirror.source.config()),
-        pace: Pace::new(total_limit, Duration::from_millis(mirror.backoff_fetch_ms)).sharing(used.total),
-        backlog: Backlog::new(mirror.share.account(broker), backlog_limit).sharing(used.backlog),
+        pace,
+        backlog,
         starved: HashMap::new(),
         common_fetches: CommonFetches::default(),
         identified: HashSet::new(),
         compared: HashSet::new(),
     };
     while !stop.is_cancelled() {
-        let result = tokio::select! {
-            () = stop.cancelled() => return,
-            result = fetcher.read_until_error(&mut delays) => result,
+        let Some(result) = stop.run_until_cancelled(fetcher.read_until_error(&mut delays)).await else {
+            return;
         };
         let error = match result {
             Err(error)
@@ -111,10 +108,7 @@ pub(crate) async fn run(mirror: Arc<Mirror>, route: BrokerRoute, stop: Cancellat
         tracing::info!(side = %mirror.origin(), broker, %error, "cannot fetch from the broker; retrying");
         mirror.errors(mirror.origin()).inc();
         mirror.request_metadata_refresh();
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = mirror.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)) => {}
-        }
+        let Some(()) = stop.run_until_cancelled(delays.wait()).await else { return };
     }
 }
 
@@ -436,7 +430,7 @@ impl Fetcher<'_> {
         let is_distance = 2 * round_trip > fetch.latency && round_trip >= DISTANT_ROUND_TRIP;
         let cause = if is_distance { Bottleneck::Network } else { Bottleneck::SourceOrNetwork };
         let delivery = self.mirror.env.elapsed().saturating_sub(fetch.started + fetch.latency);
-        let mut spent = self.mirror.delays.lock();
+        let mut spent = self.mirror.fetch_limits.delays.lock();
         spent.add(cause, fetch.latency);
         spent.add(Bottleneck::Target, delivery);
     }
@@ -449,7 +443,7 @@ impl Fetcher<'_> {
         let wait = self.pace.after(fetch.bytes, measured, now).max(fetch.throttled);
         let cause =
             if self.pace.limits_until(now + wait) { Bottleneck::LinkBandwidth } else { Bottleneck::Source };
-        mirror.delays.lock().add(cause, wait);
+        mirror.fetch_limits.delays.lock().add(cause, wait);
         mirror.metrics.throttled_seconds.inc_by(wait.as_secs_f64());
         let rest = if fetch.has_backlog { Duration::ZERO } else { rest(fetch.partitions, fetch.latency) };
         if !wait.max(rest).is_zero() {
@@ -473,11 +467,7 @@ impl Fetcher<'_> {
             (fetch.started + POLL_INTERVAL).saturating_sub(mirror.env.elapsed())
         };
         if !wait.is_zero() {
-            tokio::select! {
-                biased;
-                () = mirror.awaited.any() => {}
-                () = mirror.env.sleep(wait) => {}
-            }
+            let _ = tokio::time::timeout(wait, mirror.awaited.any()).await;
         }
     }
 
@@ -503,7 +493,7 @@ impl Fetcher<'_> {
 
     fn note_deferral(&self, limit: Bottleneck, since: Duration) {
         let time = self.mirror.env.elapsed().saturating_sub(since);
-        self.mirror.delays.lock().add(limit, time);
+        self.mirror.fetch_limits.delays.lock().add(limit, time);
         self.mirror.metrics.throttled_seconds.inc_by(time.as_secs_f64());
     }
 
@@ -708,8 +698,8 @@ fn request(
 ) -> FetchRequest {
     let limits = &mirror.limits;
     let mut bytes_max = limits.fetch_bytes_max;
-    let bandwidth = mirror.bandwidth_bytes_per_s();
-    if mirror.limits_live_writes && bandwidth > 0 {
+    let (bandwidth, _) = mirror.fetch_limits.bytes_per_s(mirror.origin());
+    if bandwidth > 0 {
         bytes_max = bytes_max.min((bandwidth / FETCHES_PER_S).max(FETCH_BYTES_MIN) as usize);
     }
     let backlog_bytes = size.backlog_bytes(backlogs(requested), USUAL_PARTITION_BYTES);

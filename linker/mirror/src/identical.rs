@@ -139,7 +139,7 @@ impl Mirror {
         if matches!(missing().await, Ok(None)) {
             return;
         }
-        let padding = &mut *self.copy_padding[side][slot].lock().await;
+        let padding = &mut *self.padding.of_copies[side][slot].lock().await;
         while self.env.elapsed() >= padding.markers_not_before
             && let Ok(missing) = missing().await
         {

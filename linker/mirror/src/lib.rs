@@ -36,6 +36,7 @@ pub mod maps;
 mod outgoing_batches;
 pub mod pace;
 pub mod padding;
+mod placement;
 pub mod positions;
 mod producer;
 pub mod replicator;
@@ -54,12 +55,11 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
 use kafka_protocol::ResponseError;
 use parking_lot::{Mutex, RwLock};
 use prometheus::IntCounter;
-use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use towpath_env::Env;
@@ -70,14 +70,13 @@ use towpath_linker_base::metrics::LinkMetrics;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::state::journal::Journal;
 use towpath_plans::model::Offsets;
-use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, empty_tails, list_offset};
+use towpath_wire::client::admin::{OffsetSpec, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-use crate::budget::Share;
-use crate::budget::delays::Delays;
 use crate::idle::SharedCluster;
+use crate::idle::schedule::FamilySchedule;
 use crate::maps::{Both, Maps};
-use crate::pace::BrokerLimits;
+use crate::pace::FetchLimits;
 use crate::route::{BrokerRoute, RouteKey};
 use crate::workers::{FamilyWorkers, Workers};
 use chunk::Chunk;
@@ -127,14 +126,7 @@ pub struct MirrorSpec {
     pub shared: Both<SharedCluster>,
     pub workers: FamilyWorkers,
     pub limits: Limits,
-    /// The limit for each source broker; 0 means unlimited.
-    pub bandwidth_bytes_per_s: u64,
-    /// Whether that limit includes the live writes. Otherwise it applies only to the backlog.
-    pub limits_live_writes: bool,
-    /// The family's share of the source brokers' budgets.
-    pub share: Arc<Share>,
-    /// The plan's `link.backoff_fetch`.
-    pub backoff_fetch_ms: u64,
+    pub fetch_limits: FetchLimits,
     pub metrics: LinkMetrics,
     pub features: TargetFeatures,
     /// The family's offset maps.
@@ -154,53 +146,35 @@ pub struct Mirror {
     pub source_cluster_id: String,
     pub target: Client,
     pub limits: Limits,
-    bandwidth_bytes_per_s: u64,
-    limits_live_writes: bool,
-    pub(crate) share: Arc<Share>,
-    /// Where the fetchers with a backlog have spent their time since the backlog was last measured.
-    pub(crate) delays: Mutex<Delays>,
+    fetch_limits: FetchLimits,
     awaited: awaited::Awaited,
+    /// Whether the writers must send nothing new: see [`Mirror::flush`].
+    is_flushing: watch::Sender<bool>,
     shared: Both<SharedCluster>,
     workers: FamilyWorkers,
-    /// By broker of the origin. Its fetchers through different workers share the plan's bandwidth.
-    broker_limits: Mutex<BTreeMap<(Side, i32), BrokerLimits>>,
     idleness: idle::rest::Idleness,
-    backoff_fetch_ms: u64,
+    pub polls: FamilySchedule,
     pub metrics: LinkMetrics,
     pub features: TargetFeatures,
     pub maps: Maps,
     pub arrivals: Arc<arrivals::Arrivals>,
     /// Whether the plan has `offsets: identical`, and the target is a Kafka cluster.
     pub identical_offsets: bool,
-    copy_padding: Both<[tokio::sync::Mutex<identical::CopyPadding>; identical::SLOTS]>,
     direction: RwLock<Direction>,
     streams_applications: Vec<String>,
-    /// The producer IDs for partitions that are written for the first time.
-    authors: Both<OnceCell<ProducerIdentity>>,
-    /// Whether the writers must send nothing new: see [`Mirror::flush`].
-    is_flushing: watch::Sender<bool>,
-    /// Notified when the outcome of a batch becomes unknown.
-    outcome_unknown: Notify,
-    tails_checked_ms: AtomicI64,
-    padding_denied: Mutex<padding::Denials>,
-    direct_writes: strays::DirectWrites,
+    tails: tail::Tails,
+    padding: padding::Padding,
+    pub direct_writes: strays::DirectWrites,
     opposite_write: Mutex<Option<rival::OppositeWrite>>,
     /// Write-locked while the target may already forward producers, although the mirror has not changed its
     /// direction yet.
     pub switching: tokio::sync::RwLock<()>,
-    /// The offsets of direct writes that were deleted before they were copied.
-    pub strays_lost: Mutex<BTreeMap<(TopicPartition, Side), std::ops::Range<i64>>>,
     /// Counts acknowledgements, so that a drain can wait for progress.
-    pub(crate) acknowledged: watch::Sender<u64>,
-    /// Changes when a partition is added.
-    pub grown: watch::Sender<()>,
+    acknowledged: watch::Sender<u64>,
     in_flight: Arc<Semaphore>,
     /// One permit for each core, which the merges of all writers share.
     merge_threads: Arc<Semaphore>,
-    partitions: RwLock<BTreeMap<TopicPartition, MirroredPartition>>,
-    /// The results of [`Mirror::partitions_on`]. Locked before `partitions`, and cleared after each change of
-    /// them.
-    by_broker: Mutex<BTreeMap<(Side, RouteKey), Vec<MirroredPartition>>>,
+    partitions: placement::Placement,
     stale: Notify,
     rejections: Notify,
     running: Mutex<Running>,
@@ -222,45 +196,39 @@ impl Mirror {
         spec.target.use_spares(&spec.shared.target.spares);
         spec.workers.update_members(spec.limits.mirror_in_flight_bytes_max);
         Arc::new(Mirror {
+            polls: FamilySchedule::new(
+                spec.env.clone(),
+                spec.limits.topic_check_ms,
+                spec.shared.source.schedule.clone(),
+            ),
             link: spec.link,
             env: spec.env,
             source: spec.source,
             source_cluster_id: spec.source_cluster_id,
             target: spec.target,
-            bandwidth_bytes_per_s: spec.bandwidth_bytes_per_s,
-            limits_live_writes: spec.limits_live_writes,
-            share: spec.share,
-            delays: Mutex::default(),
+            fetch_limits: spec.fetch_limits,
             awaited: awaited::Awaited::default(),
+            is_flushing: watch::Sender::new(false),
             shared: spec.shared,
             workers: spec.workers,
-            broker_limits: Mutex::default(),
             idleness: idle::rest::Idleness::default(),
-            backoff_fetch_ms: spec.backoff_fetch_ms,
             metrics: spec.metrics,
             features: spec.features,
             maps: spec.maps,
             arrivals: Arc::default(),
             identical_offsets: spec.offsets == Offsets::Identical && !spec.features.keeps_offsets,
-            copy_padding: Both::default(),
             direction: RwLock::new(spec.direction),
             streams_applications: spec.streams_applications,
-            authors: Both::default(),
-            is_flushing: watch::Sender::new(false),
-            outcome_unknown: Notify::new(),
-            tails_checked_ms: AtomicI64::new(0),
-            padding_denied: Mutex::default(),
+            tails: tail::Tails::default(),
+            padding: padding::Padding::default(),
             direct_writes: strays::DirectWrites::default(),
             opposite_write: Mutex::default(),
             switching: tokio::sync::RwLock::default(),
-            strays_lost: Mutex::default(),
             acknowledged: watch::Sender::new(0),
-            grown: watch::Sender::new(()),
             in_flight: Arc::new(Semaphore::new(spec.limits.mirror_in_flight_bytes_max)),
             merge_threads: Arc::new(Semaphore::new(cores::available())),
             limits: spec.limits,
-            partitions: RwLock::default(),
-            by_broker: Mutex::default(),
+            partitions: placement::Placement::default(),
             stale: Notify::new(),
             rejections: Notify::new(),
             running: Mutex::default(),
@@ -314,16 +282,6 @@ impl Mirror {
         }
     }
 
-    /// The limit for each of the origin's brokers; 0 means unlimited.
-    pub fn bandwidth_bytes_per_s(&self) -> u64 {
-        match self.direction() {
-            Direction::Forward => self.bandwidth_bytes_per_s,
-            // The write-back adds no load, because the producers would otherwise have written these records
-            // to the source.
-            Direction::Back => 0,
-        }
-    }
-
     /// Stops sending until [`Mirror::resume`], and waits until the offset maps include every batch that was
     /// sent.
     pub async fn flush(&self) {
@@ -365,32 +323,29 @@ impl Mirror {
         let direction = Direction::from(origin);
         *self.direction.write() = direction;
         if self.identical_offsets {
-            *self.padding_denied.lock() = padding::Denials::default();
+            *self.padding.denials.lock() = padding::Denials::default();
         }
-        for mirrored in self.partitions.write().values_mut() {
-            mirrored.leader_epoch = -1;
-            let Some(mut mapping) = mirrored.replicator.mapping().map(|mapping| mapping.lock()) else {
-                continue;
-            };
-            mapping.reset_in_flight(self.produces());
-            mirrored.replicator.turn(direction, &mapping, self.env.now_ms());
-        }
-        self.by_broker.lock().clear();
-        self.outcome_unknown.notify_one();
+        self.partitions.change(|partitions| {
+            for mirrored in partitions.values_mut() {
+                mirrored.leader_epoch = -1;
+                let Some(mapping) = mirrored.replicator.mapping() else { continue };
+                let mut mapping = mapping.lock();
+                mapping.reset_in_flight(self.produces());
+                mirrored.replicator.turn(direction, &mapping, self.env.now_ms());
+            }
+        });
+        self.tails.outcome_unknown.notify_one();
     }
 
     /// Adds a partition, or updates the brokers that lead it.
     pub fn place(self: &Arc<Self>, mirrored: MirroredPartition) {
         let origin = self.origin();
         let target_broker = mirrored.target_broker;
-        let mut partitions = self.partitions.write();
-        mirrored.replicator.added_ms.get_or_init(|| self.env.now_ms());
-        self.workers.assign(&mirrored);
-        let route = mirrored.route(origin);
-        let before = partitions.insert(mirrored.replicator.id.clone(), mirrored);
-        drop(partitions);
-        self.by_broker.lock().clear();
-        self.grown.send_if_modified(|()| before.is_none());
+        let (route, before) = self.partitions.change(|partitions| {
+            mirrored.replicator.added_ms.get_or_init(|| self.env.now_ms());
+            self.workers.assign(&mirrored);
+            (mirrored.route(origin), partitions.insert(mirrored.replicator.id.clone(), mirrored))
+        });
         let mut running = self.running.lock();
         if let Some(before) =
             before.filter(|before| before.target_broker != target_broker && !self.produces())
@@ -460,8 +415,7 @@ impl Mirror {
     pub fn resume(self: &Arc<Self>) {
         *self.running.lock() = Running::default();
         self.is_flushing.send_replace(false);
-        let all: Vec<MirroredPartition> = self.partitions.read().values().cloned().collect();
-        for mirrored in all {
+        for mirrored in self.partitions() {
             self.place(mirrored);
         }
     }
@@ -539,17 +493,12 @@ impl Mirror {
 
     /// The partitions that one fetcher reads.
     pub(crate) fn partitions_on(&self, key: RouteKey) -> Vec<MirroredPartition> {
-        let origin = self.origin();
-        let mut by_broker = self.by_broker.lock();
-        let mirrored = by_broker.entry((origin, key)).or_insert_with(|| {
-            self.partitions
-                .read()
-                .values()
-                .filter(|mirrored| mirrored.route(origin).key() == key)
-                .cloned()
-                .collect()
-        });
-        mirrored.clone()
+        self.partitions.on_route(self.origin(), key)
+    }
+
+    /// Changes when a partition is added.
+    pub fn grown(&self) -> watch::Receiver<()> {
+        self.partitions.grown.subscribe()
     }
 
     /// Requests a comparison of the clusters' metadata, because a leader or a topic may have changed.

@@ -1,10 +1,17 @@
 //! Limits how fast a link reads from one source broker: by bandwidth, and by backing off when the broker
 //! slows down.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use towpath_plans::Side;
+use towpath_plans::model::LinkOptions;
+
+use crate::backlog::Backlog;
+use crate::budget::Share;
+use crate::budget::delays::Delays;
 
 /// Fetches whose latency is above this multiple of the usual one count as a slow broker.
 const SLOW_FACTOR: u32 = 4;
@@ -14,11 +21,47 @@ const SMOOTHING: u32 = 16;
 /// When the bytes read so far are within a bandwidth limit.
 pub(crate) type ThrottledUntil = Arc<Mutex<Duration>>;
 
+/// How fast the fetchers of one family may read.
+pub struct FetchLimits {
+    plan: LinkOptions,
+    /// The family's share of the source brokers' budgets.
+    pub(crate) share: Arc<Share>,
+    /// Where the fetchers with a backlog have spent their time since the backlog was last measured.
+    pub(crate) delays: Mutex<Delays>,
+    /// By broker of the origin. Its fetchers through different workers share the plan's bandwidth.
+    used: Mutex<BTreeMap<(Side, i32), BrokerLimits>>,
+}
+
+impl FetchLimits {
+    pub fn new(plan: LinkOptions, share: Arc<Share>) -> FetchLimits {
+        FetchLimits { plan, share, delays: Mutex::default(), used: Mutex::default() }
+    }
+
+    /// The limits for one broker on all reads, and on the backlog alone; 0 means unlimited.
+    pub(crate) fn bytes_per_s(&self, origin: Side) -> (u64, u64) {
+        match origin {
+            // The write-back adds no load, because the producers would otherwise have written these records
+            // to the source.
+            Side::Target => (0, 0),
+            Side::Source if self.plan.limits_live_writes() => (self.plan.bandwidth_bytes_per_s_max, 0),
+            Side::Source => (0, self.plan.bandwidth_bytes_per_s_max),
+        }
+    }
+
+    pub(crate) fn of_broker(&self, origin: Side, broker: i32) -> (Pace, Backlog) {
+        let (total_limit, backlog_limit) = self.bytes_per_s(origin);
+        let used = self.used.lock().entry((origin, broker)).or_default().clone();
+        let pace = Pace::new(total_limit, Duration::from_millis(self.plan.backoff_fetch_ms));
+        let backlog = Backlog::new(self.share.account(broker), backlog_limit);
+        (Pace { throttled_until: used.total, ..pace }, backlog.sharing(used.backlog))
+    }
+}
+
 /// What a family's fetchers have used of the plan's limits for one broker.
 #[derive(Clone, Default)]
-pub(crate) struct BrokerLimits {
-    pub total: ThrottledUntil,
-    pub backlog: ThrottledUntil,
+struct BrokerLimits {
+    total: ThrottledUntil,
+    backlog: ThrottledUntil,
 }
 
 /// The pace of one fetcher. Times are durations since any fixed start.
@@ -40,10 +83,6 @@ impl Pace {
             throttled_until: ThrottledUntil::default(),
             usual_latency: None,
         }
-    }
-
-    pub(crate) fn sharing(self, throttled_until: ThrottledUntil) -> Pace {
-        Pace { throttled_until, ..self }
     }
 
     /// How long to wait at `now` before the next fetch, after one that returned `bytes` within `latency`

@@ -20,6 +20,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -30,6 +31,8 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{Capability, Client, ClientError, To, TopicPartition};
 
 use crate::chunk::{Batches, Chunk};
+use crate::identical::{CopyPadding, SLOTS};
+use crate::maps::Both;
 use crate::replicator::{Direction, FetchedRange};
 use crate::{Mirror, MirroredPartition};
 
@@ -56,6 +59,12 @@ const FAILURES_WITHOUT_ALARM: u32 = 2;
 pub(crate) enum Method {
     Markers,
     Transactions,
+}
+
+#[derive(Default)]
+pub(crate) struct Padding {
+    pub denials: Mutex<Denials>,
+    pub of_copies: Both<[tokio::sync::Mutex<CopyPadding>; SLOTS]>,
 }
 
 /// When the written side last rejected each method, on the monotonic clock.
@@ -207,7 +216,7 @@ impl Mirror {
         if !self.identical_offsets && (!self.features.keeps_offsets || self.direction() != Direction::Back) {
             return None;
         }
-        let (denied, now) = (self.padding_denied.lock(), self.env.elapsed());
+        let (denied, now) = (self.padding.denials.lock(), self.env.elapsed());
         if denied.markers.is_none_or(|at| now >= at + RETRY_DENIED_AFTER) {
             return Some(Method::Markers);
         }
@@ -216,7 +225,7 @@ impl Mirror {
     }
 
     pub(crate) fn note_padded(&self) {
-        self.padding_denied.lock().failures = 0;
+        self.padding.denials.lock().failures = 0;
         self.progressed();
     }
 
@@ -226,7 +235,7 @@ impl Mirror {
 
     /// The source rejects WriteTxnMarkers, so the link continues without it for a while.
     pub(crate) fn suspend_markers(&self, cause: &dyn std::fmt::Display) {
-        if self.padding_denied.lock().markers.replace(self.env.elapsed()).is_none() {
+        if self.padding.denials.lock().markers.replace(self.env.elapsed()).is_none() {
             tracing::info!(family = self.link, %cause, "the cluster rejects WriteTxnMarkers; padding with empty transactions");
         }
     }
@@ -234,7 +243,7 @@ impl Mirror {
     /// The same after any failure of empty transactions: an unavailable coordinator must not delay records.
     pub(crate) fn suspend_empty_transactions(&self, cause: &ClientError) {
         let lacks_permission = cause.code() == Some(ResponseError::TransactionalIdAuthorizationFailed);
-        let mut denied = self.padding_denied.lock();
+        let mut denied = self.padding.denials.lock();
         denied.transactions = Some(self.env.elapsed());
         if self.identical_offsets {
             tracing::info!(family = self.link, %cause, "cannot pad with empty transactions; retrying");
@@ -256,12 +265,12 @@ impl Mirror {
         if self.identical_offsets {
             return self.failed_padding_alarm();
         }
-        let lacks_permission = self.padding_denied.lock().lacks_permission;
+        let lacks_permission = self.padding.denials.lock().lacks_permission;
         (lacks_permission && !self.pads() && self.missing_padding() > 0).then(|| self.cannot_pad())
     }
 
     fn failed_padding_alarm(&self) -> Option<Alarm> {
-        if self.padding_denied.lock().failures <= FAILURES_WITHOUT_ALARM {
+        if self.padding.denials.lock().failures <= FAILURES_WITHOUT_ALARM {
             return None;
         }
         let side = self.origin().other();
@@ -271,7 +280,7 @@ impl Mirror {
         if !is_awaited {
             return None;
         }
-        let error = self.padding_denied.lock().cause.clone();
+        let error = self.padding.denials.lock().cause.clone();
         Some(Alarm::new(
             AlarmKind::PaddingFailed,
             format!("records are not mirrored, because the link cannot pad offsets on the {side}: {error}"),
@@ -362,13 +371,13 @@ impl Mirror {
             .await
             .map_err(failed())?;
         if ids.into_values().any(|is_allowed| is_allowed) {
-            self.padding_denied.lock().transactions = None;
+            self.padding.denials.lock().transactions = None;
             return Ok(self.permission_to_pad(true));
         }
         let topic = self.topics().pop_first().unwrap_or_default();
         let granted = may_write_markers(&self.source, &topic).await.map_err(failed())?;
         if granted {
-            self.padding_denied.lock().markers = None;
+            self.padding.denials.lock().markers = None;
         }
         Ok(self.permission_to_pad(granted))
     }

@@ -108,8 +108,7 @@ pub(crate) async fn run(
         tracing::info!(%side, broker, %error, "cannot produce to the broker; retrying");
         mirror.errors(side).inc();
         mirror.request_metadata_refresh();
-        let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-        stop.run_until_cancelled(mirror.env.sleep(delay)).await;
+        stop.run_until_cancelled(delays.wait()).await;
     }
 }
 

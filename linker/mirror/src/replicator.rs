@@ -567,7 +567,7 @@ impl Replicator {
     pub fn back_off(&self, env: &Env) {
         let mut state = self.state.lock();
         let delays = state.delays.get_or_insert_with(|| RetryPolicy::FOREVER.delays(env));
-        let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+        let delay = delays.advance();
         state.not_before = state.not_before.max(env.elapsed() + delay);
     }
 

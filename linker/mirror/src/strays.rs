@@ -17,7 +17,7 @@ mod topic_check;
 mod transfer;
 mod watch;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +53,7 @@ const CONCURRENT_COPIES_MAX: usize = 16;
 
 /// What the copies of all partitions share.
 #[derive(Default)]
-pub(crate) struct DirectWrites {
+pub struct DirectWrites {
     copies: continuous::Rounds,
     checks: continuous::Rounds,
     /// Notified when the written side may have changed.
@@ -64,6 +64,8 @@ pub(crate) struct DirectWrites {
     copied_records: AtomicU64,
     /// See [`Mirror::shorten_job_timeouts`].
     commands: Awaited,
+    /// The offsets of direct writes that were deleted before they were copied.
+    pub lost: Mutex<BTreeMap<(TopicPartition, Side), Range<i64>>>,
 }
 
 /// The last known direct write of a partition.
@@ -314,10 +316,8 @@ impl<'a> DirectWriteLog<'a> {
             {
                 Some(mirrored) => mirrored.replicator.note_purge(self.side, first),
                 None => {
-                    self.mirror
-                        .strays_lost
-                        .lock()
-                        .insert((self.id.clone(), self.side), requested.start..first);
+                    let lost = &self.mirror.direct_writes.lost;
+                    lost.lock().insert((self.id.clone(), self.side), requested.start..first);
                 }
             }
         }

@@ -5,20 +5,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, OnceCell};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_wire::batch::{RecordView, TimestampType, split};
-use towpath_wire::client::admin::{OffsetSpec, list_offsets, new_producer};
+use towpath_wire::client::admin::{OffsetSpec, ProducerIdentity, list_offsets, new_producer};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::Mirror;
-use crate::maps::{Author, InFlightState, OffsetMapping, TailBatch};
+use crate::maps::{Author, Both, InFlightState, OffsetMapping, TailBatch};
 use crate::outgoing_batches::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::replicator::{HaltKind, Replicator};
 use crate::strays::jobs::{LogReader, PartitionError};
@@ -30,6 +31,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Partitions whose tails one process reads at the same time.
 const CONCURRENT_READS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(crate) struct Tails {
+    /// The producer IDs for partitions that are written for the first time.
+    authors: Both<OnceCell<ProducerIdentity>>,
+    /// Notified when the outcome of a batch becomes unknown.
+    pub outcome_unknown: Notify,
+    pub checked_ms: AtomicI64,
+}
 
 /// The state of a partition without batches in flight, from before its end offset was requested.
 struct IdlePartition {
@@ -59,7 +69,7 @@ impl Mirror {
     pub fn mark_outcome_unknown(&self, replicator: &Replicator, mapping: &mut OffsetMapping) {
         mapping.reset_in_flight(true);
         replicator.rewind_to_resend();
-        self.outcome_unknown.notify_one();
+        self.tails.outcome_unknown.notify_one();
     }
 
     /// Extends and saves the offset maps until the future is dropped. It also runs during a pause, because
@@ -78,14 +88,14 @@ impl Mirror {
                 self.wake_unpadded().await;
                 self.env.sleep(CHECK_INTERVAL_MIN).await;
                 tokio::select! {
-                    () = self.outcome_unknown.notified() => {}
+                    () = self.tails.outcome_unknown.notified() => {}
                     () = self.rest_or_sleep(CHECK_INTERVAL, &mut rests_from) => {}
                 }
             }
         };
         let lag = async {
             loop {
-                self.next_poll(CHECK_INTERVAL).await;
+                tokio::join!(self.polls.awake(), self.env.sleep(CHECK_INTERVAL));
                 self.update_unfetched_lag().await;
             }
         };
@@ -174,7 +184,7 @@ impl Mirror {
         polled.into_iter().collect::<Result<(), _>>().map_err(failed())?;
         unobserved.retain(|id| !readable.contains_key(id));
         if unobserved.is_empty() || are_deleted(client, unobserved).await {
-            self.tails_checked_ms.store(self.env.now_ms(), Ordering::Relaxed);
+            self.tails.checked_ms.store(self.env.now_ms(), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -182,7 +192,7 @@ impl Mirror {
     /// When [`Mirror::check_tails`] or the shared sessions last had the end offset of every idle partition that
     /// exists; 0 if they never have.
     pub fn tails_checked_ms(&self) -> i64 {
-        self.tails_checked_ms.load(Ordering::Relaxed)
+        self.tails.checked_ms.load(Ordering::Relaxed)
     }
 
     async fn reconcile_tail(&self, resting: &IdlePartition, side: Side, end: i64) -> Result<(), ClientError> {
@@ -201,7 +211,7 @@ impl Mirror {
                 (tail, None)
             }
             None => {
-                let given = self.authors[side].get_or_try_init(|| new_producer(client)).await?;
+                let given = self.tails.authors[side].get_or_try_init(|| new_producer(client)).await?;
                 let author = Author::new(*given);
                 // Padding needs no producer ID, so a previous service may have written some.
                 let tail = if self.features.keeps_offsets && *from < end {

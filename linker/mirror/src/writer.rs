@@ -45,19 +45,13 @@ pub(crate) async fn run(
     let mut delays = RetryPolicy::FOREVER.delays(&mirror.env);
     let broker = route.broker;
     while !stop.is_cancelled() {
-        let connection = tokio::select! {
-            () = stop.cancelled() => return,
-            connection = Appends::open(&mirror, &route) => connection,
-        };
+        let Some(connection) = stop.run_until_cancelled(Appends::open(&mirror, &route)).await else { return };
         let result = match connection {
             Ok(connection) => {
                 delays.reset();
                 let waiting = FuturesOrdered::new();
                 let mut writer = Writer { mirror: &mirror, connection, waiting, not_before: Duration::ZERO };
-                let result = tokio::select! {
-                    () = stop.cancelled() => return,
-                    result = writer.run(&mut chunks) => result,
-                };
+                let Some(result) = stop.run_until_cancelled(writer.run(&mut chunks)).await else { return };
                 if let (Ok(()), Appends::InService(connection)) = (&result, writer.connection) {
                     mirror.target.return_connection(connection);
                 }
@@ -76,10 +70,7 @@ pub(crate) async fn run(
                 }
                 // The leadership may have moved, or the broker may have restarted with another address.
                 mirror.request_metadata_refresh();
-                tokio::select! {
-                    () = stop.cancelled() => return,
-                    () = mirror.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)) => {}
-                }
+                let Some(()) = stop.run_until_cancelled(delays.wait()).await else { return };
             }
         }
     }
@@ -290,7 +281,7 @@ fn settle_one(mirror: &Mirror, chunk: &Chunk, response: MirrorAppendPartitionRes
         let (log_start, log_end) = (response.log_start, response.log_end);
         let target = Acknowledgement { log_start, log_end, timestamp_ms, last_epoch, bytes };
         replicator.acknowledged(target);
-        mirror.acknowledged.send_modify(|count| *count += 1);
+        mirror.progressed();
         return;
     }
     let said = response.error_message.unwrap_or_else(|| name(response.error_code));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::{FamilyRecord, Linked, tenure_name};
 use towpath_plans::gates::shell_word;
@@ -134,9 +135,11 @@ impl Claims {
 
     /// Releases the topics of the links whose end is journaled.
     pub(crate) async fn release_topics(&self, target: &Cluster) {
-        let release = self.releases.get(target.name.clone(), Box::pin(self.maintain_topic_claims(target)));
+        let releases = self.releases.of(target);
+        let release =
+            releases.get(&self.env, Sharing::default(), Box::pin(self.maintain_topic_claims(target)));
         match timeout(RESPONSE_MAX, release).await {
-            Ok(Ok(())) => {}
+            Ok(Ok(_)) => {}
             Ok(Err(error)) if rejects_claims(&error) => {}
             Ok(Err(_)) | Err(_) => {
                 tracing::info!(

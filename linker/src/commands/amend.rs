@@ -6,16 +6,16 @@ use towpath_api::{Request, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::Entry;
-use towpath_plans::Plan;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::LinkState;
+use towpath_plans::{OperationKind, Plan};
 
 use crate::runner::requested;
 use crate::service::Service;
 
 impl Service {
     pub(super) fn amend(self: &Arc<Self>, plan: Plan, request: &Request) -> Arc<Operation> {
-        let operation = self.operations.begin("link", &plan.family, request);
+        let operation = self.operations.begin(OperationKind::Link, &plan.family, request);
         let (service, request, progress) = (self.clone(), request.clone(), operation.clone());
         self.runner.run(&operation, async move {
             if request.dry_run {
@@ -45,7 +45,7 @@ impl Service {
         // The evidence comes first, so that no budget is ever looser than the evidence says.
         let plan_hash = plan.hash();
         let bodies = vec![
-            requested("link", None, request, plan_hash),
+            requested(OperationKind::Link, None, request, plan_hash),
             Body::PlanAmended { plan_hash, plan: plan.canonical() },
         ];
         ledger.record_signed(Some(request.actor.clone()), bodies).await?;

@@ -7,10 +7,10 @@ use towpath_api::{Outcome, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::{Entry, FamilyRecord};
-use towpath_plans::Side;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{LinkEvent, LinkRecord, LinkState, link_transition};
+use towpath_plans::{OperationKind, Side};
 
 use super::tables::move_tables;
 use super::{link_state_result, without_evidence};
@@ -126,7 +126,7 @@ impl Cancel<'_> {
         let FamilyRecord { linked, link: before, groups, .. } = service.record_of(family)?;
         let mut ledger = service.evidence.ledger_of(&linked).await;
         if let Ok(open) = &ledger {
-            let entry = requested("cancel", None, request, linked.plan_hash);
+            let entry = requested(OperationKind::Cancel, None, request, linked.plan_hash);
             let recorded = open.record(Some(request.actor.clone()), entry).await;
             ledger = recorded.and(ledger);
         }

@@ -6,6 +6,7 @@ use towpath_api::outcome::MovesOutcome;
 use towpath_api::{Outcome, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, Scope};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 
@@ -57,14 +58,14 @@ impl Service {
             let moved = Request { with_family: request.dry_run, ..request.clone() };
             return self
                 .runner
-                .spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| {
+                .spawn(verb.into(), &running.clone(), None, request.clone(), move |operation| {
                     Waves::new(running, verb, moved, operation).move_all()
                 })
                 .await;
         };
         let (mover, request) = (mover_of(&running, name)?, request.clone());
         self.runner
-            .spawn(&verb.to_string(), &running.clone(), group, request.clone(), move |operation| async move {
+            .spawn(verb.into(), &running.clone(), group, request.clone(), move |operation| async move {
                 let result = mover.execute(verb, &request, &operation).await;
                 let (family, dry_run) = (running.link.family().to_owned(), request.dry_run);
                 result.wrap(|moved| {
@@ -105,7 +106,7 @@ impl Service {
         }
         let service = self.clone();
         self.runner
-            .spawn(&verb.to_string(), &running.clone(), None, request.clone(), move |operation| async move {
+            .spawn(verb.into(), &running.clone(), None, request.clone(), move |operation| async move {
                 operation.limit_to(Scope::Producers);
                 CommandResult::of(
                     running.move_producers(verb, direct, &service.measuring, &request, &operation).await,
@@ -169,7 +170,7 @@ impl Service {
         } else {
             request.clone().accepting(format!("that {target} is stopped (--target-is-stopped)"))
         };
-        let operation = self.operations.begin("rollback", family, &request);
+        let operation = self.operations.begin(OperationKind::Rollback, family, &request);
         operation.limit_to(group.map_or(Scope::Family, |group| Scope::Group(group.to_owned())));
         let (service, progress) = (self.clone(), operation.clone());
         let (family, group) = (family.to_owned(), group.map(str::to_owned));
@@ -206,10 +207,9 @@ impl Service {
         })?;
         mover.check_unneeded()?;
         let (mover, owned_request) = (mover.clone(), request.clone());
-        self.runner
-            .spawn("fence-release", &running, Some(group), request.clone(), move |operation| async move {
-                mover.release_left_behind(&owned_request, &operation).await.map(Outcome::FenceRelease)
-            })
-            .await
+        let work = move |operation: Arc<Operation>| async move {
+            mover.release_left_behind(&owned_request, &operation).await.map(Outcome::FenceRelease)
+        };
+        self.runner.spawn(OperationKind::FenceRelease, &running, Some(group), request.clone(), work).await
     }
 }

@@ -7,10 +7,10 @@ use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::FamilyRecord;
-use towpath_plans::Plan;
 use towpath_plans::gates::shell_word;
 use towpath_plans::migration::{Stage, Until, stages};
 use towpath_plans::model::{format_count, format_duration};
+use towpath_plans::{OperationKind, Plan};
 
 use crate::family::next_step::{alarm_wait, describe};
 use crate::link::rights::describe_missing;
@@ -116,7 +116,7 @@ pub(super) async fn dry_run(
     }
     let outcome =
         MigrationOutcome { stages: steps, until: options.until, is_linked: own.is_none(), warnings };
-    let operation = service.operations.begin("migrate", family, request);
+    let operation = service.operations.begin(OperationKind::Migrate, family, request);
     operation.end(CommandResult::done(Outcome::Migration(outcome)));
     Ok(operation)
 }

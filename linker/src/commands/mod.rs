@@ -23,6 +23,7 @@ use towpath_api::{MigrateBody, Outcome, PlanText, Request, exit};
 use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_plans::transition::LinkState;
@@ -74,7 +75,7 @@ impl Service {
         if !request.dry_run {
             self.supervisor.prepare_link(&checked, &linked).await?;
         }
-        let operation = self.operations.begin("link", &linked.plan.family, request);
+        let operation = self.operations.begin(OperationKind::Link, &linked.plan.family, request);
         let outcome = link::announce(&checked, request, &operation);
         let not_mirrored = link::not_mirrored(&checked, request);
         let (service, request, progress) = (self.clone(), request.clone(), operation.clone());
@@ -123,24 +124,24 @@ impl Service {
         let warning = self.families.forwarded_groups(&running.link.plan).map(|groups| {
             format!("warning: redeployed instances keep their partitions and stall until `towpath resume {family}`: {groups}")
         });
-        self.runner
-            .spawn("pause", &running.clone(), None, request.clone(), move |operation| async move {
-                if running.link.is_paused() {
-                    return running.nothing_to_do("the family is already paused", &operation);
-                }
-                if dry_run {
-                    let warning = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
-                    return dry(
-                        &operation,
-                        &format!("would pause mirroring; routes and fences stay in place{warning}"),
-                    );
-                }
-                if let Some(warning) = warning {
-                    operation.step(None, warning);
-                }
-                CommandResult::of(running.pause(reason, &operation).await)
-            })
-            .await
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            if running.link.is_paused() {
+                return running.nothing_to_do("the family is already paused", &operation);
+            }
+            if dry_run {
+                let warning = warning.map(|warning| format!("; {warning}")).unwrap_or_default();
+                return dry(
+                    &operation,
+                    &format!("would pause mirroring; routes and fences stay in place{warning}"),
+                );
+            }
+            if let Some(warning) = warning {
+                operation.step(None, warning);
+            }
+            CommandResult::of(running.pause(reason, &operation).await)
+        };
+        self.runner.spawn(OperationKind::Pause, &subject, None, requested, work).await
     }
 
     /// Resumes mirroring. `accept_loss` names halted partitions that continue after records that are lost to
@@ -160,33 +161,33 @@ impl Service {
             .iter()
             .fold(request.clone(), |request, id| request.allowing(Risk::Loss.of(id.to_string())));
         let service = self.clone();
-        self.runner
-            .spawn("resume", &running.clone(), None, request.clone(), move |operation| async move {
-                if request.allows(Risk::Recreated) {
-                    let restart = RestartTopics {
-                        service: &service,
-                        running: &running,
-                        request: &request,
-                        operation: &operation,
-                    };
-                    return CommandResult::of(Box::pin(restart.run()).await);
-                }
-                if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
-                    // Only now, so that resuming a paused mirror acknowledges nothing unnoticed.
-                    if running.has_unacknowledged_alarms() {
-                        if dry_run {
-                            return pause::would_acknowledge(&operation);
-                        }
-                        return running.acknowledge(&operation).await;
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            if request.allows(Risk::Recreated) {
+                let restart = RestartTopics {
+                    service: &service,
+                    running: &running,
+                    request: &request,
+                    operation: &operation,
+                };
+                return CommandResult::of(Box::pin(restart.run()).await);
+            }
+            if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
+                // Only now, so that resuming a paused mirror acknowledges nothing unnoticed.
+                if running.has_unacknowledged_alarms() {
+                    if dry_run {
+                        return pause::would_acknowledge(&operation);
                     }
-                    return running.nothing_to_do("the family is not paused", &operation);
+                    return running.acknowledge(&operation).await;
                 }
-                if dry_run {
-                    return dry(&operation, "would resume mirroring");
-                }
-                CommandResult::of(running.resume(&accept_loss, &operation).await)
-            })
-            .await
+                return running.nothing_to_do("the family is not paused", &operation);
+            }
+            if dry_run {
+                return dry(&operation, "would resume mirroring");
+            }
+            CommandResult::of(running.resume(&accept_loss, &operation).await)
+        };
+        self.runner.spawn(OperationKind::Resume, &subject, None, requested, work).await
     }
 
     /// Compares the family up to the source's current end offsets.
@@ -200,12 +201,12 @@ impl Service {
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let running = self.family(family)?;
-        self.runner
-            .spawn("diff", &running.clone(), None, request.clone(), move |operation| async move {
-                let compared = running.compare_all_partitions(from_scratch, &operation);
-                CommandResult::of(compared.await.map(diff_result))
-            })
-            .await
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            let compared = running.compare_all_partitions(from_scratch, &operation);
+            CommandResult::of(compared.await.map(diff_result))
+        };
+        self.runner.spawn(OperationKind::Diff, &subject, None, requested, work).await
     }
 
     /// Copies the records that clients wrote directly to the source after the producers had moved.
@@ -219,7 +220,7 @@ impl Service {
     ) -> Result<Arc<Operation>, LinkerError> {
         let (running, request) = (self.family(family)?, request.clone());
         self.runner
-            .spawn("strays-copy", &running.clone(), None, request.clone(), move |_| async move {
+            .spawn(OperationKind::StraysCopy, &running.clone(), None, request.clone(), move |_| async move {
                 CommandResult::of(running.producers.copy_strays(&request).await).map(Outcome::StraysCopy)
             })
             .await
@@ -237,7 +238,7 @@ impl Service {
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
         if self.record_of(family).is_ok_and(|record| record.link.state == LinkState::Completed) {
-            let operation = self.operations.begin("complete", family, request);
+            let operation = self.operations.begin(OperationKind::Complete, family, request);
             operation.step(None, "nothing to do: the family is already completed");
             operation.end(CommandResult::done(completed_outcome(self, family)?));
             return Ok(operation);
@@ -248,17 +249,13 @@ impl Service {
         let running = self.family(family)?;
         let request = request.clone();
         let service = self.clone();
-        self.runner
-            .spawn("complete", &running.clone(), None, request.clone(), move |operation| async move {
-                let completion = Completion {
-                    service: &service,
-                    running: &running,
-                    request: &request,
-                    operation: &operation,
-                };
-                Box::pin(completion.run()).await
-            })
-            .await
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            let completion =
+                Completion { service: &service, running: &running, request: &request, operation: &operation };
+            Box::pin(completion.run()).await
+        };
+        self.runner.spawn(OperationKind::Complete, &subject, None, requested, work).await
     }
 
     /// Completes one group: from then on it cannot be rolled back.
@@ -275,28 +272,24 @@ impl Service {
         let mover = mover_of(&running, group)?;
         let request = request.clone();
         let service = self.clone();
-        self.runner
-            .spawn("complete", &running.clone(), Some(group), request.clone(), move |operation| async move {
-                let completion = Completion {
-                    service: &service,
-                    running: &running,
-                    request: &request,
-                    operation: &operation,
-                };
-                if let Some(blocked) = Box::pin(completion.await_completion(Some(&*mover))).await {
-                    return blocked;
-                }
-                let result = mover.complete(&request, &operation).await;
-                let family = running.link.family().to_owned();
-                result.wrap(|group| {
-                    Outcome::GroupsCompleted(GroupsCompletedOutcome {
-                        family,
-                        dry_run: None,
-                        groups: vec![group],
-                    })
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            let completion =
+                Completion { service: &service, running: &running, request: &request, operation: &operation };
+            if let Some(blocked) = Box::pin(completion.await_completion(Some(&*mover))).await {
+                return blocked;
+            }
+            let result = mover.complete(&request, &operation).await;
+            let family = running.link.family().to_owned();
+            result.wrap(|group| {
+                Outcome::GroupsCompleted(GroupsCompletedOutcome {
+                    family,
+                    dry_run: None,
+                    groups: vec![group],
                 })
             })
-            .await
+        };
+        self.runner.spawn(OperationKind::Complete, &subject, Some(group), requested, work).await
     }
 
     /// Cancels the link. The command is rejected while a group that reads its topics is not on the source.
@@ -313,7 +306,7 @@ impl Service {
         let starting = self.families.start_attempt(family);
         let (service, owned_request, name) = (self.clone(), request.clone(), family.to_owned());
         if let Some(starting) = starting {
-            let operation = self.operations.begin("cancel", family, request);
+            let operation = self.operations.begin(OperationKind::Cancel, family, request);
             let progress = operation.clone();
             self.runner.run(&operation, async move {
                 let cancel = Cancel {
@@ -327,25 +320,21 @@ impl Service {
             return Ok(operation);
         }
         if cancel::is_cancelled(self, family) {
-            let operation = self.operations.begin("cancel", family, request);
+            let operation = self.operations.begin(OperationKind::Cancel, family, request);
             operation
                 .end(Cancel { service: self, family, request, operation: &operation }.cancelled_already()?);
             return Ok(operation);
         }
         let running = self.family(family)?;
-        self.runner
-            .spawn("cancel", &running.clone(), None, request.clone(), move |operation| async move {
-                let cancel = Cancel {
-                    service: &service,
-                    family: &name,
-                    request: &owned_request,
-                    operation: &operation,
-                };
-                let ended = cancel.cancel_running(&running).await;
-                service.supervisor.release_schemas(&running, &operation).await;
-                CommandResult::of(ended)
-            })
-            .await
+        let (subject, requested) = (running.clone(), request.clone());
+        let work = move |operation: Arc<Operation>| async move {
+            let cancel =
+                Cancel { service: &service, family: &name, request: &owned_request, operation: &operation };
+            let ended = cancel.cancel_running(&running).await;
+            service.supervisor.release_schemas(&running, &operation).await;
+            CommandResult::of(ended)
+        };
+        self.runner.spawn(OperationKind::Cancel, &subject, None, requested, work).await
     }
 
     /// # Errors

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use towpath_api::{CostBody, DrillBody, DrillKind, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
+use towpath_plans::OperationKind;
 use towpath_plans::cost::{CostError, DEFAULT_PRICES, Inputs, Prices, estimate};
 use towpath_plans::evidence::Actor;
 use towpath_plans::model::format_size;
@@ -35,8 +36,13 @@ impl Service {
         check_options(&options)?;
         let family = self.measuring.measured(name).await?;
         let exclusive = Exclusive::of(&self.measuring, &family)?;
-        let verb = format!("drill-{:?}", options.kind).to_lowercase();
-        let operation = self.begin(&family, &verb, options.group.as_deref(), &request).await?;
+        let verb = match options.kind {
+            DrillKind::Replay => OperationKind::DrillReplay,
+            DrillKind::Burst => OperationKind::DrillBurst,
+            DrillKind::Rollback => OperationKind::DrillRollback,
+            DrillKind::Recovery => OperationKind::DrillRecovery,
+        };
+        let operation = self.begin(&family, verb, options.group.as_deref(), &request).await?;
         let drill = Drill {
             freshness: self.measuring.sampler(&family),
             family,
@@ -79,7 +85,7 @@ impl Service {
         }
         let family = self.measuring.measured(name).await?;
         let exclusive = Exclusive::of(&self.measuring, &family)?;
-        let operation = self.begin(&family, "erasure-check", None, &request).await?;
+        let operation = self.begin(&family, OperationKind::ErasureCheck, None, &request).await?;
         let (bytes_per_s, watched) =
             (bytes_per_s.unwrap_or(family.plan.link.bandwidth_bytes_per_s_max), operation.clone());
         self.runner.run(&operation, async move {
@@ -128,7 +134,7 @@ impl Service {
         };
         set(Inputs::default())?;
         let family = self.measuring.measured(name).await?;
-        let operation = self.begin(&family, "cost", None, &request).await?;
+        let operation = self.begin(&family, OperationKind::Cost, None, &request).await?;
         let watched = operation.clone();
         let work = async move {
             let inputs = set(family.interruptible(&watched, cost::inputs(&family, &watched)).await?)?;
@@ -157,7 +163,7 @@ impl Service {
             ));
         }
         let family = self.measuring.measured(name).await?;
-        let operation = self.begin(&family, "attest", None, &request).await?;
+        let operation = self.begin(&family, OperationKind::Attest, None, &request).await?;
         let label = Shortfall::unknown(
             "a person's statement, not a measurement",
             "it counts only while the domain is unknown",
@@ -178,12 +184,15 @@ impl Service {
     async fn begin(
         &self,
         family: &MeasuredFamily,
-        verb: &str,
+        verb: OperationKind,
         group: Option<&str>,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
         let plan_hash = self.record_of(family.name())?.linked.plan_hash;
-        family.ledger.record(Some(request.actor.clone()), requested(verb, group, request, plan_hash)).await?;
+        family
+            .ledger
+            .record(Some(request.actor.clone()), requested(verb.clone(), group, request, plan_hash))
+            .await?;
         Ok(self.operations.begin(verb, family.name(), request))
     }
 }

@@ -59,17 +59,26 @@ impl Families {
 
     pub fn set_running(&self, running: Arc<Running>) {
         let name = running.link.family().to_owned();
-        self.by_name.write().insert(name, Family::Running(running));
+        self.replace(&name, Some(Family::Running(running)));
     }
 
     /// Returns the start attempt that `starting` replaces.
     pub fn set_starting(&self, name: &str, starting: Starting) -> Option<Starting> {
-        self.by_name.write().insert(name.to_owned(), Family::Starting(starting))?.starting()
+        self.replace(name, Some(Family::Starting(starting)))
     }
 
     /// Returns the family's start attempt, if the family was not running.
     pub fn remove(&self, name: &str) -> Option<Starting> {
-        self.by_name.write().remove(name)?.starting()
+        self.replace(name, None)
+    }
+
+    fn replace(&self, name: &str, family: Option<Family>) -> Option<Starting> {
+        let before = match family {
+            Some(family) => self.by_name.write().insert(name.to_owned(), family),
+            None => self.by_name.write().remove(name),
+        };
+        self.journal.changes().announce(name);
+        before?.starting()
     }
 
     /// As [`Families::get`], whose error about an unknown name visits every family.

@@ -117,7 +117,8 @@ mod tests {
         for steps in [1_000_u64, 4_000] {
             let actor = Actor { name: "ann".into(), authenticated: false, role: "unauthenticated".into() };
             let operations = Operations::new(Env::seeded(1, 0), 10);
-            let operation = operations.begin("cutover", "views", &Request::by(actor));
+            let operation =
+                operations.begin(towpath_plans::OperationKind::Cutover, "views", &Request::by(actor));
             let mut events = Events {
                 seen: operation.watch(),
                 stop: CancellationToken::new(),

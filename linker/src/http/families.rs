@@ -100,10 +100,7 @@ pub async fn status(
     }
     let running = running(&shared, &family)?;
     let looks: Vec<_> = running.movers.values().map(|mover| mover.first_poll()).collect();
-    tokio::select! {
-        _ = join_all(looks) => {}
-        () = running.link.env.sleep(FIRST_LOOK_MAX) => {}
-    }
+    let _ = tokio::time::timeout(FIRST_LOOK_MAX, join_all(looks)).await;
     Ok(Json(status::family(&running)))
 }
 

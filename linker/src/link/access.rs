@@ -486,11 +486,8 @@ impl Access {
         let every = Duration::from_millis(self.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL;
         while !stop.is_cancelled() {
             // A held Streams instance fails if it is denied a new internal topic.
-            let mut grown = self.mirror.grown.subscribe();
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.sync() => {}
-            }
+            let mut grown = self.mirror.grown();
+            let Some(()) = stop.run_until_cancelled(self.sync()).await else { return };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = env.sleep_until_tick(every) => {}

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,6 +17,7 @@ use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
 use towpath_linker_base::state::journal::Journal;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::workers::Workers;
 use towpath_plans::acls::{Acl, Applications, ClusterAcls, Operation, Usage};
 use towpath_plans::gates::Obstacle;
@@ -311,7 +311,7 @@ impl AdmissionWatch {
         listings: Arc<PerCluster<SharedQuery<ListedAccounts>>>,
         stop: CancellationToken,
     ) {
-        let interval = Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL;
+        let interval = link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL;
         let polling = async {
             let mut sharing = Sharing::default();
             loop {
@@ -327,7 +327,7 @@ impl AdmissionWatch {
                 };
                 *self.0.lock() = Some(admission);
                 sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
-                link.mirror.sleep_until_poll(interval).await;
+                link.mirror.polls.next(Poll::Cluster, interval).await;
             }
         };
         stop.run_until_cancelled(polling).await;

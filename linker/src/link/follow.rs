@@ -19,6 +19,7 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, MirroredPartition, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -230,7 +231,7 @@ impl Follow {
     }
 
     async fn sync_until(&self, stop: CancellationToken) {
-        let interval = Duration::from_millis(self.mirror.limits.topic_check_ms);
+        let interval = self.mirror.polls.topic_check();
         let mut urgency = Urgency::Urgent;
         loop {
             // Safe to cancel: the next run starts from what the clusters hold then.
@@ -241,11 +242,12 @@ impl Follow {
             if let Err(error) = &polled {
                 tracing::info!(link = %self.mirror.link, %error, "cannot compare the topics of both clusters; retrying");
             }
-            let may_stretch = polled.is_ok() && self.mirror.rests_in_large_estate() && self.is_settled();
+            let may_stretch =
+                polled.is_ok() && self.mirror.polls.rests_in_large_estate() && self.is_settled();
             *self.unstretched_due.lock() = may_stretch.then(|| self.mirror.env.next_tick(interval));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.sleep_until_poll(interval), if may_stretch => urgency = Urgency::Periodic,
+                () = self.mirror.polls.next(Poll::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
                 () = self.mirror.env.sleep_until_tick(interval), if !may_stretch => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
                 () = self.mirror.metadata_refresh_requested() => {
@@ -272,10 +274,10 @@ impl Follow {
         // As after a periodic comparison, the gates' own requests report a cluster that fails.
         let compared = tokio::time::timeout(REFRESH_MAX, self.sync_topics().boxed()).await;
         if !matches!(compared, Ok(Ok(()))) || !self.is_settled() {
-            self.mirror.mark_active();
+            self.mirror.polls.mark_active();
         }
         if let Some(due) = self.unstretched_due.lock().as_mut() {
-            *due = env.elapsed() + Duration::from_millis(self.mirror.limits.topic_check_ms);
+            *due = env.elapsed() + self.mirror.polls.topic_check();
         }
     }
 
@@ -391,7 +393,7 @@ impl Follow {
         source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
         if *self.differences.lock() != found {
-            self.mirror.mark_active();
+            self.mirror.polls.mark_active();
         }
         *self.differences.lock() = found;
         update_alarms(&mut self.alarms.lock(), &problems, source);

@@ -2,9 +2,9 @@
 //! which of them the source lacks too. Only those are out of range.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use towpath_linker_base::error::Side;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
@@ -16,7 +16,7 @@ impl Follow {
     pub(super) async fn check_awaited_offsets(&self) {
         let mirror = &self.mirror;
         loop {
-            mirror.sleep_until_poll(Duration::from_millis(mirror.limits.topic_check_ms)).await;
+            mirror.polls.next(Poll::Cluster, mirror.polls.topic_check()).await;
             if mirror.features.has_mirror_topics
                 && mirror.origin() == Side::Source
                 && let Err(error) = self.check_awaited_once().await

@@ -89,9 +89,9 @@ impl Follow {
             if self.mirror.features.relies_on_replicas && moved.is_none() {
                 raised = SourceDurability::of(topic, &configs.source).raised_configs(copy, &configs.target);
             }
-            for (what, outcome) in settings::left_on(self.mirror.features, &configs.source, &configs.target) {
-                if !raised.keys().any(|key| what.starts_with(key.as_str())) {
-                    self.differ(found, name, what, &outcome);
+            for config in settings::left_on(self.mirror.features, &configs.source, &configs.target) {
+                if !raised.contains_key(&config.key) {
+                    self.differ(found, name, format!("{}: {}", config.key, config.values), &config.outcome);
                 }
             }
             decided.insert(name, (decisions, raised));

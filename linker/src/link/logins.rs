@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_env::Env;
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::config::known_logins::{Fingerprint, KnownLogins, LoginTest};
 use towpath_linker_base::text::named;
@@ -205,7 +206,7 @@ impl Login<'_> {
         if let Some(test) = latest
             && env.elapsed() < test.tested_at + test.lasts
         {
-            return Ok(if test.is_accepted { Tested::Accepted } else { Tested::Rejected });
+            return Ok(if test.rejections == 0 { Tested::Accepted } else { Tested::Rejected });
         }
         let mut is_accepted = true;
         for hash in offered {
@@ -225,8 +226,11 @@ impl Login<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let lasts = if is_accepted { TEST_LASTS } else { backoff(latest, rejection_lasts) };
-        let test = LoginTest { password, is_accepted, tested_at: env.elapsed(), lasts };
+        let rejections = if is_accepted { 0 } else { latest.map_or(0, |test| test.rejections) + 1 };
+        // A broker logs each failed login, so a password that stays rejected is tested less and less often.
+        let retries = RetryPolicy::doubling(rejection_lasts, TEST_LASTS);
+        let lasts = if is_accepted { TEST_LASTS } else { retries.delay_after(rejections) };
+        let test = LoginTest { password, rejections, tested_at: env.elapsed(), lasts };
         self.known.with(self.user, |login| login.tests.insert(cluster.name.clone(), test));
         Ok(if is_accepted { Tested::Accepted } else { Tested::Rejected })
     }
@@ -247,28 +251,4 @@ async fn log_in(config: &ClientConfig, env: &Env) -> Result<(), ClientError> {
         }
     }
     outcome
-}
-
-/// How long a rejection lasts after the `previous` test of the same password. A broker logs each failed login.
-fn backoff(previous: Option<LoginTest>, initial: Duration) -> Duration {
-    match previous {
-        Some(previous) if !previous.is_accepted => (previous.lasts * 2).min(TEST_LASTS),
-        _ => initial,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_password_that_stays_rejected_is_tested_less_and_less_often() {
-        let mut previous = None;
-        for seconds in [20, 40, 80, 160, 300, 300] {
-            let lasts = backoff(previous, TARGET_REJECTION_LASTS);
-            assert_eq!(lasts.as_secs(), seconds);
-            previous =
-                Some(LoginTest { password: [0; 32], is_accepted: false, tested_at: Duration::ZERO, lasts });
-        }
-    }
 }

@@ -58,6 +58,7 @@ use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::diff::ComparedLink;
+use towpath_linker_mirror::idle::schedule::CommandMark;
 use towpath_linker_mirror::translate::Translator;
 use towpath_plans::gates::{Gate, Risk, Verdict, evaluate_readiness};
 use towpath_plans::transition::LinkState;
@@ -107,10 +108,12 @@ impl Link {
         &self.plan.family
     }
 
-    /// While the guards exist, no request of this family waits behind those of another family.
-    pub(crate) fn use_own_connections(&self) -> [OwnConnections; 2] {
-        self.mirror.mark_active();
-        [self.source.client.use_own_connections(), self.target.client.use_own_connections()]
+    /// While the guards exist, the family is polled at its usual intervals, and none of its requests waits behind
+    /// those of another family.
+    pub(crate) fn use_own_connections(&self) -> (CommandMark<'_>, [OwnConnections; 2]) {
+        let connections =
+            [self.source.client.use_own_connections(), self.target.client.use_own_connections()];
+        (self.mirror.polls.mark_command(), connections)
     }
 
     /// The gate `readiness`, from the recorded measurements; `None` if the plan requires no domain.

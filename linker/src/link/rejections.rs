@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use towpath_env::retry::RetryPolicy;
 use towpath_wire::client::ClientError;
 
-/// An operator may change the cluster's policy, so a request is repeated after a delay, which doubles with
-/// each rejection.
-const DELAY_MIN: Duration = Duration::from_secs(60);
-const DELAY_MAX: Duration = Duration::from_secs(3_600);
+/// An operator may change the cluster's policy, so a rejected request is repeated.
+const RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(60), Duration::from_secs(3_600));
 
 /// The rejections by request. All times are of the monotonic clock.
 pub(super) struct Rejections<R>(Mutex<BTreeMap<R, Rejection>>);
@@ -19,7 +18,7 @@ pub(super) struct Rejections<R>(Mutex<BTreeMap<R, Rejection>>);
 struct Rejection {
     error: ClientError,
     at: Duration,
-    delay: Duration,
+    count: u32,
 }
 
 impl<R> Default for Rejections<R> {
@@ -32,7 +31,7 @@ impl<R: Ord> Rejections<R> {
     /// Returns the last rejection of `request`, unless the request is due again.
     pub fn check(&self, request: &R, now: Duration) -> Result<(), ClientError> {
         match self.0.lock().get(request) {
-            Some(last) if now < last.at + last.delay => Err(last.error.clone()),
+            Some(last) if now < last.at + RETRIES.delay_after(last.count) => Err(last.error.clone()),
             _ => Ok(()),
         }
     }
@@ -43,14 +42,14 @@ impl<R: Ord> Rejections<R> {
         if let Err(error) = outcome
             && is_rejection(error)
         {
-            let delay = last.map_or(DELAY_MIN, |last| (2 * last.delay).min(DELAY_MAX));
-            rejections.insert(request, Rejection { error: error.clone(), at: now, delay });
+            let count = last.map_or(0, |last| last.count) + 1;
+            rejections.insert(request, Rejection { error: error.clone(), at: now, count });
         }
     }
 
     /// Forgets the requests that the link no longer repeats.
     pub fn prune(&self, now: Duration) {
-        self.0.lock().retain(|_, last| now < last.at + 2 * DELAY_MAX);
+        self.0.lock().retain(|_, last| now < last.at + 2 * RETRIES.delay_max);
     }
 }
 

@@ -36,8 +36,9 @@ use towpath_linker_base::cluster::acls::deny_acls;
 use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::Mirror;
+use towpath_linker_mirror::idle::schedule::Poll;
 
-use self::allowed::{Allowed, SharedRequests};
+use self::allowed::Allowed;
 
 /// The number of topic checks per permission check while no request is denied. Each makes the source's
 /// authorizer evaluate every topic and operation.
@@ -111,13 +112,6 @@ pub fn describe_missing<'a>(
     (!what.is_empty()).then(|| (what.join("; "), grants.join("; ")))
 }
 
-/// Lets the concurrent checks of one link share their requests about the topics and the cluster.
-#[derive(Default)]
-pub struct SharedPermissions {
-    source: SharedRequests,
-    target: SharedRequests,
-}
-
 /// Checks the permissions of one plan. Each command's part of them is in `commands`.
 pub struct PermissionCheck<'a> {
     pub plan: &'a Plan,
@@ -143,20 +137,12 @@ impl<'a> PermissionCheck<'a> {
         &self,
         selects: impl Fn(&Right) -> bool,
     ) -> BoxFuture<'_, Result<Vec<CheckedPermission>, LinkerError>> {
-        self.check_sharing(selects, Arc::default())
-    }
-
-    fn check_sharing(
-        &self,
-        selects: impl Fn(&Right) -> bool,
-        shared: Arc<SharedPermissions>,
-    ) -> BoxFuture<'_, Result<Vec<CheckedPermission>, LinkerError>> {
         let selected = rights(self.plan, !self.features.keeps_offsets).into_iter().filter(selects);
         let (at_source, at_target): (Vec<_>, Vec<_>) = selected.partition(|right| right.side == Side::Source);
         Box::pin(async move {
             let (mut evaluated, at_target) = tokio::try_join!(
-                self.check_on(Side::Source, self.source, at_source, &shared.source),
-                self.check_on(Side::Target, self.target, at_target, &shared.target)
+                self.check_on(Side::Source, self.source, at_source),
+                self.check_on(Side::Target, self.target, at_target)
             )?;
             evaluated.extend(at_target);
             Ok(evaluated)
@@ -168,11 +154,10 @@ impl<'a> PermissionCheck<'a> {
         side: Side,
         cluster: &Client,
         mut all: Vec<Right>,
-        shared: &SharedRequests,
     ) -> Result<Vec<CheckedPermission>, LinkerError> {
         let service = cluster.managed_service();
         all.retain(|right| is_grantable(right, service));
-        let allowed = Allowed::request(cluster, &all, &self.topics, shared).boxed().await;
+        let allowed = Allowed::request(cluster, &all, &self.topics).boxed().await;
         let allowed = allowed.map_err(LinkerError::cluster(side, "query permissions"))?;
         let evaluated = all.into_iter().map(|right| {
             let missing = allowed.missing(&right, &self.topics);
@@ -280,10 +265,7 @@ impl Rights {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let env = &self.mirror.env;
         loop {
-            let polled = tokio::select! {
-                () = stop.cancelled() => return,
-                polled = Box::pin(self.poll()) => polled,
-            };
+            let Some(polled) = stop.run_until_cancelled(Box::pin(self.poll())).await else { return };
             if let Err(error) = polled {
                 tracing::info!(link = %self.mirror.link, error = error.one_line(), "cannot check permissions; trying again");
             }
@@ -291,19 +273,16 @@ impl Rights {
             let complete = self.missing.lock().iter().all(|evaluated| !evaluated.right.is_required());
             // While a required permission is missing, frequent checks show the operator that a grant has
             // worked.
-            let check = Duration::from_millis(self.mirror.limits.topic_check_ms);
+            let check = self.mirror.polls.topic_check();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.sleep_until_poll(check * TOPIC_CHECKS_PER_POLL), if complete => {}
+                () = self.mirror.polls.next(Poll::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
                 () = env.sleep_until_tick(check), if !complete => {}
                 () = self.mirror.refused(), if complete => {}
             }
             // The source denies every request until the permission is granted, so the rate of checks needs a
             // limit.
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = env.sleep(CHECK_INTERVAL_MIN) => {}
-            }
+            let Some(()) = stop.run_until_cancelled(env.sleep(CHECK_INTERVAL_MIN)).await else { return };
         }
     }
 

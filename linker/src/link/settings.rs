@@ -156,16 +156,29 @@ pub(super) fn described(key: &str, value: &str) -> String {
     }
 }
 
-/// Configs that differ and are not copied: what differs, and why it stays so.
-fn left(source: &Configs, target: &Configs) -> Vec<(String, String)> {
+/// A config that differs and is not copied.
+pub(super) struct Uncopied {
+    pub key: String,
+    pub values: String,
+    pub outcome: String,
+}
+
+impl Uncopied {
+    fn new(key: &str, values: impl Into<String>, outcome: impl Into<String>) -> Uncopied {
+        Uncopied { key: key.to_owned(), values: values.into(), outcome: outcome.into() }
+    }
+}
+
+fn left(source: &Configs, target: &Configs) -> Vec<Uncopied> {
     let reported = CLUSTER_SPECIFIC.iter().filter_map(|(name, why)| Some((*name, (*why)?)));
     let brokers_compress =
         source.get(COMPRESSION.0).is_some_and(|config| config.source != ConfigSource::Resource);
     let differing = reported.chain(brokers_compress.then_some(COMPRESSION)).filter_map(|(name, why)| {
         let there = source.get(name)?.value.as_deref()?;
         let here = target.get(name)?.value.as_deref()?;
-        (there != here)
-            .then(|| (format!("{name}: source {there}, target {here}"), format!("not copied: {why}")))
+        (there != here).then(|| {
+            Uncopied::new(name, format!("source {there}, target {here}"), format!("not copied: {why}"))
+        })
     });
     differing.collect()
 }
@@ -210,44 +223,38 @@ fn bounds(source: &Configs) -> impl Iterator<Item = (String, String)> {
 }
 
 /// [`left`] on this kind of target.
-pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Configs) -> Vec<(String, String)> {
+pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Configs) -> Vec<Uncopied> {
     let mut left = left(source, target);
     if !features.copies_cluster_configs {
-        left.iter_mut()
-            .for_each(|(_, why)| *why = "not copied: the config is specific to each cluster".to_owned());
+        left.iter_mut().for_each(|config| {
+            config.outcome = "not copied: the config is specific to each cluster".to_owned()
+        });
     }
     if !features.keeps_offsets
         && source.get(TIMESTAMPS).is_some_and(|config| config.value.as_deref() == Some("LogAppendTime"))
         && value(target, TIMESTAMPS) != Some("LogAppendTime")
     {
-        let what = format!("{TIMESTAMPS}: source LogAppendTime, target CreateTime");
-        left.push((what, "not copied: records keep the timestamps that the source assigned".to_owned()));
+        let why = "not copied: records keep the timestamps that the source assigned";
+        left.push(Uncopied::new(TIMESTAMPS, "source LogAppendTime, target CreateTime", why));
     }
     let suspended = suspended(source, target);
     for (key, value) in bounds(source).filter(|(key, _)| suspended.contains_key(key)) {
         let why = "not copied until the producer cutover, because it would reject mirrored records";
-        left.push((format!("{key}: source {value}, target no limit"), why.to_owned()));
+        left.push(Uncopied::new(&key, format!("source {value}, target no limit"), why));
     }
     if features.relies_on_replicas && is_tiered(source) && !is_tiered(target) {
         let warning =
             "warning: the target's disks must hold the topic's whole retention; enable tiered storage there";
-        left.push(("tiered storage: source enabled, target disabled".to_owned(), warning.to_owned()));
+        left.push(Uncopied::new("tiered storage", "source enabled, target disabled", warning));
     }
-    if let Some(warning) = unclean_elections(features, target) {
-        left.retain(|(what, _)| !what.starts_with(UNCLEAN_ELECTIONS));
-        left.push(warning);
-    }
-    left
-}
-
-/// A warning if the target may elect a leader that lacks acknowledged records, whatever the source does.
-fn unclean_elections(features: TargetFeatures, target: &Configs) -> Option<(String, String)> {
-    let is_enabled = target.get(UNCLEAN_ELECTIONS)?.value.as_deref()? == "true";
-    (features.relies_on_replicas && is_enabled).then(|| {
+    // The target may elect a leader that lacks acknowledged records, whatever the source does.
+    if features.relies_on_replicas && value(target, UNCLEAN_ELECTIONS) == Some("true") {
         let warning =
             "warning: an election can lose acknowledged records; set it to false on the target's topic";
-        (format!("{UNCLEAN_ELECTIONS}: target true"), warning.to_owned())
-    })
+        left.retain(|config| config.key != UNCLEAN_ELECTIONS);
+        left.push(Uncopied::new(UNCLEAN_ELECTIONS, "target true", warning));
+    }
+    left
 }
 
 #[cfg(test)]
@@ -349,7 +356,8 @@ mod tests {
             ("segment.ms", "604800000", ConfigSource::Default),
             ("preallocate", "false", ConfigSource::Default),
         ]);
-        let reported: Vec<String> = left(&source, &target).into_iter().map(|(what, _)| what).collect();
+        let reported: Vec<String> =
+            left(&source, &target).into_iter().map(|it| format!("{}: {}", it.key, it.values)).collect();
         assert_eq!(
             reported,
             ["min.insync.replicas: source 2, target 1", "compression.type: source zstd, target producer"]

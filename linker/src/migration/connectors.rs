@@ -5,6 +5,7 @@ use std::sync::Arc;
 use towpath_api::{Outcome, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
+use towpath_plans::OperationKind;
 use towpath_plans::transition::MoveKind;
 
 use super::Migrations;
@@ -26,30 +27,22 @@ impl Migrations {
                 "add the connector to the plan's `connectors`, and link the plan again",
             ));
         }
+        let mut kind = OperationKind::ConnectorsCutover;
         if verb == MoveKind::Rollback {
+            kind = OperationKind::ConnectorsRollback;
             names.reverse();
         }
         let (migrations, request) = (self.clone(), request.clone());
         self.runner
-            .spawn(
-                &format!("connectors-{verb}"),
-                &running.clone(),
-                None,
-                request.clone(),
-                move |operation| async move {
-                    // A new plan would start a second recovery of the same connectors.
-                    let family = running.link.family();
-                    let _guard = migrations.locks.acquire(family).await;
-                    if let Err(error) = migrations.families.check_current(&running) {
-                        return CommandResult::failed(&error);
-                    }
-                    running
-                        .connectors
-                        .execute(verb, &names, &request, &operation)
-                        .await
-                        .map(Outcome::Connectors)
-                },
-            )
+            .spawn(kind, &running.clone(), None, request.clone(), move |operation| async move {
+                // A new plan would start a second recovery of the same connectors.
+                let family = running.link.family();
+                let _guard = migrations.locks.acquire(family).await;
+                if let Err(error) = migrations.families.check_current(&running) {
+                    return CommandResult::failed(&error);
+                }
+                running.connectors.execute(verb, &names, &request, &operation).await.map(Outcome::Connectors)
+            })
             .await
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::operation::Scope;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::migration::Until;
 
 use super::ArmedMove;
@@ -19,18 +20,15 @@ use crate::producers::early::has_early_output;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ArmedMove {
-    /// Runs a stage of groups. Returns whether all of them have moved.
-    pub(super) async fn run_group_stage(&self, running: &Arc<Running>, groups: Vec<String>) -> bool {
+    pub(super) async fn run_group_stage(&self, running: &Arc<Running>, groups: Vec<String>) {
         let stage_ended = CancellationToken::new();
         let names = BTreeSet::from_iter(groups);
         let moving = async {
-            let has_moved = ArmedGroups::new(self, running.clone(), Scope::Family).run(&names).await;
+            ArmedGroups::new(self, running.clone(), Scope::Family).run(&names).await;
             stage_ended.cancel();
-            has_moved
         };
         let early = self.cut_over_early(running, &stage_ended);
-        let (has_moved, ()) = tokio::join!(Box::pin(moving), Box::pin(early));
-        has_moved
+        tokio::join!(Box::pin(moving), Box::pin(early));
     }
 
     async fn cut_over_early(&self, running: &Arc<Running>, stage_ended: &CancellationToken) {
@@ -40,7 +38,11 @@ impl ArmedMove {
         }
         let may_move_producers = || self.options().is_some_and(|options| options.until == Until::Producers);
         while !(has_early_output(link) && may_move_producers()) {
-            if stage_ended.run_until_cancelled(link.env.sleep(POLL_INTERVAL)).await.is_none() {
+            if stage_ended
+                .run_until_cancelled(link.mirror.polls.next(Poll::Memory, POLL_INTERVAL))
+                .await
+                .is_none()
+            {
                 return;
             }
         }

@@ -2,14 +2,16 @@
 //! independently, and the plan's waves are formed from those that are ready.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, Wait, exit};
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Scope};
 use towpath_linker_base::state::Part;
@@ -19,26 +21,28 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::MoveKind;
 
+use super::ArmedMove;
 use super::pacing::{Pacing, Slot, Slots};
 use super::waves::Waves;
-use super::{ArmedMove, TICK};
 use crate::family::{Running, mover_of};
 use crate::moves::{Blocked, Mover};
 use crate::producers::Direct;
 use crate::producers::early::{has_early_output, has_early_writes};
 use crate::runner::requested;
 
-/// Gates that block a group are evaluated again after this time, which doubles up to the maximum.
-pub(super) const GATES_RETRY: Duration = Duration::from_millis(500);
-pub(super) const GATES_RETRY_MAX: Duration = Duration::from_secs(8);
+/// The delays until gates that block a move are evaluated again.
+pub(super) const GATES_RETRIES: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_millis(500), Duration::from_secs(8));
+/// Alarms and the window of a migration change without an announcement, so a move that they block checks them
+/// at this interval.
+const CONDITIONS_INTERVAL: Duration = Duration::from_secs(1);
 /// The gates of a group that still waits for its members are evaluated again after this time, if they have
 /// blocked it.
 const PREVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How many groups have their gates evaluated at the same time.
 const EVALUATIONS_MAX: usize = 16;
-/// The time after the first failed attempt, which doubles with each further one.
-const RETRY_MS: u64 = 2_000;
-const RETRY_MAX_MS: u64 = 600_000;
+/// The delays after failed attempts.
+const ATTEMPT_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(2), Duration::from_secs(600));
 /// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to
 /// pause.
 const UNDONE_MAX: u32 = 3;
@@ -74,6 +78,8 @@ struct Unit {
     measured: Option<Duration>,
     /// The last report of each subject, by group. Only a change is reported again.
     reported: BTreeMap<(String, Subject), String>,
+    /// When the gates are previewed next, on the monotonic clock.
+    preview_at: Option<Duration>,
 }
 
 /// What an attempt occupies in its family, and in the service.
@@ -126,11 +132,17 @@ impl<'a> ArmedGroups<'a> {
         } else {
             groups.into_iter().map(|group| BTreeMap::from([group])).collect()
         };
-        let mut moving = Vec::new();
+        let (mut moving, mut waits) = (Vec::new(), Vec::new());
         for groups in units {
-            moving.push(self.move_when_ready(Unit { groups, ..Unit::default() }));
+            let wait = CancellationToken::new();
+            waits.push((Vec::from_iter(groups.keys().cloned()), wait.clone()));
+            moving.push(self.move_when_ready(Unit { groups, ..Unit::default() }, wait));
         }
-        let has_moved = !join_all(moving).await.contains(&false);
+        let has_moved = tokio::select! {
+            biased;
+            never = self.end_waits(&waits) => match never {},
+            moved = join_all(moving) => !moved.contains(&false),
+        };
         self.running.blockers.lock().retain(|part, _| match part {
             Part::Group(name) => !names.contains(name),
             Part::Producers => !self.is_joint(),
@@ -139,16 +151,17 @@ impl<'a> ArmedGroups<'a> {
         has_moved
     }
 
-    async fn move_when_ready(&self, mut unit: Unit) -> bool {
+    async fn move_when_ready(&self, mut unit: Unit, wait: CancellationToken) -> bool {
         let names: Vec<String> = unit.groups.keys().cloned().collect();
         let group = if self.is_joint() { None } else { names.first().map(String::as_str) };
         loop {
-            let permits = tokio::select! {
+            let mut permits = tokio::select! {
                 biased;
-                has_arrived = self.wait_is_over(&names) => return has_arrived,
+                () = wait.cancelled() => return self.has_arrived(&names),
                 permits = Box::pin(self.ready(&mut unit)) => permits,
             };
             let result = CommandResult::of(permits.slot.run(Box::pin(self.attempt(group))).await);
+            permits.slot.release(unit.groups.values().filter_map(|mover| mover.take_load()).max());
             if result.exit_code == exit::DONE {
                 return true;
             }
@@ -162,15 +175,14 @@ impl<'a> ArmedGroups<'a> {
             // Each attempt pauses the producers, and no redeploy will change its result.
             if names.is_empty() && unit.undone >= UNDONE_MAX {
                 let CommandResult { exit_code, problem, overrides, .. } = result;
-                self.armed_move.results.lock().halted =
-                    Some(CommandResult { exit_code, problem, overrides, outcome: None });
+                self.armed_move.halt(CommandResult { exit_code, problem, overrides, outcome: None });
                 return false;
             }
             let next = match unit.undone {
                 UNDONE_MAX.. => "the next one waits until all members are redeployed".to_owned(),
                 _ => format!(
                     "the next one follows in {} at the earliest",
-                    format_duration(retry_ms(unit.failures))
+                    format_duration(ATTEMPT_RETRIES.delay_after(unit.failures).as_millis() as u64)
                 ),
             };
             let cause = result
@@ -187,18 +199,23 @@ impl<'a> ArmedGroups<'a> {
         }
     }
 
-    /// Resolves with `true` when another command has moved these groups, and with `false` when no move may
-    /// begin any more.
-    async fn wait_is_over(&self, groups: &[String]) -> bool {
-        loop {
-            if !self.producers_remain() && !groups.iter().any(|group| self.armed_move.is_pending(group)) {
-                return true;
+    /// Ends the wait of each unit that another command has moved, and all waits when no move may begin any more.
+    async fn end_waits(&self, waits: &[(Vec<String>, CancellationToken)]) -> Infallible {
+        let interrupted = self.armed_move.until(|| {
+            for (_, wait) in
+                waits.iter().filter(|(groups, wait)| !wait.is_cancelled() && self.has_arrived(groups))
+            {
+                wait.cancel();
             }
-            if self.is_interrupted() {
-                return false;
-            }
-            self.armed_move.migrations.tick().await;
-        }
+            self.is_interrupted()
+        });
+        self.stage_ended.clone().unwrap_or_default().run_until_cancelled(interrupted).await;
+        waits.iter().for_each(|(_, wait)| wait.cancel());
+        std::future::pending().await
+    }
+
+    fn has_arrived(&self, groups: &[String]) -> bool {
+        !self.producers_remain() && !groups.iter().any(|group| self.armed_move.is_pending(group))
     }
 
     /// Waits until the members, the gates and the waves allow an attempt. It changes nothing, so it can be
@@ -206,10 +223,10 @@ impl<'a> ArmedGroups<'a> {
     async fn ready(&self, unit: &mut Unit) -> Permits<'_> {
         let (env, armed) = (&self.running.link.env, &self.armed_move.armed);
         if unit.failures > 0 {
-            env.sleep(Duration::from_millis(retry_ms(unit.failures))).await;
+            env.sleep(ATTEMPT_RETRIES.delay_after(unit.failures)).await;
         }
         let request = Request { with_producers: self.is_joint(), ..armed.request.clone() };
-        let (since, mut delay) = (env.elapsed(), GATES_RETRY);
+        let (since, mut blocked) = (env.elapsed(), 0);
         let turns = if self.is_joint() { TURNS } else { 1 };
         let pacing = &self.pacing;
         let (gate_slots, move_slots) = if self.is_urgent(unit) {
@@ -217,49 +234,63 @@ impl<'a> ArmedGroups<'a> {
         } else {
             (&pacing.producer_gates, &pacing.producer_moves)
         };
-        let mut preview_at = (unit.failures == 0).then_some(since);
+        unit.preview_at = (unit.failures == 0).then_some(since);
+        loop {
+            if self.has_quorum(unit, since) != Some(true) {
+                self.await_quorum(unit, since, &request).await;
+                blocked = 0;
+            }
+            if !self.may_move_recently() {
+                env.sleep(CONDITIONS_INTERVAL).await;
+                continue;
+            }
+            if !self.gates_pass(unit, &request, gate_slots).await {
+                unit.preview_at = Some(env.elapsed() + PREVIEW_INTERVAL);
+            } else if let Some(place) = self.waves.place().await
+                && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
+                && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
+            {
+                // The gates of a soak could fail during a wait in the queue.
+                let slot = if self.is_rollback() || self.waves.soaks {
+                    move_slots.skip_queue()
+                } else {
+                    self.wait_for_slot(unit, move_slots).await
+                };
+                // The members may have changed while the gates were evaluated, or during a soak.
+                if self.has_quorum(unit, since) == Some(true)
+                    && self.may_move()
+                    && !self.is_interrupted()
+                    && !self.has_arrived(&Vec::from_iter(unit.groups.keys().cloned()))
+                {
+                    return Permits { _place: place, _turn: turn, slot };
+                }
+            }
+            blocked += 1;
+            env.sleep(self.gates_retries(unit).delay_after(blocked)).await;
+        }
+    }
+
+    /// Evaluates each poll of the unit's groups, until enough members are redeployed.
+    async fn await_quorum(&self, unit: &mut Unit, since: Duration, request: &Request) {
+        let (env, movers) = (&self.running.link.env, Vec::from_iter(unit.groups.values().cloned()));
+        let mut marks = Vec::from_iter(movers.iter().map(|mover| mover.mark_armed(since)));
         loop {
             match self.has_quorum(unit, since) {
-                Some(true) if !self.may_move_recently() => env.sleep(GATES_RETRY * 2).await,
-                Some(true) if self.gates_pass(unit, &request, gate_slots).await => {
-                    // The members may have changed while the gates were evaluated, or during a soak.
-                    if let Some(place) = self.waves.place().await
-                        && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
-                        && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
-                    {
-                        // The gates of a soak could fail during a wait in the queue.
-                        let slot = if self.is_rollback() || self.waves.soaks {
-                            move_slots.skip_queue()
-                        } else {
-                            self.wait_for_slot(unit, move_slots).await
-                        };
-                        if self.has_quorum(unit, since) == Some(true)
-                            && self.may_move()
-                            && !self.is_interrupted()
-                        {
-                            return Permits { _place: place, _turn: turn, slot };
-                        }
-                    }
-                }
-                Some(true) => {
-                    env.sleep(delay).await;
-                    delay = self.gates_retry_max(unit).min(delay * 2);
-                    preview_at = Some(env.elapsed() + PREVIEW_INTERVAL);
-                }
+                Some(true) => return,
                 // A gate that would block the move is reported now, before a redeploy depends on it.
-                Some(false) if preview_at.is_some_and(|at| at <= env.elapsed()) => {
+                Some(false) if unit.preview_at.is_some_and(|at| at <= env.elapsed()) => {
                     let _evaluation = self.evaluations.acquire().await;
                     // A preview does not queue for a slot, because the members may arrive meanwhile.
-                    if let Some(slot) = pacing.previews.try_acquire() {
+                    if let Some(mut slot) = self.pacing.previews.try_acquire() {
                         let dry_run = Request { dry_run: true, ..request.clone() };
                         let passes = slot.run(Box::pin(self.evaluate_gates(unit, &dry_run))).await;
                         let interval = self.armed_move.migrations.scaled_interval(PREVIEW_INTERVAL);
-                        preview_at = (!passes).then(|| env.elapsed() + interval);
+                        unit.preview_at = (!passes).then(|| env.elapsed() + interval);
                     }
                 }
-                Some(false) | None => delay = GATES_RETRY,
+                Some(false) | None => {}
             }
-            self.armed_move.migrations.tick().await;
+            select_all(marks.iter_mut().map(|mark| Box::pin(mark.polled()))).await;
         }
     }
 
@@ -308,11 +339,13 @@ impl<'a> ArmedGroups<'a> {
     }
 
     /// The producers of all families may wait for days, while a blocked group may have stopped.
-    fn gates_retry_max(&self, unit: &Unit) -> Duration {
+    fn gates_retries(&self, unit: &Unit) -> RetryPolicy {
         if self.is_urgent(unit) {
-            GATES_RETRY_MAX
-        } else {
-            self.armed_move.migrations.scaled_interval(GATES_RETRY_MAX)
+            return GATES_RETRIES;
+        }
+        RetryPolicy {
+            delay_max: self.armed_move.migrations.scaled_interval(GATES_RETRIES.delay_max),
+            ..GATES_RETRIES
         }
     }
 
@@ -344,7 +377,7 @@ impl<'a> ArmedGroups<'a> {
 
     async fn gates_pass(&self, unit: &mut Unit, request: &Request, slots: &Slots) -> bool {
         let _evaluation = self.evaluations.acquire().await;
-        let slot =
+        let mut slot =
             if self.is_rollback() { slots.skip_queue() } else { self.wait_for_slot(unit, slots).await };
         slot.run(Box::pin(self.evaluate_gates(unit, request))).await
     }
@@ -411,13 +444,13 @@ impl<'a> ArmedGroups<'a> {
                 && self.armed_move.may_migrate(&self.running))
     }
 
-    /// [`ArmedGroups::may_move`] visits every group, so the waiting groups share its result for one tick. It
+    /// [`ArmedGroups::may_move`] visits every group, so the waiting groups share its result for a moment. It
     /// is evaluated again just before each move.
     fn may_move_recently(&self) -> bool {
         let now = self.running.link.env.elapsed();
         let last_check = *self.last_check.lock();
         if let Some((at, may_move)) = last_check
-            && now < at + TICK
+            && now < at + CONDITIONS_INTERVAL / 5
         {
             return may_move;
         }
@@ -458,8 +491,7 @@ impl<'a> ArmedGroups<'a> {
         // The evidence attributes a move to the latest request, and other people may have made requests since
         // this one was armed.
         let reason = format!("{} (armed as {})", request.reason, armed.id).trim_start().to_owned();
-        let triggered =
-            requested(&verb.to_string(), group, &Request { reason, ..request.clone() }, link.plan_hash);
+        let triggered = requested(verb.into(), group, &Request { reason, ..request.clone() }, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), triggered).await?;
         let Some(group) = group else {
             let result = self
@@ -498,8 +530,4 @@ impl<'a> ArmedGroups<'a> {
             || self.armed_move.options().map(|it| it.until) != self.until
             || self.stage_ended.as_ref().is_some_and(CancellationToken::is_cancelled)
     }
-}
-
-fn retry_ms(failures: u32) -> u64 {
-    RETRY_MAX_MS.min(RETRY_MS.saturating_mul(2u64.saturating_pow(failures - 1)))
 }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedMutexGuard, Semaphore};
+use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome, SkippedMove, SoakFailure};
 use towpath_api::{MigrationOutcome, Outcome, Request, exit};
 use towpath_env::{Env, Problem};
@@ -51,11 +51,9 @@ use crate::status;
 use crate::supervisor::overload::Overload;
 use crate::tasks::Tasks;
 
-/// The interval of polls that read only in-memory state.
-const TICK: Duration = Duration::from_millis(200);
-/// The longest such interval, because it delays the move of a group that has stopped.
-const TICK_MAX: Duration = Duration::from_secs(1);
-/// With more armed moves, each polls less often, so that their total cost stays the same.
+/// The wall clock may be set, so a move checks this often whether it has expired.
+const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
+/// With more armed moves, each repeats its checks less often, so that their total cost stays the same.
 const ARMED_AT_FULL_RATE: usize = 100;
 const STORE_RETRY: Duration = Duration::from_secs(2);
 
@@ -102,10 +100,6 @@ impl Migrations {
         interval * armed.div_ceil(ARMED_AT_FULL_RATE).max(1) as u32
     }
 
-    async fn tick(&self) {
-        self.env.sleep(self.scaled_interval(TICK).min(TICK_MAX)).await;
-    }
-
     /// Arms a move. If the same move is armed already, returns its operation.
     ///
     /// # Errors
@@ -126,7 +120,7 @@ impl Migrations {
             Scope::Producers => plan.is_written_by(group),
         });
         let mut armed = Armed {
-            id: self.operations.new_id(&verb.to_string()),
+            id: self.operations.new_id(&verb.into()),
             family: plan.family.clone(),
             verb,
             pending: groups.map(|group| group.name.clone()).collect(),
@@ -144,7 +138,7 @@ impl Migrations {
             return Ok(operation);
         }
         let evidence = vec![
-            requested(&verb.to_string(), armed.scope.group(), request, link.plan_hash),
+            requested(verb.into(), armed.scope.group(), request, link.plan_hash),
             Body::Noted { sentence: announcement(&armed) },
         ];
         link.ledger.record_signed(Some(request.actor.clone()), evidence).await?;
@@ -197,7 +191,7 @@ impl Migrations {
     fn start_armed(self: &Arc<Self>, armed: Armed, new: Option<OwnedMutexGuard<()>>) -> Arc<Operation> {
         let verb = armed.command();
         let operation =
-            self.operations.begin_as(armed.id.clone(), armed.armed_ms, &verb, &armed.family, &armed.request);
+            self.operations.begin_as(armed.id.clone(), armed.armed_ms, verb, &armed.family, &armed.request);
         operation.limit_to(armed.scope.clone());
         let waiting = ArmedMove {
             migrations: self.clone(),
@@ -281,6 +275,7 @@ impl ArmedMove {
         if let Some(options) = &armed.migration {
             self.operation.step(None, summary(options));
         }
+        let mut changes = migrations.journal.changes().subscribe(&armed.family);
         let result = loop {
             if let Ok(running) = migrations.families.get(&armed.family)
                 && self.run_with_plan(running).await
@@ -290,13 +285,13 @@ impl ArmedMove {
             if let Some(result) = self.interruption() {
                 break result;
             }
-            migrations.tasks.stop().run_until_cancelled(migrations.tick()).await?;
+            self.next_change(&mut changes).await?;
         };
         let options = self.options();
         if self.recorded(|_| ()).is_some() {
             self.journal(Entry::Disarmed { id: armed.id.clone() }).await?;
         }
-        if let Some(entry) = blocked(&armed.command(), armed.scope.group(), &result)
+        if let Some(entry) = blocked(armed.command(), armed.scope.group(), &result)
             && let Some(running) = migrations.families.find(&armed.family)
         {
             record_blocked(running.link.ledger.clone(), armed.request.actor.clone(), vec![entry]).await;
@@ -322,12 +317,32 @@ impl ArmedMove {
         }
     }
 
+    /// Waits until the family has changed, or the move may have expired. `None`: the service stops.
+    async fn next_change(&self, changes: &mut watch::Receiver<()>) -> Option<()> {
+        let Migrations { env, tasks, .. } = &*self.migrations;
+        let left = Duration::from_millis(self.armed.expires_ms().saturating_sub(env.now_ms()).max(1) as u64);
+        let changed = tokio::time::timeout(left.min(EXPIRY_CHECK_MAX), changes.changed());
+        tasks.stop().run_until_cancelled(changed).await.map(drop)
+    }
+
+    /// Evaluates `is_over` after each change of the family, until it is true or the service stops.
+    async fn until(&self, is_over: impl Fn() -> bool) {
+        let mut changes = self.migrations.journal.changes().subscribe(&self.armed.family);
+        while !is_over() && self.next_change(&mut changes).await.is_some() {}
+    }
+
+    /// Ends an armed move, or pauses a migration.
+    fn halt(&self, failure: CommandResult<SoakFailure>) {
+        self.results.lock().halted = Some(failure);
+        self.migrations.journal.changes().announce(&self.armed.family);
+    }
+
     /// Returns whether the groups that have moved pass their soak. A failed soak halts the move.
     async fn soak(&self, waves: &Waves) -> bool {
         let Some((next, total)) = self.recorded(|armed| waves.position(armed)) else { return !waves.soaks };
         let Err(failure) = waves.soak(next, total).await else { return true };
         if failure.outcome.is_some() {
-            self.results.lock().halted = Some(failure);
+            self.halt(failure);
         }
         false
     }
@@ -388,7 +403,8 @@ impl ArmedMove {
     /// Why no further move may begin.
     fn interruption(&self) -> Option<CommandResult<()>> {
         let family = &self.armed.family;
-        let verb = if self.armed.migration.is_some() { "migration".to_owned() } else { self.armed.command() };
+        let verb =
+            if self.armed.migration.is_some() { "migration".to_owned() } else { self.armed.verb.to_string() };
         let result = |exit_code, message: String| {
             let fix = format!("check `towpath status {family}`; to arm the {verb} again, repeat the command");
             CommandResult {

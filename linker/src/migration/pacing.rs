@@ -1,7 +1,9 @@
 //! Limits the work that the armed moves between two clusters do at the same time. Thousands of them can become
 //! ready together, and their moves would then slow each other down until they exceed `pause_max`.
+//! For the same reason, fewer moves begin while the latest ones were slow.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -9,6 +11,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use towpath_env::Env;
 
 use super::waves::AT_ONCE_MAX;
+use crate::moves::Load;
 use crate::supervisor::overload::Overload;
 
 /// The limit for each kind of work except moves.
@@ -19,6 +22,8 @@ const CHECKS_MAX: usize = 32;
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// During an overload, queued work takes this many slots, so that few applications are paused at a time.
 const OVERLOAD_WEIGHT: u32 = 8;
+/// Even if moves are slow for another reason than their number, four of them run at a time.
+const WEIGHT_MAX: u32 = AT_ONCE_MAX as u32 / 4;
 
 /// Each kind of work has its own queue, so that a group that is ready waits only for other such groups.
 pub(super) struct Pacing {
@@ -50,43 +55,48 @@ pub(super) struct Slots {
     free: Semaphore,
     /// Locked by the head of the queue, so that its weight depends on the load at its turn.
     head: Mutex<()>,
+    /// The slots that the next move takes, as of the latest pauses.
+    weight: AtomicU32,
 }
 
 pub(super) struct Slot<'a> {
     slots: &'a Slots,
+    weight: u32,
     permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Slots {
-    fn new(env: &Env, overload: &Arc<Overload>, count: usize) -> Slots {
+    pub fn new(env: &Env, overload: &Arc<Overload>, count: usize) -> Slots {
         Slots {
             env: env.clone(),
             overload: overload.clone(),
             free: Semaphore::new(count),
             head: Mutex::new(()),
+            weight: AtomicU32::new(1),
         }
     }
 
     pub async fn acquire(&self) -> Slot<'_> {
         let _head = self.head.lock().await;
-        let weight = if self.overload.is_active() { OVERLOAD_WEIGHT } else { 1 };
+        let least = if self.overload.is_active() { OVERLOAD_WEIGHT } else { 1 };
+        let weight = self.weight.load(Ordering::Relaxed).max(least);
         // Only a closed semaphore returns an error.
-        Slot { slots: self, permit: self.free.acquire_many(weight).await.ok() }
+        Slot { slots: self, weight, permit: self.free.acquire_many(weight).await.ok() }
     }
 
     /// For work that must not wait for other families. It occupies a slot only if one is free.
     pub fn skip_queue(&self) -> Slot<'_> {
-        Slot { slots: self, permit: self.free.try_acquire().ok() }
+        Slot { slots: self, weight: 1, permit: self.free.try_acquire().ok() }
     }
 
     pub fn try_acquire(&self) -> Option<Slot<'_>> {
         let permit = self.free.try_acquire().ok()?;
-        Some(Slot { slots: self, permit: Some(permit) })
+        Some(Slot { slots: self, weight: 1, permit: Some(permit) })
     }
 }
 
 impl Slot<'_> {
-    pub async fn run<T>(self, mut work: BoxFuture<'_, T>) -> T {
+    pub async fn run<T>(&mut self, mut work: BoxFuture<'_, T>) -> T {
         loop {
             tokio::select! {
                 biased;
@@ -97,13 +107,27 @@ impl Slot<'_> {
                 break;
             }
         }
-        drop(self.permit);
+        self.permit = None;
         work.await
+    }
+
+    /// Halves the number of concurrent moves after a slow one, and doubles it after a fast one. Each change starts
+    /// from the weight of this move, so the moves that began together cause only one.
+    pub fn release(self, load: Option<Load>) {
+        let weight = &self.slots.weight;
+        match load {
+            Some(Load::Heavy) => drop(weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed)),
+            Some(Load::Light) if self.weight >= weight.load(Ordering::Relaxed) => {
+                weight.store(self.weight.div_ceil(2), Ordering::Relaxed);
+            }
+            Some(Load::Light | Load::Moderate) | None => {}
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use futures::future::join_all;
 
     use super::*;
@@ -128,6 +152,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_overloaded_service_starts_less_work_and_waits_for_slow_work() {
         assert_eq!(end_times(100, 16, Overload::active()).await, [100, 100, 200]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_moves_halve_the_next_wave_and_fast_moves_double_it() {
+        use Load::{Heavy, Light, Moderate};
+        let slots = Slots::new(&Env::seeded(1, 0), &Arc::default(), AT_ONCE_MAX);
+        let mut sizes = Vec::new();
+        for load in [Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate] {
+            let wave = Vec::from_iter(std::iter::from_fn(|| {
+                tokio::task::unconstrained(slots.acquire()).now_or_never()
+            }));
+            sizes.push(wave.len());
+            wave.into_iter().for_each(|slot| slot.release(Some(load)));
+        }
+        assert_eq!(sizes, [64, 32, 16, 16, 8, 4, 4, 8, 16]);
     }
 
     #[tokio::test(start_paused = true)]

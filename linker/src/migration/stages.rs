@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::{Request, Wait, exit};
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::state::{Entry, Migration, Part};
@@ -17,18 +18,17 @@ use towpath_plans::gates::{Verdict, shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::transition::MoveKind;
 
-use super::groups::{ArmedGroups, GATES_RETRY, GATES_RETRY_MAX};
+use super::ArmedMove;
+use super::groups::{ArmedGroups, GATES_RETRIES};
 use super::waves::Waves;
-use super::{ArmedMove, TICK};
 use crate::family::Running;
 use crate::family::next_step::describe;
 use crate::producers::early::has_early_writes;
 use crate::status;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Each comparison records its verdict in the evidence, so the delay between two of them doubles up to this
-/// time.
-const DIFF_RETRY_MAX: Duration = Duration::from_secs(300);
+/// Each comparison records its verdict in the evidence, so comparisons become rare.
+const DIFF_RETRIES: RetryPolicy = RetryPolicy { delay_max: Duration::from_secs(300), ..GATES_RETRIES };
 
 /// The result of one attempt to move a family's connectors.
 #[derive(PartialEq)]
@@ -53,55 +53,52 @@ impl ArmedMove {
     async fn advance(&self, running: &Arc<Running>) -> bool {
         tokio::select! {
             () = Box::pin(self.compare(running)) => {}
-            () = self.interrupted(running) => return false,
+            () = self.until(|| self.is_interrupted(running)) => return false,
         }
-        let (env, mut announced, mut delay) = (&running.link.env, None, GATES_RETRY);
+        let (mut announced, mut delays) = (None, GATES_RETRIES.delays(&running.link.env));
+        let next_stage = || running.next_stage(self.options().unwrap_or_default().until);
         while !self.is_interrupted(running) {
-            let Some(stage) = running.next_stage(self.options().unwrap_or_default().until) else {
-                return true;
-            };
+            let Some(stage) = next_stage() else { return true };
             if announced.replace(stage.clone()).as_ref() != Some(&stage) {
                 self.operation.step(None, format!("next: {}", describe(&stage)));
-                delay = GATES_RETRY;
+                delays.reset();
             }
-            let has_moved = Box::pin(self.run_stage(running, stage)).await;
+            Box::pin(self.run_stage(running, stage)).await;
             self.operation.progress(None);
             let halted = self.results.lock().halted.take();
             if let Some(problem) = halted.and_then(|halted| halted.problem) {
                 self.pause(&problem.message).await;
             }
             tokio::select! {
-                () = env.sleep(if has_moved { TICK } else { delay }) => delay = GATES_RETRY_MAX.min(delay * 2),
-                () = self.interrupted(running) => {}
+                () = delays.wait() => {}
+                () = self.until(|| self.is_interrupted(running) || next_stage() != announced) => {}
             }
         }
         false
     }
 
-    async fn run_stage(&self, running: &Arc<Running>, stage: Stage) -> bool {
+    async fn run_stage(&self, running: &Arc<Running>, stage: Stage) {
         match stage {
             Stage::Groups(groups) => self.run_group_stage(running, groups).await,
-            Stage::Connectors(names) => {
-                self.move_connectors(running, &names).await == ConnectorStage::AllMoved
-            }
+            Stage::Connectors(names) => _ = self.move_connectors(running, &names).await,
             Stage::Producers(groups) => {
                 // On a Kafka target, a sink that moves while producers write to both sides may receive
                 // records twice. So the connectors that nothing blocks move first.
                 if self.move_connectors(running, &running.link.plan.connectors).await
-                    != ConnectorStage::AllMoved
+                    == ConnectorStage::AllMoved
                 {
-                    return false;
+                    ArmedGroups::new(self, running.clone(), Scope::Producers)
+                        .run(&BTreeSet::from_iter(groups))
+                        .await;
                 }
-                ArmedGroups::new(self, running.clone(), Scope::Producers)
-                    .run(&BTreeSet::from_iter(groups))
-                    .await
             }
         }
     }
 
     /// Waits until the diff has reached the source's end offsets without a difference.
     async fn compare(&self, running: &Running) {
-        let (link, mut delay) = (&running.link, GATES_RETRY);
+        let link = &running.link;
+        let mut delays = DIFF_RETRIES.delays(&link.env);
         while !link.plan.topics.is_empty() && link.mirror.origin() == Side::Source {
             let before = status::family(running);
             let is_mirroring =
@@ -111,8 +108,9 @@ impl ArmedMove {
                 continue;
             }
             let pacing = self.migrations.pacing_of(running);
-            let slot = pacing.comparisons.acquire().await;
-            match slot.run(running.compare_all_partitions(false, &self.operation)).await {
+            let comparison = running.compare_all_partitions(false, &self.operation);
+            let compared = pacing.comparisons.acquire().await.run(comparison).await;
+            match compared {
                 Ok(report) if report.differences > 0 => {}
                 Ok(report) if report.verdict == Verdict::Pass => return,
                 // Early writes make the verdict inconclusive until the producers have moved.
@@ -136,8 +134,7 @@ impl ArmedMove {
                     self.operation.step(None, format!("waiting for the diff: {}", error.one_line()))
                 }
             }
-            link.env.sleep(delay).await;
-            delay = DIFF_RETRY_MAX.min(delay * 2);
+            delays.wait().await;
         }
     }
 
@@ -230,9 +227,7 @@ impl ArmedMove {
         }
         // A rollback or a drill has no journal entry until its first move begins.
         let opposing = self.migrations.operations.map_of(&self.armed.family, |it| {
-            it.exit_code.is_none()
-                && !it.request.dry_run
-                && (it.verb.ends_with("rollback") || it.verb.starts_with("drill-"))
+            it.exit_code.is_none() && !it.request.dry_run && it.verb.opposes_migration()
         });
         // After a restart, a group's alarms are known only once the group has been polled.
         let is_polled = running.movers.values().all(|mover| {
@@ -251,12 +246,6 @@ impl ArmedMove {
             Migration { paused: Some(why), has_paused_itself: true, ..self.options().unwrap_or_default() };
         if self.journal(Entry::Migration { id, options }).await.is_some() {
             self.note(sentence).await;
-        }
-    }
-
-    async fn interrupted(&self, running: &Arc<Running>) {
-        while !self.is_interrupted(running) {
-            self.migrations.tick().await;
         }
     }
 

@@ -7,6 +7,7 @@ use towpath_api::{MigrateBody, Request, WHEN_READY_MAX_MS};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{Operation, Scope};
 use towpath_linker_base::state::{Armed, Entry, Migration};
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::shell_word;
 use towpath_plans::transition::MoveKind;
@@ -38,7 +39,7 @@ impl Migrations {
         let (link, options) = (&running.link, changed_options(Migration::default(), body, request));
         let limits = summary(&options);
         let armed = Armed {
-            id: self.operations.new_id("migrate"),
+            id: self.operations.new_id(&OperationKind::Migrate),
             family: family.to_owned(),
             verb: MoveKind::Cutover,
             scope: Scope::Family,
@@ -56,8 +57,10 @@ impl Migrations {
             migration: Some(options),
         };
         let sentence = format!("{}: {limits}", announcement(&armed));
-        let evidence =
-            vec![requested("migrate", None, &armed.request, link.plan_hash), Body::Noted { sentence }];
+        let evidence = vec![
+            requested(OperationKind::Migrate, None, &armed.request, link.plan_hash),
+            Body::Noted { sentence },
+        ];
         link.ledger.record_signed(Some(request.actor.clone()), evidence).await?;
         let operation = self.start_armed(armed, Some(guard));
         // The operation releases the lock once it is journaled. A client that detaches relies on that entry.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use towpath_api::outcome::{GroupOutcome, MovesOutcome};
@@ -17,13 +18,13 @@ use towpath_linker_base::state::Armed;
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_plans::waves::{self, Wave};
 
+use super::pacing::Slots;
 use crate::family::Running;
 
 /// The maximum number of groups that move concurrently. Each may need a connection while its coordinator
 /// delays a join.
 pub(super) const AT_ONCE_MAX: usize = 64;
 const FIRST_POLLS_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Waves {
     pub(super) running: Arc<Running>,
@@ -126,12 +127,8 @@ impl Waves {
 
     /// The waves depend on which groups have members. That is unknown until each group has been polled.
     async fn await_first_polls(&self) {
-        let env = &self.running.link.env;
-        let until = env.elapsed() + FIRST_POLLS_TIMEOUT;
-        let movers = &self.running.movers;
-        while movers.values().any(|mover| mover.with_last_poll(|_| ()).is_none()) && env.elapsed() < until {
-            env.sleep(POLL_INTERVAL).await;
-        }
+        let polls = join_all(self.running.movers.values().map(|mover| mover.first_poll()));
+        let _ = tokio::time::timeout(FIRST_POLLS_TIMEOUT, polls).await;
     }
 
     /// Whether each group of the wave is already on the move's destination.
@@ -147,19 +144,22 @@ impl Waves {
     /// further move begins.
     async fn move_together(&self, wave: &Wave<'_>) -> Vec<CommandResult<GroupOutcome>> {
         let stopped = Arc::new(AtomicBool::new(false));
+        let slots = Arc::new(Slots::new(&self.running.link.env, &Arc::default(), AT_ONCE_MAX));
         // Separate tasks can use all cores. Dropping the set aborts them.
         let mut moving = JoinSet::new();
         for (index, group) in wave.groups.iter().enumerate() {
             let Some(mover) = self.running.movers.get(&group.name).cloned() else { continue };
             let (verb, request, operation) = (self.verb, self.request.clone(), self.operation.clone());
-            let (places, stopped) = (self.places.clone(), stopped.clone());
+            let (places, slots, stopped) = (self.places.clone(), slots.clone(), stopped.clone());
             moving.spawn(async move {
                 let _place = places.acquire().await;
+                let mut slot = slots.acquire().await;
                 if stopped.load(Ordering::Relaxed) {
                     return None;
                 }
-                let result = mover.execute(verb, &request, &operation).await;
+                let result = slot.run(Box::pin(mover.execute(verb, &request, &operation))).await;
                 stopped.fetch_or(result.exit_code != exit::DONE, Ordering::Relaxed);
+                slot.release(mover.take_load());
                 Some((index, result))
             });
         }

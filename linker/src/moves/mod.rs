@@ -28,5 +28,6 @@ pub use observe::ready::Blocked;
 pub(crate) use observe::{has_stream_time, is_own_topic, not_forwardable};
 pub use owner::Owner;
 pub use recovery_sheet::recovery_sheets;
+pub(crate) use run::pause::Load;
 pub use source_side::alone::{Lost, Resumed, SourceAlone};
 pub use steps::failpoint;

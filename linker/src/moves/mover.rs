@@ -227,6 +227,10 @@ impl Mover {
         self.published.borrow().members.clone()
     }
 
+    pub(crate) fn take_load(&self) -> Option<super::Load> {
+        self.group.last_load.lock().take()
+    }
+
     /// The limit of the group's pause, as of its last preflight.
     pub fn pause_max_ms(&self) -> u64 {
         self.group.target.pause_limit.ms()

@@ -26,7 +26,7 @@ impl Producers {
     pub(super) fn direct_write_alarms(&self) -> Vec<Alarm> {
         let mirror = &self.link.mirror;
         let mut alarms = Vec::new();
-        for ((id, side), offsets) in mirror.strays_lost.lock().iter() {
+        for ((id, side), offsets) in mirror.direct_writes.lost.lock().iter() {
             let (from, to) = (offsets.start, offsets.end - 1);
             let cause = format!(
                 "{id}: the {side} deleted offsets {from} to {to} before these direct writes were copied"

@@ -2,10 +2,10 @@
 //! written a record back, only the target's replicas protect it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{DurabilityObserved, Replication, Risk};
 use towpath_plans::transition::MoveKind;
@@ -43,9 +43,7 @@ impl Producers {
                 let alarms = observed.alarms(&self.record().accepted_replication, &self.durability_alarms());
                 *self.durability_alarms.lock() = alarms;
             }
-            mirror
-                .sleep_until_poll(Duration::from_millis(mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL)
-                .await;
+            mirror.polls.next(Poll::Cluster, mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL).await;
         }
     }
 

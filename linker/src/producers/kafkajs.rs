@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use towpath_linker_base::cluster::brokers::describe;
 use towpath_linker_base::error::Side;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::KAFKAJS_FIX;
 
@@ -56,10 +57,10 @@ impl Producers {
         if !link.mirror.features.forwards_producers {
             return;
         }
-        let interval = Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL;
+        let interval = link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL;
         let mut connection = None;
         loop {
-            link.mirror.sleep_until_poll(interval).await;
+            link.mirror.polls.next(Poll::Cluster, interval).await;
             if link.mirror.origin() == Side::Source {
                 continue;
             }

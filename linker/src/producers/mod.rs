@@ -421,7 +421,7 @@ impl Producers {
         while let Err(error) = journal.append_with_others(Entry::Producers(Box::new(next.clone()))).await {
             journal.check_ownership()?;
             tracing::info!(family = record.family, %error, "cannot write the journal; retrying");
-            env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+            delays.wait().await;
         }
         Ok(next)
     }

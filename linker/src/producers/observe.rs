@@ -68,19 +68,21 @@ impl Producers {
             if !is_kafka && seen.not_forwarded.is_empty() {
                 Box::pin(super::capacity::observe(&link.target.client, &states, &mut seen)).await?;
                 self.note_gated_kafkajs(&seen.kafkajs);
-                if let Some(writers) = self.transactional(&ids, &direct.declared, &states).await? {
-                    (seen.stopped_tasks, seen.transactional) =
-                        writers.into_iter().partition(|id| direct.is_stopped_task(id));
-                    seen.has_transactions = true;
-                }
+                let writers = self.transactional(&ids, &direct.declared, &states).await?;
+                seen.has_transactions = writers.is_some();
                 seen.short_delete_retention = Box::pin(self.short_delete_retention()).await?;
                 if link.mirror.features.has_linked_transactions {
                     seen.padding = Some(Box::pin(link.mirror.padding_permission()).await?);
                 }
                 Box::pin(self.observe_direct(&record, &ids, &direct.declared, &mut seen)).await?;
-                // Without its transactional ID, only the offsets show that a producer was forwarded.
-                if seen.direct.is_empty() {
-                    seen.transactional.retain(|name| !name.starts_with("producer id "));
+                for (producer_id, name) in writers.unwrap_or_default() {
+                    match name {
+                        Some(name) if direct.is_stopped_task(&name) => seen.stopped_tasks.push(name),
+                        Some(name) => seen.transactional.push(name),
+                        // Without its transactional ID, only the offsets show that a producer was forwarded.
+                        None if seen.direct.is_empty() => {}
+                        None => seen.transactional.push(format!("producer id {producer_id}")),
+                    }
                 }
             }
         }
@@ -94,14 +96,14 @@ impl Producers {
         Ok(seen)
     }
 
-    /// The producers that recently wrote transactions directly to partitions that are not `declared`, by
-    /// transactional ID where the source reports it. `None` if no partition has recent transactions.
+    /// The producers that recently wrote transactions directly to partitions that are not `declared`, with
+    /// the transactional ID where the source reports it. `None` if no partition has recent transactions.
     async fn transactional(
         &self,
         ids: &[TopicPartition],
         declared: &Ends,
         states: &[LinkTopicState],
-    ) -> Result<Option<Vec<String>>, LinkerError> {
+    ) -> Result<Option<BTreeMap<i64, Option<String>>>, LinkerError> {
         let (source, since_ms) = (&self.link.source.client, self.link.env.now_ms() - TRANSACTIONS_MS);
         let failed = || LinkerError::cluster(Side::Source, "list producers");
         let has_names = source.offers(Capability::TransactionListing);
@@ -116,7 +118,7 @@ impl Producers {
                     // link's padding.
                     let has_only_markers = one.last_sequence < 0 && one.transaction_start.is_none();
                     if !declared.contains_key(&id) && (has_names || !has_only_markers) {
-                        named.insert(one.producer_id, format!("producer id {}", one.producer_id));
+                        named.insert(one.producer_id, None);
                     }
                 }
             }
@@ -128,10 +130,10 @@ impl Producers {
             // Kafka has this list from 3.0 on.
             let listed =
                 list_transactions(source, &Vec::from_iter(named.keys().copied())).await.unwrap_or_default();
-            named.extend(listed.into_iter().map(|one| (one.producer_id, one.transactional_id)));
+            named.extend(listed.into_iter().map(|one| (one.producer_id, Some(one.transactional_id))));
         }
-        named.retain(|_, name| !name.contains(FORWARDED_ID_INFIX));
-        Ok(has_any.then(|| named.into_values().collect()))
+        named.retain(|_, name| name.as_ref().is_none_or(|name| !name.contains(FORWARDED_ID_INFIX)));
+        Ok(has_any.then_some(named))
     }
 }
 

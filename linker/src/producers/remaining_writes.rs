@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use towpath_api::RemainingWrites;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::strays::LastDirectWrite;
 use towpath_plans::gates::{QUIET_MS_MIN, Risk};
@@ -208,12 +209,12 @@ impl Producers {
                 // The first sample precedes the first wait, because the rate omits the copies before it.
                 let copied = self.link.mirror.continuously_copied();
                 self.remaining_writes.lock().copy_rate.sample(env.now_ms(), copied);
-                self.link.mirror.next_sample(SAMPLE_INTERVAL).await;
+                self.link.mirror.polls.next(Poll::Sample, SAMPLE_INTERVAL).await;
             }
         };
         let periods = async {
             loop {
-                self.link.mirror.next_sample(SAMPLE_INTERVAL).await;
+                self.link.mirror.polls.next(Poll::Sample, SAMPLE_INTERVAL).await;
                 if let Some(moved) = self.last_move()
                     && let Err(error) = self.sample_periods(&moved).await
                 {

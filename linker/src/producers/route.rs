@@ -28,11 +28,7 @@ const HOLD_MARGIN: Duration = Duration::from_secs(2);
 /// The backoff while an end offset is not readable yet.
 const POLL_BACKOFF: Duration = Duration::from_millis(5);
 /// The retries of a request whose response the move cannot do without.
-const RETRIES: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(100),
-    delay_max: Duration::from_secs(5),
-    total_max: None,
-};
+const RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
 /// A producer move in progress.
 pub(super) struct Route<'a> {
@@ -237,7 +233,7 @@ async fn settled(link: &Link, target: &Client, begun: &ProducersMove) -> bool {
                 );
             }
         }
-        link.env.sleep(delays.next_delay().unwrap_or(RETRIES.delay_max)).await;
+        delays.wait().await;
     }
 }
 

@@ -2,12 +2,12 @@
 //! also run periodically, because an owner can redeploy a producer or change a config at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::acls::ProducerIds;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Permission, ShortDeleteRetention, is_internal_topic};
@@ -124,9 +124,8 @@ impl Producers {
         let mut polled_side = link.mirror.origin();
         loop {
             link.mirror
-                .sleep_until_poll(
-                    Duration::from_millis(link.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL,
-                )
+                .polls
+                .next(Poll::Cluster, link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL)
                 .await;
             let side = link.mirror.origin();
             if side != polled_side {

@@ -172,16 +172,9 @@ impl FamilySchemas {
         if self.registries.is_shared() {
             return SchemasObserved { is_shared: true, ..SchemasObserved::default() };
         }
-        let env = &self.registries.env;
-        tokio::select! {
-            () = self.sample() => {}
-            () = env.sleep(SAMPLE_TIMEOUT) => {}
-        }
+        let _ = tokio::time::timeout(SAMPLE_TIMEOUT, self.sample()).await;
         let is_copying = to == Side::Target
-            && tokio::select! {
-                _ = Box::pin(self.copy(false)) => false,
-                () = env.sleep(COPY_TIMEOUT) => true,
-            };
+            && tokio::time::timeout(COPY_TIMEOUT, Box::pin(self.copy(false))).await.is_err();
         let comparison_timeout =
             if to == Side::Target { COMPARISON_TIMEOUT } else { ROLLBACK_COMPARISON_TIMEOUT };
         let problem = tokio::select! {
@@ -193,7 +186,7 @@ impl FamilySchemas {
                 Ok(topics) => return SchemasObserved { topics, ..SchemasObserved::default() },
                 Err(error) => error.message_and_fix(),
             },
-            () = env.sleep(comparison_timeout) => (
+            () = self.registries.env.sleep(comparison_timeout) => (
                 format!("the registries were not compared within {} s", comparison_timeout.as_secs()),
                 "check that both registries respond, then retry".to_owned(),
             ),
@@ -271,10 +264,7 @@ impl FamilySchemas {
         if ids.is_empty() {
             return;
         }
-        tokio::select! {
-            () = self.sample() => {}
-            () = self.registries.env.sleep(SAMPLE_TIMEOUT) => {}
-        }
+        let _ = tokio::time::timeout(SAMPLE_TIMEOUT, self.sample()).await;
         for topic in self.mirror.topics() {
             let sample = self.sampler.of(&topic, &self.mirror);
             if let Some(id) = ids.iter().find(|id| sample.keys.has(id) || sample.values.has(id)) {

@@ -125,7 +125,7 @@ impl History {
         let index: Vec<Value> = self.read_history("index").await?.unwrap_or_default();
         let index: Vec<OperationSummary> =
             index.into_iter().filter_map(|entry| serde_json::from_value(entry).ok()).collect();
-        for operation in index.iter().filter(|one| one.verb.starts_with("table-")) {
+        for operation in index.iter().filter(|one| one.verb.is_of_table()) {
             if let Some(mut saved) = self.read_history(&operation.id).await?
                 && remove_record_text(&mut saved)
             {

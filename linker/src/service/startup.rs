@@ -158,7 +158,10 @@ impl Prepared {
             .naming_store(&self.config.store)
             .reporting_to(journal.ownership());
         let shared = Handles {
-            operations: Arc::new(Operations::new(self.env.clone(), self.config.limits.operations_kept_max)),
+            operations: Arc::new(
+                Operations::new(self.env.clone(), self.config.limits.operations_kept_max)
+                    .announcing(journal.changes().clone()),
+            ),
             families: Families::new(journal.clone()),
             config: Arc::new(self.config),
             env: self.env,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::FamilyRecord;
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{LinkEvent, LinkState};
 
@@ -22,7 +23,7 @@ pub(crate) async fn record_activation(link: &Link, record: &FamilyRecord) -> Res
     if !link.ledger.plan_in_force().is_some_and(is_recorded) {
         let request = record.linked.request.as_ref();
         let mut bodies: Vec<Body> = Vec::new();
-        bodies.extend(request.map(|request| requested("link", None, request, link.plan_hash)));
+        bodies.extend(request.map(|request| requested(OperationKind::Link, None, request, link.plan_hash)));
         bodies.push(Body::PlanAdopted { plan_hash: link.plan_hash, plan: link.plan.canonical() });
         bodies.extend(topics(link).await?);
         bodies.extend(record.linked.omitted.topics().iter().cloned().map(Body::HistoryOmitted));

@@ -14,6 +14,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_linker_mirror::diff::Diff;
 use towpath_linker_mirror::maps::{Both, Maps};
+use towpath_linker_mirror::pace::FetchLimits;
 use towpath_linker_mirror::translate::Translator;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_plans::evidence::Body;
@@ -112,7 +113,7 @@ impl Supervisor {
                 return;
             }
             drop(guard);
-            self.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+            delays.wait().await;
         }
     }
 
@@ -312,16 +313,16 @@ impl Supervisor {
                 fetch_bytes_max: plan.link.fetch_bytes(self.config.limits.fetch_bytes_max),
                 ..self.config.limits
             },
-            backoff_fetch_ms: plan.link.backoff_fetch_ms,
-            bandwidth_bytes_per_s: plan.link.bandwidth_bytes_per_s_max,
-            limits_live_writes: plan.link.limits_live_writes(),
-            share: self.budgets.for_family(&source.id, own_bytes_per_s),
+            fetch_limits: FetchLimits::new(
+                plan.link.clone(),
+                self.budgets.for_family(&source.id, own_bytes_per_s),
+            ),
             metrics: self.metrics_of(&plan.family)?,
             features,
             maps,
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
-        mirror.set_group_count(plan.groups.len());
+        mirror.polls.set_group_count(plan.groups.len());
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }

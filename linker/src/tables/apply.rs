@@ -7,6 +7,7 @@ use towpath_api::{Request, TableDraft, TableDraftBody, TablePreview};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::Operation;
 use towpath_linker_base::state::tables::{TableActivity, TableChange, TableRecord};
+use towpath_plans::OperationKind;
 use towpath_plans::table::TableFile;
 use towpath_plans::transition::LinkState;
 use towpath_tables::{Error, Result};
@@ -162,7 +163,7 @@ impl ManagedTable {
         let cluster_id = self.reader(&file.cluster, &file).await?.client.cluster_id();
         let mut secret = [0; 32];
         self.context.env.fill(&mut secret);
-        self.record_request("table-apply", request).await?;
+        self.record_request(OperationKind::TableApply, request).await?;
         turn.close();
         self.journal(TableChange::Applied {
             file: Arc::new(file),

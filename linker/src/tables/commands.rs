@@ -11,6 +11,7 @@ use towpath_env::Problem;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::tables::{TableActivity, TableChange};
 use towpath_linker_base::text::second;
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::{Body, TableEvent, TableFinding};
 use towpath_plans::gates::{Risk, Verdict};
 use towpath_plans::model::format_count;
@@ -39,15 +40,15 @@ pub enum TableCommand {
 }
 
 impl TableCommand {
-    pub fn verb(&self) -> &'static str {
+    pub fn verb(&self) -> OperationKind {
         match self {
-            TableCommand::Apply { .. } => "table-apply",
-            TableCommand::Diff => "table-diff",
-            TableCommand::Move { .. } => "table-move",
-            TableCommand::Erase { .. } => "table-erase",
-            TableCommand::Pause => "table-pause",
-            TableCommand::Resume => "table-resume",
-            TableCommand::Remove => "table-remove",
+            TableCommand::Apply { .. } => OperationKind::TableApply,
+            TableCommand::Diff => OperationKind::TableDiff,
+            TableCommand::Move { .. } => OperationKind::TableMove,
+            TableCommand::Erase { .. } => OperationKind::TableErase,
+            TableCommand::Pause => OperationKind::TablePause,
+            TableCommand::Resume => OperationKind::TableResume,
+            TableCommand::Remove => OperationKind::TableRemove,
         }
     }
 }
@@ -79,9 +80,9 @@ impl ManagedTable {
         CommandResult { exit_code, problem: Some(problem), overrides: Vec::new(), outcome: None }
     }
 
-    pub(super) async fn record_request(&self, verb: &str, request: &Request) -> Result<()> {
+    pub(super) async fn record_request(&self, verb: OperationKind, request: &Request) -> Result<()> {
         let requested = Body::Requested {
-            verb: verb.into(),
+            verb,
             group: None,
             dry_run: request.dry_run,
             reason: request.reason.clone(),

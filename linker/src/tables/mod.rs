@@ -93,10 +93,7 @@ impl Tables {
     /// down.
     pub(crate) async fn await_stopped(&self) {
         self.context.offloaded.close();
-        tokio::select! {
-            () = self.context.offloaded.wait() => {}
-            () = self.context.env.sleep(GRACE_PERIOD) => {}
-        }
+        let _ = tokio::time::timeout(GRACE_PERIOD, self.context.offloaded.wait()).await;
     }
 
     pub(crate) fn start_recorded(&self) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use towpath_env::panic::caught;
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::state::tables::TableActivity;
 use towpath_plans::evidence::TableEvent;
 use towpath_tables::{Error, ErrorKind, Result, maintenance};
@@ -15,8 +16,8 @@ use super::{ManagedTable, panicked};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-const RETRY_FIRST: Duration = Duration::from_millis(500);
-const WRITE_RETRY_MAX: Duration = Duration::from_secs(30);
+const JOB_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(500), HOUR);
+const WRITE_RETRIES: RetryPolicy = RetryPolicy { delay_max: Duration::from_secs(30), ..JOB_RETRIES };
 /// How often a job that cannot get its lock tries again.
 const BUSY_RETRY: Duration = Duration::from_secs(2);
 /// A leader election or a lost connection is not an alarm.
@@ -119,10 +120,7 @@ impl ManagedTable {
             // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown
             // notifies nobody.
             let wait = next.map_or(MINUTE, |at| at.saturating_sub(env.elapsed()).min(MINUTE));
-            tokio::select! {
-                () = env.sleep(wait) => {}
-                () = self.changed.notified() => {}
-            }
+            let _ = tokio::time::timeout(wait, self.changed.notified()).await;
         }
     }
 
@@ -214,15 +212,14 @@ impl ManagedTable {
             let attempts = schedule.of(job);
             attempts.is_requested |= !matches!(result, Ok(false));
             attempts.error = error.cloned();
-            (attempts.failures, attempts.not_before) =
-                match error {
-                    None => (0, Duration::ZERO),
-                    Some(_) => {
-                        let delay = (RETRY_FIRST * (1 << attempts.failures.min(16)))
-                            .min(if job == Job::Write { WRITE_RETRY_MAX } else { HOUR });
-                        (attempts.failures + 1, self.context.env.elapsed() + delay)
-                    }
-                };
+            if error.is_some() {
+                let retries = if job == Job::Write { WRITE_RETRIES } else { JOB_RETRIES };
+                attempts.failures += 1;
+                attempts.not_before = self.context.env.elapsed() + retries.delay_after(attempts.failures);
+            } else {
+                attempts.failures = 0;
+                attempts.not_before = Duration::ZERO;
+            }
             if job == Job::Write && error.is_none() {
                 schedule.signed_halt = None;
             }

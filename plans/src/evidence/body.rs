@@ -7,6 +7,7 @@ use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
 use super::table::TableEvent;
+use crate::OperationKind;
 use crate::alarms::Alarm;
 use crate::diff::{DifferenceCounts, DigestKind, OffsetAccount};
 use crate::gates::Verdict;
@@ -356,7 +357,7 @@ pub enum Body {
     /// A person asked for something.
     Requested {
         /// The CLI's verb.
-        verb: String,
+        verb: OperationKind,
         /// Its group, where it has one.
         group: Option<String>,
         /// Whether it was a dry run.
@@ -372,7 +373,7 @@ pub enum Body {
     /// A gate or a check blocked a requested command. The entry omits the error's text, which may contain the
     /// hosts of clients.
     Blocked {
-        verb: String,
+        verb: OperationKind,
         group: Option<String>,
         /// The failed checks that a person could override, by their names in `--accept`.
         checks: Vec<String>,

@@ -23,7 +23,7 @@ use towpath_linker_mirror::translate::Translator;
 use towpath_plans::diff::DifferenceCounts;
 use towpath_plans::evidence::{Actor, Body, ClusterIdentity, Signer};
 use towpath_plans::gates::Verdict;
-use towpath_plans::{Plan, Side};
+use towpath_plans::{OperationKind, Plan, Side};
 use towpath_shared_log::open_store;
 use towpath_tests::diffing::{WRITTEN_MAX, producer, records, send};
 use towpath_tests::mirroring::{self, LinkOptions, ends};
@@ -125,7 +125,7 @@ impl Linked {
 
 fn operation() -> Arc<Operation> {
     let actor = Actor { name: "tester".into(), authenticated: false, role: "operator".into() };
-    Operations::new(Env::real(), 10).begin("diff", "views", &Request::by(actor))
+    Operations::new(Env::real(), 10).begin(OperationKind::Diff, "views", &Request::by(actor))
 }
 
 async fn pair(topic: &str, count: i64) -> TopicPartition {

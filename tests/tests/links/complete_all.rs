@@ -12,6 +12,7 @@ use towpath_env::Env;
 use towpath_linker::http::Api;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
+use towpath_plans::OperationKind;
 use towpath_plans::model::PlanSet;
 use towpath_plans::transition::{LinkState, MoveKind};
 use towpath_tests::clients::built;
@@ -79,7 +80,7 @@ fn completed(service: &Service) -> Vec<usize> {
 /// The family's operations of `complete`, oldest first.
 fn runs(service: &Service, family: usize) -> Vec<&'static str> {
     let mut views = service.operations().views(None);
-    views.retain(|view| view.verb == "complete" && view.family == name(family));
+    views.retain(|view| view.verb == OperationKind::Complete && view.family == name(family));
     let outcomes =
         views.iter().map(|view| match (view.request.dry_run, view.exit_code == Some(exit::DONE)) {
             (true, true) => "dry run",

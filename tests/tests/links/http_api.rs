@@ -19,6 +19,7 @@ use towpath_linker_base::config::{Role, ServiceConfig, TokenConfig};
 use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, Linked};
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupMove, GroupState};
 
@@ -82,7 +83,7 @@ impl Api {
 
     fn begin(&self) -> Arc<towpath_linker_base::operation::Operation> {
         let actor = Actor { name: "ann".into(), authenticated: false, role: "unauthenticated".into() };
-        self.service.operations().begin("cutover", "views", &Request::by(actor))
+        self.service.operations().begin(OperationKind::Cutover, "views", &Request::by(actor))
     }
 }
 

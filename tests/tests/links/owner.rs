@@ -10,6 +10,7 @@ use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::cluster::reachability::Reachability;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::route::TargetGroup;
+use towpath_plans::OperationKind;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 
@@ -39,7 +40,7 @@ fn late_group(sides: &Sides) -> GroupPlan {
 }
 
 fn begin(sides: &Sides) -> Arc<Operation> {
-    sides.service.operations().begin("cutover", FAMILY, &request())
+    sides.service.operations().begin(OperationKind::Cutover, FAMILY, &request())
 }
 
 /// Resolves when the operation's command is in the owner's queue: the step is reported in the same poll.

@@ -13,10 +13,10 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, Linked};
-use towpath_plans::Plan;
 use towpath_plans::evidence::Actor;
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupMove, GroupState, LinkRecord, LinkState, Route};
+use towpath_plans::{OperationKind, Plan};
 use towpath_shared_log::open_store;
 
 /// A service of this name on the store under `folder`, with a cache of its own; both clusters are at
@@ -64,7 +64,7 @@ async fn silent() -> (TcpListener, String) {
 async fn a_service_that_does_nothing_notices_its_successor_and_drops_what_runs() {
     let folder = tempfile::tempdir().unwrap();
     let first = open(folder.path(), "first").await;
-    let under_way = first.operations().begin("cutover", "views", &ann());
+    let under_way = first.operations().begin(OperationKind::Cutover, "views", &ann());
     first.run_without_end(&under_way);
     let second = open(folder.path(), "second").await;
     let superseded = first.superseded().await.to_string();
@@ -126,7 +126,7 @@ async fn a_service_that_waits_for_a_cluster_stops_within_the_grace_period() {
     let (folder, (_socket, address)) = (tempfile::tempdir().unwrap(), silent().await);
     journaled(folder.path(), &["views"]).await;
     let service = open_towards(folder.path(), "towpath", &address).await;
-    let stuck = service.operations().begin("cutover", "views", &ann());
+    let stuck = service.operations().begin(OperationKind::Cutover, "views", &ann());
     service.run_without_end(&stuck);
     let begun = service.env().elapsed();
     service.close().await;
@@ -151,7 +151,7 @@ async fn a_plan_is_not_replaced_under_a_group_that_began_to_move_since_it_was_ch
     let moving = GroupMove { state: GroupState::Draining, ..GroupMove::new("views", "ranker", 1) };
     journal.append(Entry::Group(Box::new(moving))).await.unwrap();
     let service = open(folder.path(), "towpath").await;
-    let operation = service.operations().begin("link", "views", &ann());
+    let operation = service.operations().begin(OperationKind::Link, "views", &ann());
     let refused =
         service.activate_unchecked(newer(&["ranker"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.contains("group ranker is") && refused.contains("fix: wait"), "{refused}");
@@ -169,7 +169,7 @@ async fn a_group_is_not_dropped_while_its_route_at_the_target_cannot_be() {
         .await
         .unwrap();
     let service = open(folder.path(), "towpath").await;
-    let operation = service.operations().begin("link", "views", &ann());
+    let operation = service.operations().begin(OperationKind::Link, "views", &ann());
     let refused =
         service.activate_unchecked(newer(&["audit"]), &ann(), &operation).await.unwrap_err().to_string();
     assert!(refused.starts_with("group ranker is no longer in the plan, but its route on the target cannot be deleted because family views"), "{refused}");
@@ -182,7 +182,7 @@ async fn a_group_is_not_dropped_while_its_route_at_the_target_cannot_be() {
 async fn a_plan_in_force_that_does_not_start_is_reported_and_retried() {
     let folder = tempfile::tempdir().unwrap();
     let service = open(folder.path(), "towpath").await;
-    let operation = service.operations().begin("link", "views", &ann());
+    let operation = service.operations().begin(OperationKind::Link, "views", &ann());
     let ending = service.activate_unchecked(newer(&["ranker"]), &ann(), &operation).await.unwrap();
     assert_eq!(ending.exit_code, exit::RUNNING, "{ending:?}");
     let problem = ending.problem.unwrap().to_string();
@@ -252,7 +252,7 @@ async fn the_history_outlasts_its_service_and_keeps_only_the_latest_operations()
     // Each service has a later clock, and the last one stops in the middle of its operation.
     for (name, ends) in [("a", true), ("bb", true), ("ccc", false)] {
         let service = open(name).await;
-        let operation = service.operations().begin("pause", name, &ann());
+        let operation = service.operations().begin(OperationKind::Pause, name, &ann());
         if ends {
             operation.end(towpath_linker_base::operation::dry(&operation, "pause the mirror"));
         }

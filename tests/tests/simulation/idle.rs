@@ -33,11 +33,11 @@ const FEW: u64 = 2;
 const MANY: u64 = 12;
 /// Each of these further families has so many groups that the polls are stretched by one more topic check.
 const LARGE: u64 = 3;
-const GROUPS_OF_LARGE: u64 = 25;
+pub const GROUPS_OF_LARGE: u64 = 25;
 /// The default of `link.sync_interval`, and the time for one round.
 const POLLED_WITHIN_MS: u64 = 7_000;
 /// A new family gives up its own fetch sessions and connections within this time.
-const SETTLED_MS: u64 = 75_000;
+pub const SETTLED_MS: u64 = 75_000;
 /// The longest interval of an idle family's polls at these sizes.
 const COUNTED_MS: u64 = 30_000;
 const BATCHED: [ApiKey; 5] = [
@@ -47,7 +47,7 @@ const BATCHED: [ApiKey; 5] = [
     ApiKey::DescribeGroups,
     ApiKey::OffsetFetch,
 ];
-const STORE_WRITES: &str = "store writes";
+pub const STORE_WRITES: &str = "store writes";
 /// Each new connection begins with this request.
 const LOGINS: &str = "ApiVersions";
 const OPEN_CONNECTIONS: &str = "connections in all";
@@ -70,14 +70,14 @@ pub fn is_selected() -> bool {
     seed::is_named(&IdleEstate)
 }
 
-/// `api` is `None` for a private API.
-pub fn count_request(connection: usize, api: Option<ApiKey>) {
+pub fn count_request(connection: usize, api_key: i16) {
     let mut counts = COUNTS.lock();
     let Some(counts) = counts.as_mut() else { return };
     if !world::current().is_service() {
         return;
     }
-    let name = api.map_or_else(|| "private APIs".to_owned(), |api| format!("{api:?}"));
+    let api = ApiKey::try_from(api_key).ok();
+    let name = api.map_or_else(|| format!("private API {api_key}"), |api| format!("{api:?}"));
     *counts.by_name.entry(name).or_default() += 1;
     if api.is_some_and(|api| api == ApiKey::Heartbeat || BATCHED.contains(&api)) {
         counts.control_connections.insert(connection);
@@ -92,8 +92,7 @@ pub fn count_store_write() {
 
 pub async fn run() {
     daemons::start().await;
-    let config = ClientConfig::plaintext(network::address(Side::Source));
-    let source = Client::connect(config, world::env()).await.unwrap();
+    let source = connect(Side::Source).await;
     for number in 0..FEW {
         link(&source, number, 1).await;
     }
@@ -176,9 +175,7 @@ async fn check_migration_of_quiet_family() {
     let name = "idle07";
     assert!(Command::MigrateUntil(Until::Consumers).try_in(name).await.is_ok());
     assert_quiet(name, GroupState::OnSource).await;
-    let config = ClientConfig::plaintext(network::address(Side::Target));
-    let target = Client::connect(config, world::env()).await.unwrap();
-    join(&target, name).await;
+    join(&connect(Side::Target).await, name, name).await;
     sleep(COUNTED_MS).await;
     assert_quiet(name, GroupState::OnTarget).await;
 }
@@ -186,9 +183,7 @@ async fn check_migration_of_quiet_family() {
 /// A redeployed group is rarely polled in the queue, and its move then gets a new poll.
 async fn check_queued_group() {
     let name = "idle09";
-    let config = ClientConfig::plaintext(network::address(Side::Target));
-    let target = Client::connect(config, world::env()).await.unwrap();
-    join(&target, name).await;
+    join(&connect(Side::Target).await, name, name).await;
     sleep(COUNTED_MS).await;
     let seen = daemons::call(move |service| {
         async move {
@@ -228,13 +223,17 @@ async fn assert_quiet(name: &'static str, expected: GroupState) {
     assert!(skipped_ago_ms < 2 * POLLED_WITHIN_MS as i64, "no poll is skipped while the group is {state}");
 }
 
-/// Joins a group with a member that subscribes to the topic of the same name. Its session outlasts the test.
-async fn join(client: &Client, name: &'static str) {
-    let text = StrBytes::from_static_str;
+pub async fn connect(side: Side) -> Client {
+    Client::connect(ClientConfig::plaintext(network::address(side)), world::env()).await.unwrap()
+}
+
+/// Joins a group with a member whose session outlasts the test.
+pub async fn join(client: &Client, name: &str, topic: &str) {
+    let text = |text: &str| StrBytes::from_string(text.to_owned());
     let mut subscription = vec![0, 0];
     subscription.put_i32(1);
-    subscription.put_i16(name.len() as i16);
-    subscription.put_slice(name.as_bytes());
+    subscription.put_i16(topic.len() as i16);
+    subscription.put_slice(topic.as_bytes());
     subscription.put_i32(-1);
     let protocol =
         JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(subscription.into());
@@ -253,7 +252,7 @@ async fn join(client: &Client, name: &'static str) {
     assert_eq!(client.send_version(To::Coordinator(name.into()), sync, 2).await.unwrap().error_code, 0);
 }
 
-fn request() -> Request {
+pub fn request() -> Request {
     Request::by(Actor { name: "operator".into(), authenticated: false, role: "unauthenticated".into() })
 }
 
@@ -290,15 +289,15 @@ async fn observed_ms() -> BTreeMap<String, i64> {
 }
 
 /// The name of a family, of its topic, and of its first group.
-fn name_of(number: u64) -> String {
+pub fn name_of(number: u64) -> String {
     format!("idle{number:02}")
 }
 
-async fn produce_record(source: &Client, topic: &str) {
+pub async fn produce_record(client: &Client, topic: &str) {
     let mut batch = BatchBuilder::new(0);
     batch.append(world::env().now_ms(), None, Some(b"view"), &[]);
     let records = Records { topic: topic.into(), partition: 0, batches: batch.build().unwrap().freeze() };
-    let connection = source.connection(To::Leader(topic.into(), 0)).await.unwrap();
+    let connection = client.connection(To::Leader(topic.into(), 0)).await.unwrap();
     let pending = connection.begin_produce(-1, Duration::from_secs(30), [&records]).await.unwrap();
     let response = pending.wait().await.unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -306,7 +305,7 @@ async fn produce_record(source: &Client, topic: &str) {
 
 /// Links a family that measures freshness, as the plans of `discover` do. Its groups have no members. In every
 /// second family a record waits for them, which at first adds a period to the evidence each minute.
-async fn link(source: &Client, number: u64, group_count: u64) {
+pub async fn link(source: &Client, number: u64, group_count: u64) {
     let name = name_of(number);
     create_topic(source, NewTopic::new(name.as_str(), 1)).await.unwrap();
     if number.is_multiple_of(2) {
@@ -348,6 +347,13 @@ async fn link(source: &Client, number: u64, group_count: u64) {
         assert!(now() < deadline, "{name} is not linked: {problem}");
         sleep(1_000).await;
     }
+}
+
+/// The service's requests by API, and its writes to the store, during `work`.
+pub async fn count_during(work: impl Future<Output = ()>) -> BTreeMap<String, u64> {
+    *COUNTS.lock() = Some(Counts::default());
+    work.await;
+    COUNTS.lock().take().unwrap().by_name
 }
 
 async fn count() -> BTreeMap<String, u64> {

@@ -266,10 +266,11 @@ impl AsyncWrite for Socket {
                 workers::after_frame(hop, &frame);
             }
             if self.end.is_multiple_of(2) && hop.receiver.is_broker() {
-                let api = ApiKey::try_from((&frame[4..]).get_i16());
+                let api_key = (&frame[4..]).get_i16();
+                let api = ApiKey::try_from(api_key);
                 NETWORK.lock().ends[self.end].is_fetching = api == Ok(ApiKey::Fetch);
                 tracing::debug!(connection = self.end / 2, to = ?hop.receiver, ?api, ?frame);
-                idle::count_request(self.end / 2, api.ok());
+                idle::count_request(self.end / 2, api_key);
                 faults::reach_request(api.ok());
             } else {
                 tracing::trace!(connection = self.end / 2, ?frame);

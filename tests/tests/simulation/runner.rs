@@ -114,6 +114,10 @@ pub fn run_in_this_process() -> ! {
     let thread = std::thread::Builder::new().stack_size(64 << 20).spawn(|| {
         let course = if idle::is_selected() {
             idle::run().boxed()
+        } else if crate::detection::is_selected() {
+            crate::detection::run().boxed()
+        } else if crate::large_cutover::is_selected() {
+            crate::large_cutover::run().boxed()
         } else if agenda::is_active() {
             weeks::run().boxed()
         } else {

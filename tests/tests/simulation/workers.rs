@@ -1,4 +1,4 @@
-//! The workers of a run that names [`Workers`], and what the brokers acknowledge to them.
+//! The workers of a run, and what the brokers acknowledge to them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -27,11 +27,14 @@ use crate::worker_faults::{self, Moment};
 use crate::world::{self, Host, WORKERS, sleep};
 use crate::{daemons, seed, topics};
 
+/// From this seed on, the remainder by four is the index in [`COUNTS`]. Lower seeds are named in tests.
+const FIRST_SEED: u64 = 1_000_000;
+const COUNTS: [usize; 4] = [0, 0, 1, 2];
 const RECONNECT_MS: u64 = 300;
 /// From this version on, the header of a Produce message ends with a byte for its tagged fields.
 const PRODUCE_FLEXIBLE_VERSION: i16 = 9;
 
-/// The name under which [`seed::ONLY`] adds workers. No seed chooses them by itself.
+/// The name under which [`seed::ONLY`] gives every seed two workers.
 #[derive(Debug)]
 struct Workers;
 
@@ -42,18 +45,22 @@ enum Write {
     MirrorAppend,
 }
 
-static ARE_SELECTED: LazyLock<bool> = LazyLock::new(|| seed::is_named(&Workers));
+static COUNT: LazyLock<usize> = LazyLock::new(|| match seed::SEED.unwrap_or(0) {
+    _ if seed::is_named(&Workers) => 2,
+    seed if seed >= FIRST_SEED => COUNTS[seed as usize % COUNTS.len()],
+    _ => 0,
+});
 /// The workers' writes that await a response, by connection and correlation ID.
 static PENDING_WRITES: Mutex<BTreeMap<(usize, i32), Write>> = Mutex::new(BTreeMap::new());
 static ACKNOWLEDGED_WRITES: AtomicU64 = AtomicU64::new(0);
 
 pub fn are_selected() -> bool {
-    *ARE_SELECTED
+    *COUNT > 0
 }
 
 /// Each of two workers has a partition in every estate. The third worker joins through a fault.
 pub fn start() {
-    let count = if WorkerCase::named() == Some(WorkerCase::JoinAtFirstWrite) { 1 } else { 2 };
+    let count = if WorkerCase::named() == Some(WorkerCase::JoinAtFirstWrite) { 1 } else { *COUNT };
     for worker in &WORKERS[..count] {
         world::restart(*worker, 1_000);
     }
@@ -185,6 +192,16 @@ fn migrations_through_workers_keep_the_guarantees() {
     for (target, seeds) in [("Bundled", 0..4), ("Kafka", 4..8)] {
         let runner = Runner::new(&format!("Workers,Commands,{target}"), "");
         sample(seeds).for_each(|seed| runner.assert_pass(seed..seed + 1));
+    }
+}
+
+#[test]
+fn the_seeds_of_the_nightly_run_choose_their_number_of_workers() {
+    let runner = Runner::new("OneStep,Commands,MoveGroup,Brief", "");
+    for seed in sample(FIRST_SEED + 1..FIRST_SEED + 4) {
+        let run = runner.run(seed);
+        assert_eq!(run.violation, None, "{}", run.history);
+        assert_eq!(run.history.contains("writes of workers"), seed > FIRST_SEED + 1, "{}", run.history);
     }
 }
 

@@ -24,15 +24,20 @@ pub struct RetryPolicy {
 
 impl RetryPolicy {
     /// 50 ms, doubling to 2 s, for ever.
-    pub const FOREVER: RetryPolicy = RetryPolicy {
-        first_delay: Duration::from_millis(50),
-        delay_max: Duration::from_secs(2),
-        total_max: None,
-    };
+    pub const FOREVER: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(50), Duration::from_secs(2));
+
+    pub const fn doubling(first_delay: Duration, delay_max: Duration) -> RetryPolicy {
+        RetryPolicy { first_delay, delay_max, total_max: None }
+    }
 
     /// 50 ms, doubling to 2 s, for at most `total_max`.
     pub const fn within(total_max: Duration) -> RetryPolicy {
         RetryPolicy { total_max: Some(total_max), ..RetryPolicy::FOREVER }
+    }
+
+    /// The delay after this many consecutive failures, without jitter. For a caller that stores or reports it.
+    pub fn delay_after(&self, failures: u32) -> Duration {
+        self.first_delay.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.delay_max)
     }
 
     /// The delays of this policy, one after the other.
@@ -57,11 +62,22 @@ pub struct Delays {
 }
 
 impl Delays {
+    /// The next delay, regardless of the policy's total.
+    pub fn advance(&mut self) -> Duration {
+        let delay = self.inner.next_backoff().unwrap_or(self.inner.max_interval);
+        let jitter = (self.env.random_u64() % 1_000) as f64 / 1_000.0;
+        delay.mul_f64(0.875 + 0.25 * jitter)
+    }
+
+    /// Sleeps for [`Delays::advance`].
+    pub async fn wait(&mut self) {
+        let delay = self.advance();
+        self.env.sleep(delay).await;
+    }
+
     /// The next delay, or `None` when it would pass the policy's total.
     pub fn next_delay(&mut self) -> Option<Duration> {
-        let delay = self.inner.next_backoff()?;
-        let jitter = (self.env.random_u64() % 1_000) as f64 / 1_000.0;
-        let delay = delay.mul_f64(0.875 + 0.25 * jitter);
+        let delay = self.advance();
         match self.total_max {
             Some(total_max) if self.env.elapsed() + delay > self.started + total_max => None,
             _ => Some(delay),
@@ -124,6 +140,13 @@ mod tests {
         // 50 + 100 + 200 + 400 ms, each up to an eighth more or less: the fifth delay would pass one second.
         assert_eq!(attempts.get(), 5);
         assert!(env.elapsed() <= Duration::from_secs(1));
+    }
+
+    #[test]
+    fn the_delay_doubles_with_each_failure_up_to_the_maximum() {
+        let policy = RetryPolicy::doubling(Duration::from_secs(20), Duration::from_secs(300));
+        let seconds = [1, 2, 4, 5, u32::MAX].map(|failures| policy.delay_after(failures).as_secs());
+        assert_eq!(seconds, [20, 40, 160, 300, 300]);
     }
 
     #[tokio::test(start_paused = true)]

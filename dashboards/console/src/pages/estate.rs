@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use axum::response::Response;
 use towpath_api::{EstateProgress, EstateShare, WorkerStatus};
 use towpath_linker_base::outage;
-use towpath_plans::Side;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::discovery::FindingSeverity;
 use towpath_plans::model::format_rounded;
+use towpath_plans::{OperationKind, Side};
 use towpath_wording::alarms::{of_service, reports_start_of, severity};
 
 use super::family::cautions;
@@ -64,10 +64,12 @@ pub async fn families(visit: Visit) -> Response {
     let table =
         |rows: Vec<Row<'_>>| Table::new(&columns).rows(rows.iter().map(|row| row.cells(&visit))).into();
     let operations =
-        estate.status.under_way.iter().filter(|it| it.verb != "migrate").take(NOTICES_MAX).map(|it| {
-            Notice::new(Tone::Active, &it.doing)
-                .about(Link::new(format!("{} {}", it.verb, it.family), paths::operation(&it.operation)))
-        });
+        estate.status.under_way.iter().filter(|it| it.verb != OperationKind::Migrate).take(NOTICES_MAX).map(
+            |it| {
+                Notice::new(Tone::Active, &it.doing)
+                    .about(Link::new(format!("{} {}", it.verb, it.family), paths::operation(&it.operation)))
+            },
+        );
     visit.show(
         page(&visit, paths::ESTATE)
             .live()

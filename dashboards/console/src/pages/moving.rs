@@ -6,7 +6,7 @@ use towpath_api::{GroupStatus, OperationState, OperationView, Outcome};
 use towpath_linker::http::guard::Right;
 use towpath_linker_base::operation::Scope;
 use towpath_plans::transition::{GroupState, MoveKind};
-use towpath_plans::{Side, waves};
+use towpath_plans::{OperationKind, Side, waves};
 
 use super::gates::group_outcomes;
 use crate::command::{Command, Verb};
@@ -99,8 +99,8 @@ pub fn live(visit: &Visit, family: &Family, view: &OperationView) -> Vec<Card> {
         .disabled(visit.denial(Right::Operate))
         .disabled_if(operation.aborted().borrow().is_some(), "The abort has been requested.")
         .disabled_if(is_past, "The move is past its commit point. You can reverse it when it has ended.");
-    let note = match view.verb.as_str() {
-        "cutover" | "rollback" | "migrate" => {
+    let note = match view.verb {
+        OperationKind::Cutover | OperationKind::Rollback | OperationKind::Migrate => {
             "An abort undoes each move that is before its commit point. Groups that have moved stay moved."
         }
         _ => "An abort stops the operation at its next safe point.",
@@ -110,7 +110,7 @@ pub fn live(visit: &Visit, family: &Family, view: &OperationView) -> Vec<Card> {
 
 /// The buttons that reverse what a move has done, as far as it is still in effect.
 pub fn reversal(visit: &Visit, family: &Family, view: &OperationView) -> Option<Card> {
-    let (outcome, is_cutover) = (view.outcome.as_ref()?, view.verb == "cutover");
+    let (outcome, is_cutover) = (view.outcome.as_ref()?, view.verb == OperationKind::Cutover);
     let (verb, label) = if is_cutover { (Verb::Rollback, "Roll back") } else { (Verb::Cutover, "Cut over") };
     let mut buttons = Vec::new();
     if let Outcome::Producers(moved) = outcome {
@@ -154,7 +154,7 @@ pub fn reversal(visit: &Visit, family: &Family, view: &OperationView) -> Option<
 /// The waves of a command on all groups, if the plan has waves.
 pub fn waves(visit: &Visit, family: &Family, view: &OperationView) -> Option<Card> {
     let (plan, is_running) = (&family.plan, view.state == OperationState::Running);
-    let verb = if view.verb == "cutover" { MoveKind::Cutover } else { MoveKind::Rollback };
+    let verb = if view.verb == OperationKind::Cutover { MoveKind::Cutover } else { MoveKind::Rollback };
     let status = |name: &str| family.status.groups.iter().find(|group| group.record.group == name);
     let has_waves = view.steps.iter().any(|step| {
         step.group.is_none() && (step.text.starts_with("wave ") || step.text.starts_with("soak "))

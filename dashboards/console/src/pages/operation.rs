@@ -6,6 +6,7 @@ use axum::response::Response;
 use towpath_api::{OperationState, OperationView, exit};
 use towpath_dashboards::quantity::At;
 use towpath_linker_base::operation::OperationSummary;
+use towpath_plans::OperationKind;
 use towpath_plans::transition::MoveConclusion;
 
 use super::{capitalized, gates, history, migration, moving, outcome, review};
@@ -129,10 +130,10 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
             |shown: Vec<gates::Evaluation<'_>>| Stack::of(shown.iter().map(|it| it.card(is_stale))).into();
         visit.list("groups", GATE_TABLES_PER_PAGE, all, |it| it.subject().to_owned(), cards)
     });
-    let is_move = matches!(view.verb.as_str(), "cutover" | "rollback");
+    let is_move = view.verb.is_move();
     let family = family.as_ref();
     let has_succeeded = !is_dry_run && view.exit_code == Some(exit::DONE);
-    let is_migrating = is_running && view.verb == "migrate";
+    let is_migrating = is_running && view.verb == OperationKind::Migrate;
     let refresh_ms = if is_migrating && !family.is_some_and(Family::is_moving) {
         // A migration can wait for days.
         SLOW_REFRESH_MS

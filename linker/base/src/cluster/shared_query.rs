@@ -1,4 +1,5 @@
-//! One request about a whole cluster, for all the families that need its result.
+//! One query for all the callers that need its result. Queries about a few groups, topics or partitions need no
+//! such sharing, because the client batches them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,18 +25,18 @@ impl<T: Default> PerCluster<T> {
 
 /// A query serves the callers that were waiting when it began. Its result is therefore as current as that of
 /// their own queries.
-pub struct SharedQuery<T> {
+pub struct SharedQuery<T, E = ClientError> {
     /// The number of queries that have begun.
     begun: AtomicU64,
     /// Locked during a query. If its caller is dropped, the next caller runs its own query.
-    latest: tokio::sync::Mutex<Option<Finished<T>>>,
+    latest: tokio::sync::Mutex<Option<Finished<T, E>>>,
 }
 
-struct Finished<T> {
+struct Finished<T, E> {
     /// Counted from 0.
     number: u64,
     began: Duration,
-    result: Result<Arc<T>, ClientError>,
+    result: Result<Arc<T>, E>,
 }
 
 /// What a caller tolerates in order to share a query. By default, it accepts no earlier result and no delay.
@@ -47,20 +48,26 @@ pub struct Sharing {
     pub linger: Duration,
 }
 
-impl<T> Default for SharedQuery<T> {
-    fn default() -> SharedQuery<T> {
+impl Sharing {
+    pub fn within(age_max: Duration) -> Sharing {
+        Sharing { age_max, linger: Duration::ZERO }
+    }
+}
+
+impl<T, E> Default for SharedQuery<T, E> {
+    fn default() -> SharedQuery<T, E> {
         SharedQuery { begun: AtomicU64::new(0), latest: Default::default() }
     }
 }
 
-impl<T> SharedQuery<T> {
+impl<T, E: Clone> SharedQuery<T, E> {
     /// Runs `query`, unless the query of another caller serves this one.
     pub async fn get(
         &self,
         env: &Env,
         sharing: Sharing,
-        query: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<Arc<T>, ClientError> {
+        query: impl Future<Output = Result<T, E>>,
+    ) -> Result<Arc<T>, E> {
         let next_number = self.begun.load(Ordering::SeqCst);
         let called = env.elapsed();
         let mut latest = self.latest.lock().await;
@@ -90,7 +97,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_query_serves_only_the_callers_that_were_waiting_when_it_began() {
         let env = Env::seeded(1, 0);
-        let shared = SharedQuery::default();
+        let shared = SharedQuery::<u64>::default();
         let queries = AtomicU64::new(0);
         let call = async |sharing| {
             let query = async {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use towpath_wire::client::{Client, ClusterMetadata};
+use towpath_wire::client::{Client, ClientError, ClusterMetadata};
 
 use super::shared_query::{SharedQuery, Sharing};
 use crate::error::{LinkerError, Side};
@@ -52,24 +52,35 @@ impl TopicLister {
         side: Side,
         age_max: Duration,
     ) -> BoxFuture<'a, Result<Arc<ClusterTopics>, LinkerError>> {
-        let query = async move {
-            let requested = client.env().elapsed();
-            let metadata = client.metadata_all_uncached().await?;
-            let external = metadata.topics.iter().filter(|(_, topic)| !topic.internal);
-            let counts =
-                BTreeMap::from_iter(external.map(|(name, topic)| (name.clone(), topic.partitions.len())));
-            let partitions = counts.values().sum();
-            *self.partitions.lock() = Some(partitions);
-            Ok(ClusterTopics { requested, metadata, partition_counts: Arc::new(counts), partitions })
-        };
         Box::pin(async move {
             let listed = if self.is_small() {
-                query.await.map(Arc::new)
+                self.query(client).await.map(Arc::new)
             } else {
-                let linger = LINGER_PER_PARTITION * self.partitions.lock().unwrap_or(0) as u32;
-                self.shared.get(client.env(), Sharing { age_max, linger }, query).await
+                self.list_shared(client, age_max).await
             };
             listed.map_err(LinkerError::cluster(side, "list topics"))
         })
+    }
+
+    /// Shares the listing also on a small cluster, so the caller may wait for the previous listing.
+    pub async fn list_shared(
+        &self,
+        client: &Client,
+        age_max: Duration,
+    ) -> Result<Arc<ClusterTopics>, ClientError> {
+        let partitions = if self.is_small() { 0 } else { self.partitions.lock().unwrap_or(0) };
+        let linger = LINGER_PER_PARTITION * partitions as u32;
+        self.shared.get(client.env(), Sharing { age_max, linger }, self.query(client)).await
+    }
+
+    async fn query(&self, client: &Client) -> Result<ClusterTopics, ClientError> {
+        let requested = client.env().elapsed();
+        let metadata = client.metadata_all_uncached().await?;
+        let external = metadata.topics.iter().filter(|(_, topic)| !topic.internal);
+        let counts =
+            BTreeMap::from_iter(external.map(|(name, topic)| (name.clone(), topic.partitions.len())));
+        let partitions = counts.values().sum();
+        *self.partitions.lock() = Some(partitions);
+        Ok(ClusterTopics { requested, metadata, partition_counts: Arc::new(counts), partitions })
     }
 }

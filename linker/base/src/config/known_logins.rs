@@ -26,7 +26,8 @@ pub struct KnownLogin {
 #[derive(Clone, Copy)]
 pub struct LoginTest {
     pub password: Fingerprint,
-    pub is_accepted: bool,
+    /// Consecutive ones; 0 if the password was accepted.
+    pub rejections: u32,
     /// On the monotonic clock.
     pub tested_at: Duration,
     /// The login is not tested again for this long.

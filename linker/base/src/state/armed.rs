@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use towpath_api::{ArmedSeen, Request};
-use towpath_plans::Plan;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, ProducersMove, ProducersState};
+use towpath_plans::{OperationKind, Plan};
 
 use super::Migration;
 use crate::operation::Scope;
@@ -36,8 +36,8 @@ pub struct Armed {
 
 impl Armed {
     /// The command that armed it.
-    pub fn command(&self) -> String {
-        if self.migration.is_some() { "migrate".to_owned() } else { self.verb.to_string() }
+    pub fn command(&self) -> OperationKind {
+        if self.migration.is_some() { OperationKind::Migrate } else { self.verb.into() }
     }
 
     /// A migration includes the groups that a new plan adds.

@@ -25,6 +25,7 @@ use super::replay::Replay;
 use super::store_health::StoreHealth;
 use super::undelivered::Undelivered;
 use super::{Entry, Recorded};
+use crate::changes::FamilyChanges;
 use crate::error::LinkerError;
 use crate::safeguard::Safeguard;
 
@@ -62,6 +63,7 @@ struct Inner {
     confirmed: AtomicU64,
     ownership: JournalOwnership,
     store_health: StoreHealth,
+    changes: FamilyChanges,
 }
 
 impl Journal {
@@ -101,6 +103,7 @@ impl Journal {
             confirmed: AtomicU64::new(next),
             ownership: JournalOwnership::default(),
             store_health: StoreHealth::new(env),
+            changes: FamilyChanges::default(),
         };
         Journal { inner: Arc::new(inner) }
     }
@@ -193,10 +196,41 @@ impl Journal {
     fn apply(&self, entry: &Entry) {
         let undelivered = self.inner.undelivered.lock();
         let mut recorded = self.inner.recorded.write();
+        // A subscriber reads the state only when the lock is released.
+        self.announce(entry, &recorded);
         recorded.apply(entry);
         for group in undelivered.waiting() {
             recorded.apply(&Entry::Group(Box::new(group.clone())));
         }
+    }
+
+    fn announce(&self, entry: &Entry, before: &Recorded) {
+        let family = match entry {
+            Entry::Together(entries) => return entries.iter().for_each(|entry| self.announce(entry, before)),
+            Entry::Linked(linked) => &linked.plan.family,
+            Entry::Link(link) => &link.family,
+            Entry::Group(group) => &group.family,
+            Entry::Producers(producers) => &producers.family,
+            Entry::Connector(connector) => &connector.family,
+            Entry::Armed(armed) => &armed.family,
+            Entry::Disarmed { id } | Entry::Migration { id, .. } => {
+                let Some(armed) = before.armed.get(id) else { return };
+                &armed.family
+            }
+            // These neither begin nor end a move.
+            Entry::Opened { .. }
+            | Entry::Amended(_)
+            | Entry::Topics { .. }
+            | Entry::SourcePositions { .. }
+            | Entry::Incidents { .. }
+            | Entry::Rehearsed { .. }
+            | Entry::Table { .. } => return,
+        };
+        self.inner.changes.announce(family);
+    }
+
+    pub fn changes(&self) -> &FamilyChanges {
+        &self.inner.changes
     }
 
     async fn append_next(&self, next: &mut u64, entry: &Entry) -> Result<(), LinkerError> {

@@ -127,10 +127,7 @@ impl LeaseHolder {
             {
                 tracing::info!(%error, "cannot renew the lease; a standby may take over");
             }
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.env.sleep(RENEW_EVERY) => {}
-            }
+            let Some(()) = stop.run_until_cancelled(self.env.sleep(RENEW_EVERY)).await else { return };
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use towpath_api::{CommandBody, Names, WHEN_READY_DEFAULT_MS, exit};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::{Acceptance, GatedCommand};
 use towpath_plans::model::{PlanSet, parse_duration};
 
@@ -91,7 +92,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let has_batches = selected.len() > PlanSet::FEW && body.when_ready_ms.is_none();
     let batch_max = if has_batches { PlanSet::BATCH_MAX } else { 1 };
     let mut batch_size = 1;
-    let mut parts = Parts::new("complete");
+    let mut parts = Parts::new(OperationKind::Complete);
     let mut remaining = selected.as_slice();
     // A completion cannot be undone, so the command does not continue after a surprise.
     while !remaining.is_empty() && !parts.is_detached() && (parts.are_done() || body.request.dry_run) {

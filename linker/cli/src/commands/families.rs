@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use towpath_api::{CommandBody, Names, exit};
 use towpath_linker_base::text::named;
+use towpath_plans::OperationKind;
 use towpath_plans::model::PlanSet;
 
 use super::completion;
@@ -90,7 +91,7 @@ pub async fn run(api: &Api, verb: &str, asked: Asked, body: &CommandBody, output
     };
     let begun = stream::iter(&families).map(|family| begin(family)).buffered(BEGUN_AT_ONCE);
     let begun: Vec<Result<ReceivedOperation, Failure>> = begun.collect().await;
-    let mut parts = Parts::new(verb);
+    let mut parts = Parts::new(verb.into());
     for (family, begun) in families.into_iter().zip(begun) {
         parts.add(api, family, begun).await;
     }
@@ -113,7 +114,7 @@ pub(super) fn first_errors(mut errors: Vec<(&str, Failure)>) -> Vec<String> {
 
 /// What became of several families.
 pub struct Parts {
-    verb: String,
+    verb: OperationKind,
     all: Vec<(String, Result<Left, Failure>)>,
     detached: bool,
     /// Shows a summary instead of the steps and the result of each family.
@@ -134,12 +135,12 @@ struct Document {
 
 impl Parts {
     /// None yet.
-    pub fn new(verb: &str) -> Parts {
-        Parts { verb: verb.to_owned(), all: Vec::new(), detached: false, is_brief: false, next: None }
+    pub fn new(verb: OperationKind) -> Parts {
+        Parts { verb, all: Vec::new(), detached: false, is_brief: false, next: None }
     }
 
     /// For `link` or `migrate` of this many families.
-    pub fn of_plans(verb: &str, count: usize) -> Parts {
+    pub fn of_plans(verb: OperationKind, count: usize) -> Parts {
         Parts { is_brief: count > PlanSet::FEW, ..Parts::new(verb) }
     }
 
@@ -309,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_starting_family_stops_no_other_and_a_large_result_fits_a_screen() {
-        let mut parts = Parts::of_plans("link", 2_000);
+        let mut parts = Parts::of_plans(OperationKind::Link, 2_000);
         parts.all.extend((0..1_000).map(|n| ended(&format!("done-{n}"), exit::DONE, None)));
         parts.all.extend((0..999).map(|n| ended(&format!("slow-{n}"), exit::RUNNING, Some("it starts"))));
         assert!(parts.may_continue());
@@ -328,7 +329,7 @@ mod tests {
             ended("pricing", exit::RUNNING, Some("it waits\nfix: wait")),
             ("cart".to_owned(), Err(unknown)),
         ];
-        let parts = Parts { all, ..Parts::new("pause") };
+        let parts = Parts { all, ..Parts::new(OperationKind::Pause) };
         insta::assert_snapshot!(parts.text(&Output::new("pause", true)));
         assert_eq!(most_severe(parts.all.iter().map(|(_, left)| exit_code(left))), exit::FAILED);
         let documents: Vec<Value> = parts.all.iter().map(|(family, left)| document(family, left)).collect();

@@ -7,6 +7,7 @@ use clap::Args;
 use towpath_api::{LinkBody, PlanText, RequestOptions, ServiceStatus, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::text::named;
+use towpath_plans::OperationKind;
 use towpath_plans::model::{
     GroupPlan, Plan, PlanError, PlanFile, PlanSet, TopicSelector, decode, link_order,
 };
@@ -51,7 +52,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         return follow::to_the_end(&api, begun, &output).await;
     }
     let plans = read_all(&texts)?;
-    let mut parts = Parts::of_plans("link", plans.len());
+    let mut parts = Parts::of_plans(OperationKind::Link, plans.len());
     let set = plan_set(&api, &plans).await?;
     let mut progress = FamilyCount::new("plans processed", plans.len());
     let mut skipped = Vec::new();

@@ -13,6 +13,7 @@ use serde_json::json;
 use towpath_api::{MigrateBody, Names, Outcome, PlanText, exit};
 use towpath_env::Env;
 use towpath_linker_base::text::{NOT_RUNNING_YET, named};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
@@ -96,7 +97,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         }
         // All plans are linked before any migration starts, so that each family knows the shared groups that
         // read its topics.
-        let mut links = Parts::of_plans("link", selected.len());
+        let mut links = Parts::of_plans(OperationKind::Link, selected.len());
         let mut progress = FamilyCount::new("plans linked", unlinked.len());
         for batch in set.batches(unlinked) {
             link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;
@@ -113,7 +114,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     if arguments.detach || body.paused.is_some() {
         return acknowledge(&begun, body.paused, &output);
     }
-    let mut parts = Parts::of_plans("migrate", begun.len());
+    let mut parts = Parts::of_plans(OperationKind::Migrate, begun.len());
     if begun.len() > PlanSet::FEW {
         for (family, left) in follow::poll_migrations(&api, begun).await? {
             parts.push(family, left);
@@ -275,7 +276,7 @@ async fn check(
         progress.set(results.len());
     }
     drop(progress);
-    let mut checks = Parts::of_plans("migrate", selected.len());
+    let mut checks = Parts::of_plans(OperationKind::Migrate, selected.len());
     let mut unlinked = Vec::new();
     let mut warnings = Warnings::default();
     for (one, checked) in selected.iter().zip(results) {

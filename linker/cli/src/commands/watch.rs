@@ -3,6 +3,7 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use towpath_api::{AbortBody, exit};
+use towpath_plans::OperationKind;
 
 use super::{completion, operations};
 use crate::failure::ExitResult;
@@ -41,7 +42,7 @@ pub struct AbortArguments {
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let api = arguments.talk.api()?;
     let begun = operations::named(&api, arguments.id.as_deref(), "watch").await?;
-    if begun.verb == "migrate" {
+    if begun.verb == OperationKind::Migrate {
         let family = begun.family.clone();
         return sheets::save_during(&api, &family, follow::follow(&api, begun)).await?.show(&output);
     }

@@ -65,7 +65,7 @@ pub fn moves(view: &ReceivedOperation, moved: &ConnectorsOutcome, colours: bool)
 
 /// The command that follows.
 pub fn next(view: &ReceivedOperation, moved: &ConnectorsOutcome) -> String {
-    let command = format!("towpath {} {}", view.verb.replace('-', " "), view.family);
+    let command = format!("towpath {} {}", view.verb.to_string().replace('-', " "), view.family);
     match moved.connectors.as_slice() {
         _ if !moved.dry_run || view.exit_code != Some(exit::DONE) => {
             format!("towpath connectors list {}", view.family)

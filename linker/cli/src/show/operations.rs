@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use towpath_api::{ArmedSeen, GroupStatus, OperationState, ServiceStatus, UnderWay};
 use towpath_linker_base::outage;
+use towpath_plans::OperationKind;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::GroupMove;
 
@@ -55,7 +56,9 @@ pub fn under_way(status: &ServiceStatus, colours: bool) -> Option<String> {
     let without_operation = moving.filter(|record| {
         let is_told = |one: &UnderWay| {
             one.family == record.family
-                && record.verb.is_some_and(|verb| one.verb == verb.to_string() || one.verb == "migrate")
+                && record
+                    .verb
+                    .is_some_and(|verb| one.verb == verb.into() || one.verb == OperationKind::Migrate)
         };
         !record.state.is_at_rest() && !status.under_way.iter().any(is_told)
     });
@@ -70,7 +73,7 @@ pub fn under_way(status: &ServiceStatus, colours: bool) -> Option<String> {
         let next = status
             .families
             .iter()
-            .find(|it| row.verb == "migrate" && it.family == row.family)
+            .find(|it| row.verb == OperationKind::Migrate && it.family == row.family)
             .and_then(|it| it.next.as_ref());
         let doing = next.map_or(&row.doing, |next| &next.action);
         lines.add_row([&row.operation, &row.family, &date(row.started_ms), &sanitized(doing)]);
@@ -82,8 +85,8 @@ pub fn under_way(status: &ServiceStatus, colours: bool) -> Option<String> {
 fn taken_up(record: &GroupMove) -> UnderWay {
     let verb = record.verb.map_or_else(|| NOTHING.to_owned(), |verb| verb.to_string());
     UnderWay {
-        operation: verb.clone(),
-        verb,
+        verb: verb.as_str().into(),
+        operation: verb,
         family: record.family.clone(),
         started_ms: record.since_ms,
         doing: format!("{}: {}", record.group, record.state),

@@ -8,6 +8,7 @@ mod producers;
 
 use towpath_api::outcome::{GroupOutcome, LinkOutcome, MoveResult, TargetLostGroup};
 use towpath_api::{LinkSeen, MigrationOutcome, Outcome, exit};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::{Acceptance, shell_option};
 use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_duration};
@@ -54,7 +55,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
         Outcome::Measured(measured) => super::scorecard::measured(view, measured, colours),
         Outcome::Table(done) => super::tables::outcome(view, done, colours),
         Outcome::FenceRelease(released) => only(&released.would),
-        Outcome::DryRun(_) if view.verb == "complete" => only("done"),
+        Outcome::DryRun(_) if view.verb == OperationKind::Complete => only("done"),
         Outcome::DryRun(dry_run) => only(&dry_run.would),
     }
 }
@@ -76,7 +77,7 @@ pub(super) fn verdict(view: &ReceivedOperation, done: &str) -> String {
         None => format!("{verb} of {family}: {done}{dry}"),
         Some(problem)
             if view.request.when_ready_ms.is_some()
-                && verb != "complete"
+                && *verb != OperationKind::Complete
                 && !view.request.dry_run
                 && view.exit_code != Some(exit::UNKNOWN) =>
         {
@@ -104,14 +105,14 @@ fn has_moved(view: &ReceivedOperation) -> bool {
 }
 
 /// How a verb ended, by its exit code.
-pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
+pub fn ended(verb: &OperationKind, exit_code: Option<u8>) -> &'static str {
     match exit_code {
-        Some(exit::RUNNING) if verb == "link" => "active, but not running yet",
+        Some(exit::RUNNING) if *verb == OperationKind::Link => "active, but not running yet",
         Some(exit::DONE) => "done",
-        Some(exit::FAILED) if matches!(verb, "cutover" | "rollback") => "failed, nothing has moved",
-        Some(exit::FAILED) if verb == "migrate" => "stopped",
-        Some(exit::FAILED) if verb.starts_with("drill-") => "ended without a result",
-        Some(exit::FAILED) if verb.starts_with("table-") => "failed",
+        Some(exit::FAILED) if verb.is_move() => "failed, nothing has moved",
+        Some(exit::FAILED) if *verb == OperationKind::Migrate => "stopped",
+        Some(exit::FAILED) if verb.is_drill() => "ended without a result",
+        Some(exit::FAILED) if verb.is_of_table() => "failed",
         Some(exit::GATE_FAILED) if is_check(verb) => "fail",
         Some(exit::GATE_INCONCLUSIVE) if is_check(verb) => "unknown",
         Some(exit::FAILED) => "failed, nothing was changed",
@@ -123,8 +124,8 @@ pub fn ended(verb: &str, exit_code: Option<u8>) -> &'static str {
     }
 }
 
-fn is_check(verb: &str) -> bool {
-    verb.starts_with("drill-") || verb == "erasure-check"
+fn is_check(verb: &OperationKind) -> bool {
+    verb.is_drill() || *verb == OperationKind::ErasureCheck
 }
 
 fn migration(view: &ReceivedOperation, outcome: &MigrationOutcome) -> Vec<String> {
@@ -204,31 +205,32 @@ fn next(view: &ReceivedOperation) -> String {
     }
     let ReceivedOperation { verb, family, .. } = view;
     let done = view.exit_code == Some(exit::DONE);
-    match (verb.as_str(), done) {
-        ("cutover" | "rollback" | "complete", true) if view.request.dry_run => for_real(view),
-        ("migrate", true) => match outcome_of(view) {
+    use OperationKind as Kind;
+    match (verb, done) {
+        (Kind::Cutover | Kind::Rollback | Kind::Complete, true) if view.request.dry_run => for_real(view),
+        (Kind::Migrate, true) => match outcome_of(view) {
             _ if view.request.dry_run => String::new(),
             Ok(Some(Outcome::Migration(outcome))) if outcome.until < Until::Producers => {
                 format!("towpath migrate {family}")
             }
             _ => format!("towpath complete {family} --dry-run"),
         },
-        ("link", true) if view.request.dry_run => {
+        (Kind::Link, true) if view.request.dry_run => {
             let file = match outcome_of(view) {
                 Ok(Some(Outcome::Link(linked))) => linked.file.as_str(),
                 _ => "FILE",
             };
             format!("towpath link {}", sanitized(file))
         }
-        ("resume" | "pause" | "cancel", true) if view.request.dry_run => {
+        (Kind::Resume | Kind::Pause | Kind::Cancel, true) if view.request.dry_run => {
             format!("towpath {verb} {family}{}", overrides(view))
         }
-        ("link" | "cutover" | "resume", true) => format!("towpath status {family} --watch"),
-        _ if is_check(verb) || matches!(verb.as_str(), "cost" | "attest") => {
+        (Kind::Link | Kind::Cutover | Kind::Resume, true) => format!("towpath status {family} --watch"),
+        _ if is_check(verb) || matches!(verb, Kind::Cost | Kind::Attest) => {
             format!("towpath scorecard {family}")
         }
-        _ if verb.starts_with("table-") => format!("towpath table status {family}"),
-        ("cancel", true) => "towpath status".to_owned(),
+        _ if verb.is_of_table() => format!("towpath table status {family}"),
+        (Kind::Cancel, true) => "towpath status".to_owned(),
         _ => format!("towpath status {family}"),
     }
 }

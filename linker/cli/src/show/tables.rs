@@ -2,6 +2,7 @@
 
 use comfy_table::Cell;
 use towpath_api::{TableOutcome, TablePreview, TableState, TableStatus};
+use towpath_plans::OperationKind;
 use towpath_plans::model::format_rounded;
 use towpath_wording::alarms::{of_tables, table_order};
 
@@ -135,7 +136,7 @@ pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) 
     let query = table
         .query
         .as_ref()
-        .filter(|_| view.verb == "table-apply")
+        .filter(|_| view.verb == OperationKind::TableApply)
         .map(|query| sanitized(&format!("read it: {query}")));
     vec![sanitized(&lines.join("\n")), overview(&[table], colours), query.unwrap_or_default()]
 }

@@ -219,7 +219,10 @@ impl Holder {
         stopping: &mut StopState<'_>,
         at_once: bool,
     ) -> Result<Option<FenceHold>, LinkerError> {
-        self.remove_trigger().await?;
+        if stopping.round > 0 || stopping.description.fence.is_some() || !stopping.description.live.is_empty()
+        {
+            self.remove_trigger().await?;
+        }
         let (joined, connection) = loop {
             let stop_timeout = match at_once {
                 // The coordinator delays the first join.

@@ -39,8 +39,15 @@ impl Holder {
         stopping: &mut StopState<'_>,
     ) -> Result<FenceHold, LinkerError> {
         let leader = self.hold_of(joined, &stopping.assignors);
-        let completed = self.assign(joined, connection, &stopping.assignors).await?;
-        self.withdraw(&leader, completed, stopping.stop_timeout, &mut stopping.removed.late).await
+        let (timeout, late) = (stopping.stop_timeout, &mut stopping.removed.late);
+        let mut completed = self.assign(joined, connection, &leader.assignors).await?;
+        // In a group without other members, there is no trigger to remove, and no need for another login.
+        if completed.is_none() && joined.members.len() == 1 && stopping.description.live.is_empty() {
+            let joined =
+                self.join_as_leader(connection, &leader.member_id, &leader.assignors, Some(timeout), late);
+            completed = self.assign(&joined.await?, connection, &leader.assignors).await?;
+        }
+        self.withdraw(&leader, completed, timeout, late).await
     }
 
     /// Leads generations until no member owns a partition outside its assignment. `completed` is the first

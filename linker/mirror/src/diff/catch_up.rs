@@ -139,17 +139,17 @@ impl Diff {
             if mirror.is_idle() {
                 estimator = Estimator::default();
             }
-            let mirror_delays = std::mem::take(&mut *mirror.delays.lock());
+            let mirror_delays = std::mem::take(&mut *mirror.fetch_limits.delays.lock());
             let diff_delays = std::mem::take(&mut *self.delays.lock());
             let catch_up = estimator.observe(self.backlogs(), mirror_delays, diff_delays, env.elapsed());
             if estimator.backlog_bytes > 0 {
-                mirror.share.set_rank(self.is_moving(), estimator.backlog_bytes);
+                mirror.fetch_limits.share.set_rank(self.is_moving(), estimator.backlog_bytes);
             }
             *self.catch_up.lock() = catch_up;
-            if estimator.backlog_bytes == 0 && mirror.is_resting() {
+            if estimator.backlog_bytes == 0 && mirror.polls.is_resting() {
                 tokio::select! {
                     biased;
-                    () = mirror.awake() => {}
+                    () = mirror.polls.awake() => {}
                     () = self.has_records.notified() => {}
                 }
                 // The time of the rest would count as the age of the next backlog.

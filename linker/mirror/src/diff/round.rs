@@ -151,8 +151,9 @@ impl Diff {
         }
         let mut is_deferred = false;
         for (broker, candidates) in by_broker {
-            let allowance =
-                allowances.entry(broker).or_insert_with(|| Allowance::new(mirror.share.account(broker)));
+            let allowance = allowances
+                .entry(broker)
+                .or_insert_with(|| Allowance::new(mirror.fetch_limits.share.account(broker)));
             is_deferred |= allowance.shorten(candidates, width);
         }
         ranges.retain(|range| range.from < range.to);

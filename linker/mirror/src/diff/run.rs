@@ -173,10 +173,7 @@ impl Diff {
             if wait.is_zero() {
                 continue;
             }
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = env.sleep(wait) => {}
-            }
+            let Some(()) = stop.run_until_cancelled(env.sleep(wait)).await else { return };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = env.sleep(if self.has_loaded_all() { IDLE_POLL_INTERVAL } else { ROUND_INTERVAL }) => {}

@@ -3,11 +3,11 @@
 //! A fetcher without news [parks](parking) its partitions in the broker's [shared session](shared_session).
 //! When all fetchers of a family are parked, the family [rests](rest): a shared session also watches the side
 //! that the link writes to, the family's timers stop, and its connections become spares. In a large estate, the
-//! polls of a family that stays [quiet] become rarer.
+//! polls of a family that stays [quiet](schedule) become rarer.
 
 pub(crate) mod parking;
-mod quiet;
 pub(crate) mod rest;
+pub mod schedule;
 pub(crate) mod shared_session;
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_wire::client::SpareConnections;
 
-use self::quiet::RestingGroups;
+use self::schedule::ClusterSchedule;
 use self::shared_session::SharedSessions;
 use crate::Mirror;
 
@@ -31,7 +31,7 @@ const EXTENDED_POLLS_MISSED_MAX: u32 = 3;
 pub struct SharedCluster {
     pub(crate) spares: Arc<SpareConnections>,
     sessions: Arc<SharedSessions>,
-    resting_groups: Arc<RestingGroups>,
+    pub(crate) schedule: Arc<ClusterSchedule>,
 }
 
 /// The shared parts of a service's clusters.

@@ -16,7 +16,6 @@ use towpath_linker_base::error::Side;
 use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
-use super::quiet::Quiet;
 use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Watched};
 use crate::session::FetchParameters;
 use crate::{Mirror, Running};
@@ -24,9 +23,6 @@ use crate::{Mirror, Running};
 /// Only a leader responds up to this version. From the next one on, a former leader would keep responding with
 /// its own high watermark (KIP-392).
 const LEADER_ONLY_FETCH_VERSION: i16 = 10;
-
-/// The longest interval of [`Mirror::next_sample`].
-const RESTING_CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// The end offsets of the offset maps, for the partitions that one broker of the written side leads.
 type WrittenEnds = Vec<(TopicPartition, i64)>;
@@ -37,8 +33,6 @@ pub(crate) struct Idleness {
     pub(super) parked_fetchers: watch::Sender<usize>,
     /// When a fetcher was last woken, on the monotonic clock.
     pub(super) unparked_at: Mutex<Duration>,
-    is_resting: watch::Sender<bool>,
-    pub(super) quiet: Quiet,
 }
 
 impl Idleness {
@@ -48,54 +42,11 @@ impl Idleness {
 }
 
 impl Mirror {
-    /// Whether the mirror sends no request of its own, because shared sessions watch all of its partitions.
-    pub fn is_resting(&self) -> bool {
-        *self.idleness.is_resting.borrow()
-    }
-
-    /// Resolves as soon as the mirror does not rest.
-    pub(crate) async fn awake(&self) {
-        let mut is_resting = self.idleness.is_resting.subscribe();
-        // The sender lives as long as `self`.
-        let _ = is_resting.wait_for(|is_resting| !*is_resting).await;
-    }
-
-    /// The wait of a periodic task that has nothing to do during a rest.
-    pub(crate) async fn next_poll(&self, interval: Duration) {
-        if self.is_resting() {
-            self.awake().await;
-        } else {
-            self.env.sleep(interval).await;
-        }
-    }
-
-    /// The wait of a loop that reads only the service's memory. While the mirror rests and no move is in
-    /// progress, news comes from the polls of the clusters, so the loop runs at their interval.
-    pub async fn next_check(&self, interval: Duration) {
-        if !self.wait_for_turn(interval).await {
-            self.next_sample(interval).await;
-        }
-    }
-
-    /// Like [`Mirror::next_check`], but never stretched. For results that change without news of the family.
-    pub async fn next_sample(&self, interval: Duration) {
-        if self.is_resting() {
-            let polls = Duration::from_millis(self.limits.topic_check_ms).min(RESTING_CHECK_MAX);
-            tokio::select! {
-                biased;
-                () = self.awake() => {}
-                () = self.source.guarded() => {}
-                () = self.env.sleep_until_tick(polls.max(interval)) => return,
-            }
-        }
-        self.env.sleep_until_tick(interval).await;
-    }
-
     /// The wait between two checks of the tails: a rest if the family is idle, and otherwise `interval`.
     /// `not_before` is the earliest time of the next rest, on the monotonic clock.
     pub(crate) async fn rest_or_sleep(self: &Arc<Self>, interval: Duration, not_before: &mut Duration) {
         let mut parked_fetchers = self.idleness.parked_fetchers.subscribe();
-        let mut grown = self.grown.subscribe();
+        let mut grown = self.grown();
         let are_all_parked = self.are_all_parked(&self.running.lock());
         let has_chunks = self.in_flight_bytes() > 0;
         let may_rest = are_all_parked && !has_chunks && self.env.elapsed() >= *not_before;
@@ -156,7 +107,7 @@ impl Mirror {
                 let mut observed_ms = observed_ms.lock();
                 observed_ms.insert(broker, mirror.env.now_ms());
                 let oldest_ms = observed_ms.values().copied().min().unwrap_or(0);
-                mirror.tails_checked_ms.fetch_max(oldest_ms, Ordering::Relaxed);
+                mirror.tails.checked_ms.fetch_max(oldest_ms, Ordering::Relaxed);
                 true
             });
             watches.push(membership);
@@ -222,10 +173,9 @@ impl<'a> Rest<'a> {
     fn publish(&self, is_resting: bool) {
         self.0.source.lend_connections(is_resting);
         self.0.target.lend_connections(is_resting);
-        self.0.idleness.is_resting.send_replace(is_resting);
         self.0.shared.source.sessions.count_rest(is_resting);
         self.0.shared.target.sessions.count_rest(is_resting);
-        self.0.count_rest(is_resting);
+        self.0.polls.set_resting(is_resting);
     }
 }
 

@@ -213,10 +213,7 @@ impl Maps {
     /// Saves changes until the future is dropped.
     pub async fn keep_saved(&self) {
         loop {
-            tokio::select! {
-                () = self.wanted.notified() => {}
-                () = self.env.sleep(SAVE_INTERVAL) => {}
-            }
+            let _ = tokio::time::timeout(SAVE_INTERVAL, self.wanted.notified()).await;
             if !self.is_owner_unconfirmed() {
                 self.rival_seen.store(false, Ordering::Relaxed);
             }

@@ -83,11 +83,11 @@ impl Mirror {
                     self.prepare_copies().await;
                 }
                 self.env.sleep(PREPARE_INTERVAL).await;
-                if self.is_resting() {
+                if self.polls.is_resting() {
                     for side in [Side::Source, Side::Target] {
                         self.direct_writes.connections[side].release(self.client(side));
                     }
-                    self.awake().await;
+                    self.polls.awake().await;
                 }
             }
         };
@@ -189,7 +189,7 @@ impl Mirror {
     async fn next_retry(&self, delay: Duration, has_work: bool) {
         self.env.sleep(delay).await;
         if !has_work {
-            self.awake().await;
+            self.polls.awake().await;
         }
     }
 

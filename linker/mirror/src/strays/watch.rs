@@ -72,7 +72,8 @@ impl Mirror {
     pub(super) async fn watch_written_side(&self, is_enabled: IsEnabled<'_>) {
         let leaders = || {
             let side = self.origin().other();
-            let partitions = if !self.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
+            let partitions =
+                if !self.polls.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
             let routes = partitions.iter().map(|mirrored| mirrored.route(side));
             routes.map(|route| ((side, route.key()), route)).collect::<BTreeMap<_, _>>()
         };
@@ -98,7 +99,7 @@ impl Mirror {
                 while leaders().keys().eq(watched.keys()) {
                     tokio::select! {
                         () = self.direct_writes.direction_changed.notified() => {}
-                        () = self.next_poll(POLL) => {}
+                        _ = join(self.polls.awake(), self.env.sleep(POLL)) => {}
                     }
                 }
             };

@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore};
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::Side;
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_wire::client::{ClientError, To};
@@ -29,8 +30,7 @@ const SPREAD_FAMILIES_MAX: usize = 16;
 const BUSY_BYTES: u64 = 20_000_000;
 const BUSY_WINDOW: Duration = Duration::from_secs(10);
 /// The first suspension. Each further failure doubles it.
-const SUSPENSION_MIN: Duration = Duration::from_secs(1);
-const SUSPENSION_MAX: Duration = Duration::from_secs(60);
+const SUSPENSION: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(1), Duration::from_secs(60));
 /// Failures are forgotten when the worker has worked for this long.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);
 /// The restart of a broker causes fewer failures.
@@ -184,7 +184,7 @@ impl Failures {
     }
 
     fn suspension(&self) -> Duration {
-        SUSPENSION_MIN.saturating_mul(2_u32.saturating_pow(self.count - 1)).min(SUSPENSION_MAX)
+        SUSPENSION.delay_after(self.count)
     }
 }
 
@@ -270,12 +270,13 @@ impl Mirror {
         let mut fetchers = BTreeMap::new();
         let origin = self.origin();
         // The lock keeps a concurrent change of a leader from being assigned by the former leader.
-        for mirrored in self.partitions.read().values() {
-            self.workers.assign(mirrored);
-            let route = mirrored.route(origin);
-            fetchers.insert(route.key(), route);
-        }
-        self.by_broker.lock().clear();
+        self.partitions.change(|partitions| {
+            for mirrored in partitions.values() {
+                self.workers.assign(mirrored);
+                let route = mirrored.route(origin);
+                fetchers.insert(route.key(), route);
+            }
+        });
         let members = BTreeSet::from_iter(self.workers.members().iter().map(|member| member.worker.id));
         let mut running = self.running.lock();
         running.writers.retain(|key, _| key.worker.is_none_or(|worker| members.contains(&worker)));
@@ -291,7 +292,7 @@ impl Mirror {
         let probe = ProbeJob { cluster: self.workers.clusters[side].clone(), broker };
         loop {
             let suspension = member.failures.lock().get(&leader).map(Failures::suspension);
-            self.env.sleep(suspension.unwrap_or(SUSPENSION_MIN)).await;
+            self.env.sleep(suspension.unwrap_or(SUSPENSION.first_delay)).await;
             let is_leader =
                 self.partitions.read().values().any(|mirrored| leaders(mirrored).contains(&leader));
             if member.worker.has_left() || !is_leader {

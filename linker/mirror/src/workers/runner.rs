@@ -130,7 +130,7 @@ impl Session {
                 });
                 reported = Some(failure);
             }
-            self.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+            delays.wait().await;
         };
         let id = client.cluster_id();
         // The pin outlives the session, so that the worker finds this cluster after a switch of its DNS name.

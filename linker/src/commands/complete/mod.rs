@@ -121,7 +121,7 @@ impl Completion<'_> {
         let mut delays = RetryPolicy::FOREVER.delays(&service.env);
         while let Err(error) = forget(&link.target.client, &ended).await {
             operation.step(None, format!("not finished yet: {}", error.one_line()));
-            service.env.sleep(delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max)).await;
+            delays.wait().await;
         }
         operation.step(
             None,

@@ -14,10 +14,10 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::{Entry, FamilyRecord};
-use towpath_plans::Side;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{Risk, quoted};
 use towpath_plans::transition::{GroupMove, GroupState, ProducersMove, ProducersState};
+use towpath_plans::{OperationKind, Side};
 use towpath_wire::client::admin::open_producers;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 
@@ -44,7 +44,7 @@ pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Reques
     if !is_stated && has_source {
         return None;
     }
-    let operation = service.operations.begin("complete", family, request);
+    let operation = service.operations.begin(OperationKind::Complete, family, request);
     let runner = &service.runner;
     let (service, progress, request) = (service.clone(), operation.clone(), request.clone());
     runner.run(&operation, async move {
@@ -59,10 +59,11 @@ pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Reques
         let result = CommandResult::of(Box::pin(command.end_without_source(&record)).await);
         // Opening the evidence here would take it over from a family that is starting.
         if !request.dry_run
-            && let Some(blocked) = runner::blocked("complete", None, &result)
+            && let Some(blocked) = runner::blocked(OperationKind::Complete, None, &result)
             && let Some(ledger) = service.evidence.last_ledger(&record.linked.plan.family)
         {
-            let entries = vec![requested("complete", None, &request, record.linked.plan_hash), blocked];
+            let entries =
+                vec![requested(OperationKind::Complete, None, &request, record.linked.plan_hash), blocked];
             runner::record_blocked(ledger, request.actor.clone(), entries).await;
         }
         result
@@ -227,7 +228,7 @@ impl SourceLost<'_> {
         self.check_accepted(&record)?;
         let (ledger, since_ms, actor) =
             (service.evidence.ledger_of(&record.linked).await?, service.env.now_ms(), &request.actor.name);
-        let mut evidence = vec![requested("complete", None, request, record.linked.plan_hash)];
+        let mut evidence = vec![requested(OperationKind::Complete, None, request, record.linked.plan_hash)];
         evidence.extend(notes.into_iter().map(|sentence| Body::Noted { sentence }));
         ledger.record_signed(Some(request.actor.clone()), evidence).await?;
         let (mut entries, mut changes) = (Vec::new(), Vec::new());

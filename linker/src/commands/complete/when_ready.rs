@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use towpath_api::{Request, exit};
 use towpath_env::Problem;
+use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::text::without_numbers;
@@ -16,10 +17,8 @@ use super::Completion;
 use super::checks::Checks;
 use crate::moves::Mover;
 
-/// The time between two dry runs doubles up to the maximum. Each one surveys the groups of the source.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(15);
-const TICK: Duration = Duration::from_millis(100);
+/// The time between two dry runs. Each one surveys the groups of the source.
+const CHECKS: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(500), Duration::from_secs(15));
 
 impl Completion<'_> {
     /// Returns `None` when the family, or only `group`, can be completed, and at once without `--when-ready`.
@@ -53,7 +52,7 @@ impl Completion<'_> {
         let (family, until) = (running.link.family(), service.env.elapsed() + timeout);
         let silent = operation.silent();
         let checks = Checks { running, tables: &service.tables, request: dry_run, operation: &silent };
-        let (mut delay, mut reported, mut measured) = (CHECK_INTERVAL, String::new(), None);
+        let (mut delays, mut reported, mut measured) = (CHECKS.delays(&service.env), String::new(), None);
         loop {
             let CommandResult { problem, overrides, .. } = match group {
                 Some(mover) => mover.complete(dry_run, &silent).await.with(()),
@@ -80,10 +79,10 @@ impl Completion<'_> {
             let key = without_numbers(&problem.message);
             if key != reported {
                 operation.step(None, format!("waiting: {problem:#}"));
-                (reported, delay) = (key, CHECK_INTERVAL);
+                reported = key;
+                delays.reset();
             }
-            service.env.sleep(delay.min(left)).await;
-            delay = CHECK_INTERVAL_MAX.min(delay * 2);
+            service.env.sleep(delays.advance().min(left)).await;
         }
     }
 
@@ -102,9 +101,10 @@ impl Completion<'_> {
         let Self { service, running, .. } = *self;
         // Also a rollback that a gate has blocked shows that somebody needs the rollback window.
         let since_ms = service.env.now_ms();
+        let mut changes = service.journal.changes().subscribe(running.link.family());
         loop {
             let rollbacks = service.operations.map_of(running.link.family(), |it| {
-                it.verb.ends_with("rollback")
+                it.verb.rolls_back()
                     && !it.request.dry_run
                     && it.ended_ms.is_none_or(|ended_ms| ended_ms > since_ms)
             });
@@ -114,7 +114,7 @@ impl Completion<'_> {
             if service.stopping().is_cancelled() || !service.families.is_current(running) {
                 return "the service is stopping, or the family was changed";
             }
-            service.env.sleep(TICK).await;
+            service.stopping().run_until_cancelled(changes.changed()).await;
         }
     }
 }

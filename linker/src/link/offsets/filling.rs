@@ -14,6 +14,7 @@ use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::filling::Fillers;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::maps::{Alignment, Both};
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -51,7 +52,7 @@ pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
         if !link.mirror.identical_offsets {
             stop.cancelled().await;
         }
-        while stop.run_until_cancelled(link.mirror.next_check(POLL)).await.is_some() {
+        while stop.run_until_cancelled(link.mirror.polls.next(Poll::Memory, POLL)).await.is_some() {
             if link.mirrors_both_ways() && !link.is_paused() {
                 stop.run_until_cancelled(Box::pin(link.mirror.pad_origin())).await;
             }
@@ -90,7 +91,7 @@ enum Attempt {
 impl Filling<'_> {
     async fn fill_all(&self) {
         let (mut names, mut running) = (BTreeSet::new(), FuturesUnordered::new());
-        let mut grown = self.link.mirror.grown.subscribe();
+        let mut grown = self.link.mirror.grown();
         while !self.stop.is_cancelled() {
             for (name, topic) in self.waiting() {
                 if names.insert(name) {
@@ -106,7 +107,7 @@ impl Filling<'_> {
             tokio::select! {
                 () = finishing => {}
                 _ = grown.changed() => {}
-                () = self.link.mirror.next_check(5 * POLL) => {}
+                () = self.link.mirror.polls.next(Poll::Memory, 5 * POLL) => {}
                 () = self.stop.cancelled() => {}
             }
         }
@@ -155,7 +156,7 @@ impl Filling<'_> {
                     }
                 }
             }
-            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
+            let delay = delays.advance();
             self.stop.run_until_cancelled(link.env.sleep(delay)).await;
         }
         if let Err(error) = segments::resume_rolling(&link.mirror.target, name).await {

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use towpath_api::SearchesStatus;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::MirroredPartition;
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -116,7 +117,7 @@ pub(super) async fn keep_comparing(link: &Link) {
         if has_failed {
             link.env.sleep(RETRY_AFTER).await;
         } else {
-            link.mirror.next_check(POLL).await;
+            link.mirror.polls.next(Poll::Memory, POLL).await;
         }
     }
 }

@@ -6,13 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::Listing;
-use towpath_linker_base::cluster::coalesced::Coalesced;
-use towpath_linker_base::cluster::shared_query::PerCluster;
+use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery, Sharing};
 use towpath_linker_base::cluster::topics::{ClusterTopics, TopicLister};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
@@ -20,6 +18,7 @@ use towpath_linker_base::state::{FamilyRecord, Recorded};
 use towpath_plans::Plan;
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
+use towpath_wire::client::ClientError;
 use towpath_wire::client::admin::{describe_groups, list_groups};
 use towpath_wire::private::{Reservation, TOPIC_USE, TopicUseRequest, TopicUseResponse};
 
@@ -54,9 +53,8 @@ impl TopicSurveys {
             prepared: Default::default(),
             unlinked_topics: Mutex::default(),
             uses: Default::default(),
-            source_topics: Coalesced::default(),
-            source_acls: Coalesced::default(),
-            all_uses: Coalesced::default(),
+            source_acls: PerCluster::default(),
+            all_uses: PerCluster::default(),
         };
         self.0.lock().entry((source.id.clone(), target.id.clone())).or_insert_with(|| Arc::new(new())).clone()
     }
@@ -73,13 +71,10 @@ pub struct TopicSurvey {
     prepared: tokio::sync::Mutex<Option<Arc<TopicListing>>>,
     /// The reserved topics of `listing`, for readers that cannot wait for a request.
     pub(super) unlinked_topics: Mutex<Vec<String>>,
-    /// With the time of the request.
-    uses: tokio::sync::Mutex<Option<(Duration, Arc<TopicUseResponse>)>>,
-    // These responses grow with the estate, and the gates of each group need them. The key is the cluster's name,
-    // because two names of one cluster may have different logins.
-    source_topics: Coalesced<String, Arc<ClusterTopics>>,
-    source_acls: Coalesced<String, Arc<Listing>>,
-    all_uses: Coalesced<String, Arc<TopicUseResponse>>,
+    uses: SharedQuery<TopicUseResponse>,
+    // These responses grow with the estate, and the gates of each group need them.
+    source_acls: PerCluster<SharedQuery<Listing>>,
+    all_uses: PerCluster<SharedQuery<TopicUseResponse>>,
 }
 
 /// All topics of both clusters.
@@ -130,34 +125,21 @@ pub(super) struct TopicListing {
 
 impl TopicSurvey {
     pub(super) async fn source_topics(&self, source: &Cluster) -> Result<Arc<ClusterTopics>, LinkerError> {
-        let lister = self.listers.of(source);
-        // A lister shares only the listings of a large cluster, which are too expensive to overlap.
-        if !lister.is_small() {
-            return self.gate_listers.of(source).list(&source.client, Side::Source, Duration::ZERO).await;
-        }
-        let query = lister.list(&source.client, Side::Source, Duration::ZERO);
-        self.source_topics.get(source.name.clone(), query).await
+        let listed = self.gate_listers.of(source).list_shared(&source.client, Duration::ZERO).boxed().await;
+        listed.map_err(LinkerError::cluster(Side::Source, "list topics"))
     }
 
-    pub(super) fn source_acls<'a>(
-        &'a self,
-        source: &'a Cluster,
-    ) -> BoxFuture<'a, Result<Arc<Listing>, LinkerError>> {
-        let query = async move {
-            let listed = Listing::of(&source.client).await;
-            listed.map(Arc::new).map_err(LinkerError::cluster(Side::Source, "list ACLs"))
-        };
-        self.source_acls.get(source.name.clone(), query.boxed())
+    pub(super) async fn source_acls(&self, source: &Cluster) -> Result<Arc<Listing>, LinkerError> {
+        let query = Listing::of(&source.client).boxed();
+        let listed = self.source_acls.of(source).get(source.client.env(), Sharing::default(), query).await;
+        listed.map_err(LinkerError::cluster(Side::Source, "list ACLs"))
     }
 
     /// The current [`TopicSurvey::uses`], including the requests for linked topics.
-    pub(super) fn all_uses<'a>(
-        &'a self,
-        link: &'a Link,
-    ) -> BoxFuture<'a, Result<Arc<TopicUseResponse>, LinkerError>> {
+    pub(super) async fn all_uses(&self, link: &Link) -> Result<Arc<TopicUseResponse>, LinkerError> {
         let request = TopicUseRequest { with_linked: true, ..TopicUseRequest::default() };
-        let query = async move { topic_use(&link.source, &link.target, request).await.map(Arc::new) };
-        self.all_uses.get(link.target.name.clone(), query.boxed())
+        let query = request_uses(&link.source, &link.target, request).boxed();
+        check_uses(self.all_uses.of(&link.target).get(&link.env, Sharing::default(), query).await)
     }
 
     /// A listing for the current plans that is at most `age_max` old.
@@ -199,14 +181,8 @@ impl TopicSurvey {
         link: &Link,
         age_max: Duration,
     ) -> Result<Arc<TopicUseResponse>, LinkerError> {
-        let now = link.env.elapsed();
-        let mut latest = self.uses.lock().await;
-        if let Some((_, uses)) = latest.as_ref().filter(|(requested, _)| *requested + age_max > now) {
-            return Ok(uses.clone());
-        }
-        let uses = Arc::new(topic_use(&link.source, &link.target, TopicUseRequest::default()).await?);
-        *latest = Some((now, uses.clone()));
-        Ok(uses)
+        let query = request_uses(&link.source, &link.target, TopicUseRequest::default()).boxed();
+        check_uses(self.uses.get(&link.env, Sharing::within(age_max), query).await)
     }
 
     /// Reserves the source's other topics on the target, and records what the target has before `plan`
@@ -299,14 +275,27 @@ pub(super) async fn topic_use(
     target: &Cluster,
     request: TopicUseRequest,
 ) -> Result<TopicUseResponse, LinkerError> {
+    check_uses(request_uses(source, target, request).await.map(Arc::new)).map(Arc::unwrap_or_clone)
+}
+
+async fn request_uses(
+    source: &Cluster,
+    target: &Cluster,
+    request: TopicUseRequest,
+) -> Result<TopicUseResponse, ClientError> {
     if !records_requests(target) {
         return Ok(TopicUseResponse::default());
     }
-    let request = TopicUseRequest { source_cluster_id: source.id.clone(), ..request };
-    let response = Box::pin(target.client.topic_use(&request)).await;
-    let mut response =
+    Box::pin(target.client.topic_use(&TopicUseRequest { source_cluster_id: source.id.clone(), ..request }))
+        .await
+}
+
+fn check_uses(
+    response: Result<Arc<TopicUseResponse>, ClientError>,
+) -> Result<Arc<TopicUseResponse>, LinkerError> {
+    let response =
         response.map_err(LinkerError::cluster(Side::Target, "list the topics that clients request"))?;
-    match response.error.take() {
+    match response.error.clone() {
         Some(error) => Err(LinkerError::Answer {
             side: Side::Target,
             problem: error.message,

@@ -8,7 +8,6 @@ use kafka_protocol::ResponseError;
 use towpath_acl::{Operation, ResourceType};
 use towpath_linker_base::cluster::OFFSETS_TOPIC;
 use towpath_linker_base::cluster::acls::acls_on;
-use towpath_linker_base::cluster::coalesced::Coalesced;
 use towpath_linker_base::cluster::permissions::cluster_operations;
 use towpath_plans::gates::{Resource, Right, Stage};
 use towpath_wire::client::admin::{
@@ -24,14 +23,6 @@ const GROUPS_MAX: usize = 100;
 
 /// One bit for each allowed operation, or [`OPERATIONS_NOT_REPORTED`].
 type Bits = i32;
-
-/// The requests to one cluster that concurrent checks have in common.
-#[derive(Default)]
-pub(super) struct SharedRequests {
-    /// By the arguments of [`on_topics`].
-    topics: Coalesced<(BTreeSet<String>, bool), BTreeMap<String, Bits>>,
-    cluster: Coalesced<(), Bits>,
-}
 
 pub(super) struct Allowed {
     topics: BTreeMap<String, Bits>,
@@ -50,7 +41,6 @@ impl Allowed {
         cluster: &Client,
         rights: &[Right],
         selected: &BTreeSet<String>,
-        shared: &SharedRequests,
     ) -> Result<Allowed, ClientError> {
         let (mut topics, mut groups, mut ids) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for right in rights {
@@ -66,12 +56,12 @@ impl Allowed {
         let creates = rights.iter().any(|right| right.operations.contains(&Operation::Create.to_string()));
         let is_on_cluster = rights.iter().any(|right| right.resource == Resource::Cluster);
         let (topics, groups, transactional_ids, on_cluster) = tokio::try_join!(
-            shared.topics.get((topics.clone(), creates), on_topics(cluster, topics, creates).boxed()),
+            on_topics(cluster, topics, creates).boxed(),
             on_groups(cluster, Vec::from_iter(groups)),
             on_transactional_ids(cluster, ids),
             async {
                 if is_on_cluster {
-                    shared.cluster.get((), cluster_operations(cluster).boxed()).await
+                    cluster_operations(cluster).boxed().await
                 } else {
                     Ok(OPERATIONS_NOT_REPORTED)
                 }

@@ -2,8 +2,6 @@
 //!
 //! All functions fail if a cluster does not respond.
 
-use std::sync::Arc;
-
 use futures::FutureExt;
 use towpath_acl::Operation;
 use towpath_linker_base::error::{LinkerError, Side};
@@ -13,7 +11,7 @@ use towpath_plans::gates::{
 use towpath_plans::model::TopicSelector;
 use towpath_wire::client::admin::{describe_topic_configs, has_idempotent_write};
 
-use super::{CheckedPermission, PermissionCheck, SharedPermissions, principal};
+use super::{CheckedPermission, PermissionCheck, principal};
 
 impl CheckedPermission {
     /// Whether `link` cannot do its work because this is missing. Other missing permissions are warnings.
@@ -117,16 +115,13 @@ impl PermissionCheck<'_> {
     pub(crate) async fn for_groups(
         &self,
         forwarded: &[TopicSelector],
-        shared: Arc<SharedPermissions>,
     ) -> Result<Vec<Permission>, LinkerError> {
         let is_needed = |right: &Right| {
             matches!(right.stage, Stage::Link | Stage::Move)
                 && matches!(right.condition, Condition::Always | Condition::SizeRetention)
         };
-        let (mut evaluated, forwarding) = tokio::try_join!(
-            self.check_sharing(is_needed, shared),
-            self.check_forwarding(self.of_broker(forwarded))
-        )?;
+        let (mut evaluated, forwarding) =
+            tokio::try_join!(self.check(is_needed), self.check_forwarding(self.of_broker(forwarded)))?;
         self.drop_unused(&mut evaluated).await;
         Ok(evaluated.into_iter().chain(forwarding).map(observed).collect())
     }

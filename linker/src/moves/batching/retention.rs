@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-use towpath_env::Env;
+use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::cluster::sizes::partition_bytes;
 use towpath_wire::client::admin::{ConfigValue, Each, describe_topic_configs};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
@@ -31,16 +30,6 @@ pub struct Retained {
     pub mirrored_bytes: Result<BTreeMap<TopicPartition, i64>, ClientError>,
 }
 
-/// Caches the last result for all groups of the family.
-#[derive(Default)]
-pub struct LastRetained(Mutex<Option<Cached>>);
-
-struct Cached {
-    /// When the query began, on the monotonic clock.
-    asked: Duration,
-    retained: Result<Arc<Retained>, ClientError>,
-}
-
 impl FamilyGroups {
     /// The retention of `topics` and of all other topics of the family, queried at most `age_max` before this
     /// call.
@@ -52,40 +41,18 @@ impl FamilyGroups {
         topics: &BTreeSet<&str>,
         age_max: Duration,
     ) -> Result<Arc<Retained>, ClientError> {
-        let ask = async {
-            let mut all = self.link.mirror.topics();
-            all.extend(self.link.plan.uses.iter().cloned());
+        let link = &self.link;
+        let query = || {
+            let mut all = link.mirror.topics();
+            all.extend(link.plan.uses.iter().cloned());
             all.extend(topics.iter().map(|topic| (*topic).to_owned()));
-            Retained::ask(&self.link.source.client, &self.link.target.client, all).await
+            Retained::ask(&link.source.client, &link.target.client, all)
         };
-        self.last_retained.get_or_query(&self.link.env, topics, age_max, ask).await
-    }
-}
-
-impl LastRetained {
-    /// Returns the cached result if it covers `topics` and was requested at most `age_max` before this call,
-    /// or while this call waited for the lock. Otherwise, queries again. Errors are cached too.
-    async fn get_or_query(
-        &self,
-        env: &Env,
-        topics: &BTreeSet<&str>,
-        age_max: Duration,
-        ask: impl Future<Output = Result<Retained, ClientError>>,
-    ) -> Result<Arc<Retained>, ClientError> {
-        let oldest = env.elapsed().saturating_sub(age_max);
-        let mut last = self.0.lock().await;
-        let has_topics =
-            |retained: &Retained| topics.iter().all(|topic| retained.retention.contains_key(*topic));
-        let is_useful = |last: &&Cached| {
-            last.asked >= oldest && last.retained.as_ref().map_or(true, |retained| has_topics(retained))
-        };
-        if let Some(last) = last.as_ref().filter(is_useful) {
-            return last.retained.clone();
+        let shared = self.retained.get(&link.env, Sharing::within(age_max), async { query().await }).await?;
+        if topics.iter().all(|topic| shared.retention.contains_key(*topic)) {
+            return Ok(shared);
         }
-        let asked = env.elapsed();
-        let retained = ask.await.map(Arc::new);
-        *last = Some(Cached { asked, retained: retained.clone() });
-        retained
+        query().await.map(Arc::new)
     }
 }
 
@@ -120,9 +87,6 @@ impl Retention {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use futures::future::join_all;
     use towpath_wire::client::admin::ConfigSource;
 
     use super::*;
@@ -147,33 +111,5 @@ mod tests {
         assert_eq!(Retention::of(&configs(&unlimited)), Retention::default());
         let compacted = [&both[..], &[("cleanup.policy", "compact")]].concat();
         assert_eq!(Retention::of(&configs(&compacted)), Retention::default());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn groups_that_look_in_the_same_round_ask_once_and_a_verb_gets_an_answer_of_its_own_time() {
-        let (env, last, asked) = (Env::seeded(1, 0), LastRetained::default(), AtomicUsize::new(0));
-        let (views, orders) = (BTreeSet::from(["views"]), BTreeSet::from(["orders"]));
-        let look_for = |topics, age_max| {
-            let asked = &asked;
-            last.get_or_query(&env, topics, age_max, async move {
-                asked.fetch_add(1, Ordering::Relaxed);
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                let retention = topics.iter().map(|topic| ((*topic).to_owned(), Ok(Retention::default())));
-                Ok(Retained { retention: retention.collect(), mirrored_bytes: Ok(BTreeMap::new()) })
-            })
-        };
-        let look = |age_max| look_for(&views, age_max);
-        let round = Duration::from_secs(10);
-        assert!(join_all([round, Duration::ZERO, round].map(look)).await.iter().all(Result::is_ok));
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
-        look(round).await.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
-        look(Duration::ZERO).await.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 2);
-        tokio::time::sleep(round).await;
-        look(round).await.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 3);
-        look_for(&orders, round).await.unwrap();
-        assert_eq!(asked.load(Ordering::Relaxed), 4, "a topic that came since");
     }
 }

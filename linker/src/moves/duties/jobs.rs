@@ -3,6 +3,7 @@
 
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::Entry;
+use towpath_linker_groups::members::Members;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Event, FinalPosition, GroupState, HoldKind, MoveKind, transition};
@@ -14,7 +15,7 @@ use crate::moves::group::LinkedGroup;
 impl LinkedGroup {
     /// Replaces the holder on the source with a watch, once a job runs on the target. A fence member or seats
     /// are not replaced.
-    pub(super) async fn watch_old_deployment(&self) -> Result<(), LinkerError> {
+    pub(super) async fn watch_old_deployment(&self, seen: &Members) -> Result<(), LinkerError> {
         let record = self.record();
         let is_moved = record.state == GroupState::OnTarget && record.share.is_none();
         let Some(hold) = &record.fence else { return Ok(()) };
@@ -25,7 +26,6 @@ impl LinkedGroup {
         if hold.kind() != HoldKind::Watch && !runs_on_target {
             return Ok(());
         }
-        let seen = self.source.describe_group().await?;
         if !seen.live.is_empty() || seen.fence.is_none() {
             return Ok(());
         }

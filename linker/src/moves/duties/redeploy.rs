@@ -9,6 +9,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::{forwarded, is_forwarded};
+use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::transition::{GroupState, MoveKind, Route};
@@ -63,7 +64,7 @@ impl LinkedGroup {
                 env.sleep(CONFIRM_INTERVAL).await;
             } else if self.has_nothing_to_confirm() {
                 // Only a move of this family changes that, and a move ends the longer wait of a resting mirror.
-                self.link.mirror.next_check(CONFIRM_ALL_INTERVAL).await;
+                self.link.mirror.polls.next(Poll::Memory, CONFIRM_ALL_INTERVAL).await;
             } else {
                 env.sleep(CONFIRM_ALL_INTERVAL).await;
             }

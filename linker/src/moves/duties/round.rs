@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::error::{Kind, LinkerError, Side};
 use towpath_linker_groups::fence::Membership;
+use towpath_linker_groups::positions::{Committed, to_committed, to_positions};
 use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::offset_copies::CopyRefresh;
@@ -13,7 +14,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
 use super::copy_watch::{CopyWatch, Poll, offsets_of};
-use super::status::StatusPoller;
+use super::poll::{GroupPoll, Polled};
 use crate::link::linked_topics::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
 
@@ -58,46 +59,20 @@ impl<'a> Rounds<'a> {
         !self.on_source.refresh.has_short_retention() && !self.on_target.refresh.has_short_retention()
     }
 
-    /// Runs one round. The next round retries anything that fails.
-    pub async fn run(&mut self, status: &mut StatusPoller<'_>) {
-        let group = self.group;
-        let (record, began) = (group.record(), group.link.env.elapsed());
+    /// Runs one round, and adds the offsets that it has committed to `poll`. The next round retries anything that
+    /// fails.
+    pub async fn run(&mut self, poll: &mut GroupPoll) {
+        let (group, journal) = (self.group, &self.group.link.journal);
         // Another service has taken over, so this service must not act on its stale state.
-        if group.link.journal.check_ownership().is_err() {
+        if journal.check_ownership().is_err() || journal.may_be_superseded() {
             return;
         }
-        if record.state.is_over() || group.link.journal.may_be_superseded() {
-            return status.poll().await;
+        // The refresh comes first, because it must not overwrite newer copies.
+        if let Ok(found) = &poll.source_offsets {
+            Box::pin(group.refresh_on_source(&mut self.on_source.refresh, found)).await;
         }
-        for (actor, body) in group.findings.take_evidence() {
-            if group.link.ledger.record(actor.clone(), body.clone()).await.is_err() {
-                group.findings.keep_evidence(actor, vec![body]);
-            }
-        }
-        let mut is_served = false;
-        let outcome = async {
-            let state = group.target.describe().await?;
-            is_served = state.serves_offsets;
-            self.reconcile_route(&record, &state).await?;
-            group.sync_standby_tasks(&record).await?;
-            match record.state {
-                GroupState::OnSource => self.keep_copies_on_target(&state).await,
-                GroupState::OnTarget => {
-                    Box::pin(group.watch_old_deployment()).await?;
-                    let membership = group.source.commit_back(&group.record(), Some(state.clone())).await?;
-                    if let Membership::Gone(_) = membership {
-                        group.restore_fence().await;
-                    }
-                    Box::pin(self.watch_copies_on_source(&state)).await?;
-                    match record.share {
-                        Some(_) => self.keep_copies_on_target(&state).await,
-                        None => Ok(()),
-                    }
-                }
-                _ => Ok(()),
-            }
-        };
-        let outcome = outcome.await;
+        let record = group.record();
+        let outcome = self.sync(&record, poll).await;
         let is_synced = outcome.is_ok();
         match outcome {
             Ok(()) => {
@@ -112,14 +87,14 @@ impl<'a> Rounds<'a> {
                 };
                 let reachability = &group.family.reachability;
                 let of_outage =
-                    side.is_some_and(|side| reachability.was_unreachable_since(&side.name, began));
+                    side.is_some_and(|side| reachability.was_unreachable_since(&side.name, poll.requested));
                 tracing::info!(
                     group = group.name(),
                     error = error.one_line(),
                     "cannot sync committed offsets; retrying"
                 );
                 if !of_outage {
-                    self.has_lasting_error = !matches!(error, LinkerError::Cluster { .. })
+                    self.has_lasting_error = !matches!(*error, LinkerError::Cluster { .. })
                         || error.code().is_some_and(|code| !code.is_retriable());
                     let (message, fix) = error.message_and_fix();
                     let cause = format!("committed offsets are not synced: {message}");
@@ -131,19 +106,41 @@ impl<'a> Rounds<'a> {
                 }
             }
         }
-        let requested = group.link.env.elapsed();
-        let at_source = group.source.describe_with_offsets_batched().await;
-        if let Ok(found) = &at_source.1 {
-            Box::pin(group.refresh_on_source(&mut self.on_source.refresh, found)).await;
-        }
-        if let Ok(seen) = &at_source.0 {
+        if let Ok(seen) = &poll.source_members {
             group.source.guard_topics(seen);
             group.source.watch_released(&group.record(), seen).await;
-            if is_synced && record.state == GroupState::OnSource {
-                Box::pin(group.serve_monitors(seen, is_served)).await;
+            if let Ok(state) = &poll.target
+                && is_synced
+                && record.state == GroupState::OnSource
+            {
+                Box::pin(group.serve_monitors(seen, state.serves_offsets)).await;
             }
         }
-        status.poll_with(requested, async { at_source }).await;
+        for (actor, body) in group.findings.take_evidence() {
+            if group.link.ledger.record(actor.clone(), body.clone()).await.is_err() {
+                group.findings.keep_evidence(actor, vec![body]);
+            }
+        }
+    }
+
+    async fn sync(&mut self, record: &GroupMove, poll: &mut GroupPoll) -> Polled<()> {
+        let (group, state) = (self.group, poll.target.clone()?);
+        self.reconcile_route(record, &state).await?;
+        group.sync_standby_tasks(record).await?;
+        if record.state == GroupState::OnTarget {
+            Box::pin(self.keep_copies_on_source(&state, poll)).await?;
+        }
+        if record.state == GroupState::OnSource
+            || (record.state == GroupState::OnTarget && record.share.is_some())
+        {
+            // The refresh comes first, because it must work without the source, and not overwrite newer copies.
+            let refreshed = Box::pin(group.refresh_on_target(&mut self.on_target.refresh, &state)).await;
+            if let Some(synced) = self.sync_forward(&state, poll.source_offsets.clone()?).await? {
+                poll.target = Ok(synced);
+            }
+            refreshed?;
+        }
+        Ok(())
     }
 
     /// Compares the route on the target with the record of a group at rest. Finishes an interrupted route
@@ -186,9 +183,20 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
-    /// `state` is the group on the target at the beginning of the round.
-    async fn watch_copies_on_source(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
+    async fn keep_copies_on_source(&mut self, state: &LinkGroupState, poll: &mut GroupPoll) -> Polled<()> {
         let group = self.group;
+        let (seen, mut found) = (poll.source_members.clone()?, poll.source_offsets.clone()?);
+        group.watch_old_deployment(&seen).await?;
+        let (record, on_source) = (group.record(), (seen, to_positions(&found)));
+        match group.source.commit_back(&record, Some(state.clone()), Some(on_source)).await? {
+            Membership::Gone(_) => group.restore_fence().await,
+            Membership::Present => {
+                found.extend(
+                    to_committed(&group.source.acknowledged()).into_iter().filter(|(_, at)| at.offset >= 0),
+                );
+                poll.source_offsets = Ok(found);
+            }
+        }
         let Some(read) = group.source.take_copies_read() else { return Ok(()) };
         let poll = Poll {
             active_side: Side::Target,
@@ -202,19 +210,14 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
-    /// The refresh comes first, because it must neither wait for the source nor overwrite newer copies.
-    async fn keep_copies_on_target(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
-        let group = self.group;
-        let refreshed = Box::pin(group.refresh_on_target(&mut self.on_target.refresh, state)).await;
-        self.sync_forward(state).await?;
-        refreshed
-    }
-
     /// Translates the source's committed offsets, and copies those that have changed to the target. An
-    /// out-of-range offset is copied unchanged.
-    async fn sync_forward(&mut self, state: &LinkGroupState) -> Result<(), LinkerError> {
+    /// out-of-range offset is copied unchanged. Returns the group on the target if it has changed.
+    async fn sync_forward(
+        &mut self,
+        state: &LinkGroupState,
+        mut read: Committed,
+    ) -> Result<Option<LinkGroupState>, LinkerError> {
         let group = self.group;
-        let mut read = group.family.at_source.committed(group.name()).await?;
         let record = group.record();
         if std::mem::replace(&mut self.attempt, record.attempt) != record.attempt {
             self.forget_synced();
@@ -253,12 +256,12 @@ impl<'a> Rounds<'a> {
         let changes = group.topics.observe_changes(&topics, BOTH_SIDES).await?;
         offsets.retain(|at| !changes.contains(&at.topic));
         if offsets.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        group.target.sync(offsets.clone()).await?;
+        let synced = group.target.sync(offsets.clone()).await?;
         for at in offsets {
             self.synced.insert(TopicPartition::new(at.topic, at.partition), (at.offset, at.metadata));
         }
-        Ok(())
+        Ok(Some(synced))
     }
 }

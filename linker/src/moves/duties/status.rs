@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use towpath_api::{GroupStatus, PositionSeen};
-use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::error::Side;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::{forwarded, held, positions_of};
@@ -18,9 +18,10 @@ use towpath_wire::private::{GroupOffset, LinkGroupMember, LinkGroupState};
 
 use super::id_expiry::IdExpiry;
 use super::no_members::{MemberCounts, NoMembers};
+use super::poll::{GroupPoll, Polled};
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::consuming_side;
-use crate::moves::source_side::{AtSource, RollbackWindow};
+use crate::moves::source_side::RollbackWindow;
 
 /// The rollback window changes slowly, and computing it may need a fetch from each partition.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -58,7 +59,7 @@ pub struct PolledMembers {
     pub forwarded: Vec<LinkGroupMember>,
 }
 
-/// Describes one group on both clusters, and publishes the result.
+/// Derives the status of one group from its polls, and publishes it.
 pub struct StatusPoller<'a> {
     group: &'a LinkedGroup,
     published: &'a watch::Sender<Published>,
@@ -98,34 +99,27 @@ impl<'a> StatusPoller<'a> {
         self.published.send_modify(|published| published.is_recovered = is_recovered);
     }
 
-    /// Skips the round that is due, if both the group and its family are quiet, or if the group only waits for
-    /// a slot. Returns whether it has.
-    pub fn skip_if_quiet(&self) -> bool {
-        let (group, link) = (self.group, &self.group.link);
-        let is_quiet =
-            self.healthy_at.is_some_and(|at| link.mirror.may_skip_poll(at)) && group.rollout.is_quiet();
-        let skips = is_quiet || self.movable_at.is_some_and(|at| group.rollout.may_skip_in_queue(at));
+    /// Skips the round that is due, if the group allows that. Returns whether it has.
+    pub fn skip_round(&self) -> bool {
+        let skips = self.group.rollout.skip_round(self.healthy_at, self.movable_at);
         if skips {
-            group.rollout.note_skipped_round();
-            self.published.send_modify(|published| published.skipped_ms = link.env.now_ms());
+            self.published.send_modify(|published| published.skipped_ms = self.group.link.env.now_ms());
         }
         skips
     }
 
-    /// Publishes the current status. If a cluster does not respond, the last observations are kept.
     pub async fn poll(&mut self) {
-        self.poll_with(self.group.link.env.elapsed(), self.group.source.describe_with_offsets()).await;
+        self.publish(self.group.poll().await).await;
     }
 
-    /// Like [`Self::poll`], with the caller's description of the group on the source. `requested` is the time
-    /// of that request on the monotonic clock.
-    pub async fn poll_with(&mut self, requested: Duration, at_source: impl Future<Output = AtSource>) {
+    /// If a cluster has not responded, the last observations are kept.
+    pub async fn publish(&mut self, poll: Option<GroupPoll>) {
         let record = self.group.record();
+        let requested = poll.as_ref().map_or(self.group.link.env.elapsed(), |poll| poll.requested);
         let mut has_failed = false;
-        let status = if record.state.is_over() {
-            self.final_status(record).await
-        } else {
-            match self.observed(requested, at_source).await {
+        let status = match poll {
+            None => self.final_status(record).await,
+            Some(poll) => match self.observed(poll).await {
                 Ok(status) => status,
                 Err(error) => {
                     has_failed = true;
@@ -139,7 +133,7 @@ impl<'a> StatusPoller<'a> {
                     let last = last.unwrap_or_else(|| GroupStatus::unobserved(record.clone()));
                     GroupStatus { record, ..last }
                 }
-            }
+            },
         };
         let alarms = self.group.alarms();
         self.healthy_at = (!has_failed && alarms.is_empty()).then_some(requested);
@@ -165,22 +159,9 @@ impl<'a> StatusPoller<'a> {
         }
     }
 
-    async fn observed(
-        &mut self,
-        requested: Duration,
-        at_source: impl Future<Output = AtSource>,
-    ) -> Result<GroupStatus, LinkerError> {
-        let at_source = async {
-            let (seen, committed) = at_source.await;
-            let (seen, committed) = (seen?, committed?);
-            self.group.observer().record_poll(requested, &seen, committed.values().map(|at| at.offset));
-            Ok::<_, LinkerError>((seen, committed))
-        };
-        let (at_source, state) = tokio::join!(at_source, self.group.target.describe());
-        let ((seen, at_source), state) = (at_source?, state?);
-        self.group.rollout.observe(requested, &seen, &at_source, &state);
+    async fn observed(&mut self, poll: GroupPoll) -> Polled<GroupStatus> {
+        let (seen, at_source, state) = (poll.source_members?, poll.source_offsets?, poll.target?);
         let record = self.group.record();
-        self.group.observer().record_target_poll(requested, &record, &state);
         if self.since_move.attempt != record.attempt {
             self.since_move = SinceMove { attempt: record.attempt, ..SinceMove::default() };
         }
@@ -189,7 +170,7 @@ impl<'a> StatusPoller<'a> {
                 Side::Source => (to_positions(&at_source), seen.live.len()),
                 Side::Target => (positions_of(&state), state.members.len()),
             };
-            self.group.progress.observe(requested, side, &positions, members > 0);
+            self.group.progress.observe(poll.requested, side, &positions, members > 0);
         }
         let on_target = record.route() == Route::Target;
         let on_target = |partition| on_target && record.is_of_target(partition);

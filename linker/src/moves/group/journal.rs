@@ -74,7 +74,7 @@ impl GroupJournal {
                     tracing::info!(group = self.group, %error, "cannot write the journal; retrying")
                 }
             }
-            wait_to_retry(&self.family.link.env, &self.stop, &mut delays).await?;
+            wait_to_retry(&self.stop, &mut delays).await?;
         }
     }
 

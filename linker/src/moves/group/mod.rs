@@ -29,6 +29,7 @@ use self::retry::stopping;
 use super::batching::FamilyGroups;
 use super::duties::rollout::RolloutWatch;
 use super::observe::Observer;
+use super::run::pause::Load;
 use super::run::{Interrupt, Run, StepError};
 use super::source_side::SourceSide;
 use crate::link::Link;
@@ -52,6 +53,8 @@ pub struct LinkedGroup {
     missing_topics: Mutex<BTreeSet<String>>,
     pub progress: ProgressTracker,
     pub rollout: RolloutWatch,
+    /// Of the latest move, until its caller has taken it.
+    pub last_load: Mutex<Option<Load>>,
     /// Cancelled when the service stops, or another plan of the family becomes active: no further effect
     /// begins.
     pub stop: CancellationToken,
@@ -88,6 +91,7 @@ impl LinkedGroup {
             missing_topics: Mutex::default(),
             progress,
             rollout,
+            last_load: Mutex::default(),
             stop,
         }
     }

@@ -13,6 +13,7 @@ use towpath_wire::client::admin::list_groups;
 use towpath_wire::private::LinkGroupState;
 
 use super::Observer;
+use super::clock::Ahead;
 
 /// The poll interval while it is unknown whether the group's offsets advance.
 const POLL_AGAIN: Duration = Duration::from_millis(100);
@@ -48,23 +49,25 @@ impl Observer<'_> {
     }
 
     /// Like [`Self::consumers_at_source`], for a rollback.
-    pub(super) async fn consumers_at_target(&self, record: &GroupMove) -> Result<Consumers, LinkerError> {
+    pub(super) async fn consumers_at_target(
+        &self,
+        record: &GroupMove,
+    ) -> Result<(Consumers, Option<Ahead>), LinkerError> {
         let (env, watch) = (&self.link.env, watch_time(&self.link.plan));
         loop {
             let requested = env.elapsed();
             let mut members = self.settled(Side::Target).await?;
             members.live.retain(|member| !is_seat_member(member));
-            let state = self.target.describe().await?;
+            let (state, clock) = self.describe_on_target().await?;
             self.record_target_poll(requested, record, &state);
             let positions = positions_of(&state);
             let commits = self.commits.lock().target.evaluate(watch);
             if commits != Commits::Undecided || positions.is_empty() {
-                return Ok(Consumers {
-                    members,
-                    positions,
-                    memberless_commits: advancing(commits),
-                    unsupported_group: None,
-                });
+                let memberless_commits = advancing(commits);
+                return Ok((
+                    Consumers { members, positions, memberless_commits, unsupported_group: None },
+                    clock,
+                ));
             }
             env.sleep(POLL_AGAIN).await;
         }

@@ -35,7 +35,7 @@ use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{GroupMove, LinkState, MoveKind, PartitionBounds, Position, Untranslated};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, group_hash};
-use towpath_wire::private::LINK_GROUP;
+use towpath_wire::private::{LINK_GROUP, LinkGroupState};
 
 use self::clock::Ahead;
 use self::consumers::Consumers;
@@ -107,10 +107,12 @@ struct Seen {
     committed: Vec<Position>,
     /// `committed`, as offsets of the source.
     positions: Vec<Position>,
+    /// The bundled broker returns its time when it describes a group.
+    target_clock: Option<Ahead>,
 }
 
 /// The offset ranges of the partitions that move.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Logs {
     /// If a topic was deleted or re-created, its offsets mean nothing, and no range is listed.
     changed_topic: Option<ChangedTopic>,
@@ -193,7 +195,7 @@ impl Observer<'_> {
                 Box::pin(self.open_transactions(verb, &partitions))
             ),
             self.seen("permissions", GateName::Permissions, &unobservable, self.permissions(verb)),
-            self.seen("clocks", GateName::ClockSkew, &unobservable, self.clock_skew()),
+            self.seen("clocks", GateName::ClockSkew, &unobservable, self.clock_skew(group.target_clock)),
             async { self.now(self.family.is_evidence_writable().await) },
             self.seen(
                 "the rollback window",
@@ -205,7 +207,7 @@ impl Observer<'_> {
                 "committed offsets",
                 GateName::Positions,
                 &unobservable,
-                self.shared_logs(verb, &topics, &partitions)
+                Box::pin(self.logs(verb, &topics, &partitions))
             ),
             Box::pin(self.seen(
                 "the application",
@@ -360,7 +362,7 @@ impl Observer<'_> {
     async fn seen_at_source(&self, record: &GroupMove) -> Result<Seen, LinkerError> {
         let Consumers { members, positions, memberless_commits, unsupported_group } =
             self.consumers_at_source().await?;
-        let mut state = self.target.describe().await?;
+        let (mut state, target_clock) = self.describe_on_target().await?;
         let subscribed = members.topics();
         let own_topics = GroupTopics { plan: &self.link.plan, subscribed: &subscribed };
         state.members.retain(|member| !own_topics.is_foreign(member));
@@ -396,6 +398,7 @@ impl Observer<'_> {
             unread: unsubscribed(&members, &positions),
             committed: positions.clone(),
             positions,
+            target_clock,
         })
     }
 
@@ -507,7 +510,7 @@ impl Observer<'_> {
     }
 
     async fn seen_at_target(&self, record: &GroupMove) -> Result<Seen, LinkerError> {
-        let Consumers { members, mut positions, memberless_commits, .. } =
+        let (Consumers { members, mut positions, memberless_commits, .. }, target_clock) =
             self.consumers_at_target(record).await?;
         let mut seen = members_observed(&members, 0, &positions);
         if Seats::are_required(&members) {
@@ -531,6 +534,7 @@ impl Observer<'_> {
             unread,
             committed,
             positions,
+            target_clock,
         })
     }
 
@@ -643,23 +647,22 @@ impl Observer<'_> {
         offsets_partition(&self.group.name, count, is_bundled)
     }
 
-    /// The bundled broker returns its time when it describes a group. Other clusters return it in
-    /// DescribeQuorum.
-    async fn clock_skew(&self) -> Result<ClockSkewObserved, LinkerError> {
+    /// The group on the target, with [`Seen::target_clock`].
+    async fn describe_on_target(&self) -> Result<(LinkGroupState, Option<Ahead>), LinkerError> {
         let requested_ms = self.link.env.now_ms();
-        let target_ms = self.target.describe().await?.now_ms;
-        let received_ms = self.link.env.now_ms();
+        let state = self.target.describe().await?;
+        let clock =
+            (state.now_ms != 0).then(|| Ahead::of(state.now_ms, requested_ms, self.link.env.now_ms()));
+        Ok((state, clock))
+    }
+
+    async fn clock_skew(&self, target_clock: Option<Ahead>) -> Result<ClockSkewObserved, LinkerError> {
         let (mut clocks, mut unseen) = (Vec::new(), Vec::new());
-        match target_ms {
-            0 => match self.family.cluster_ahead(Side::Target).await {
-                Some(target) => clocks.push(target),
-                None => unseen.push(Side::Target.to_string()),
-            },
-            shown_ms => clocks.push(Ahead::of(shown_ms, requested_ms, received_ms)),
-        }
-        match self.family.cluster_ahead(Side::Source).await {
-            Some(source) => clocks.push(source),
-            None => unseen.push(Side::Source.to_string()),
+        for (side, known) in [(Side::Target, target_clock), (Side::Source, None)] {
+            match if known.is_some() { known } else { self.family.cluster_ahead(side).await } {
+                Some(clock) => clocks.push(clock),
+                None => unseen.push(side.to_string()),
+            }
         }
         Ok(ClockSkewObserved { largest_ms: clock::skew_ms(&clocks), unseen })
     }

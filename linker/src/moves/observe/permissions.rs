@@ -36,9 +36,7 @@ impl Observer<'_> {
         };
         let forwarded: Vec<_> =
             self.group.writes.iter().filter(is_forwarded).cloned().map(TopicSelector::Name).collect();
-        let shared = self.family.observations.permissions.clone();
-        let mut permissions =
-            PermissionCheck::of(&plan, &self.link.mirror).for_groups(&forwarded, shared).await?;
+        let mut permissions = PermissionCheck::of(&plan, &self.link.mirror).for_groups(&forwarded).await?;
         let mut target_hides_acls = false;
         if verb == MoveKind::Rollback {
             let group = std::slice::from_ref(&self.group.name);

@@ -11,8 +11,11 @@ use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::{Event, MoveKind, transition};
 
 use crate::moves::Mover;
-use crate::moves::duties::rollout::{QueueMark, is_fenced};
+use crate::moves::duties::rollout::{ArmedMark, QueueMark, is_fenced};
 use crate::moves::steps::preflight::Preflight;
+
+/// The poll at the end of a queue occupies a slot, so it must not wait long for an unavailable coordinator.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a move cannot begin now.
 pub struct Blocked {
@@ -57,15 +60,22 @@ impl Mover {
         if self.is_idle() { self.group.rollout.counts(verb, since) } else { None }
     }
 
+    /// Makes the group's polls frequent, until the result is dropped.
+    pub fn mark_armed(&self, since: Duration) -> ArmedMark<'_> {
+        self.group.rollout.mark_armed(since)
+    }
+
     /// Marks the group as waiting behind the moves of other families, until the result is dropped.
     pub fn mark_queued(&self) -> QueueMark<'_> {
         self.group.rollout.mark_queued()
     }
 
-    /// Polls the group's members now, if the latest round was skipped.
+    /// Polls the group's members now, if the latest round was skipped. After a failure, [`Mover::counts`] still
+    /// rejects an old poll.
     pub async fn refresh_members(&self) {
-        let group = &self.group;
-        Box::pin(group.rollout.refresh(&group.source, &group.target)).await;
+        if self.group.rollout.has_skipped_round() {
+            let _ = tokio::time::timeout(REFRESH_TIMEOUT, self.group.poll()).await;
+        }
     }
 
     /// Whether the target holds requests for the group's offsets, and neither cluster has a member.

@@ -26,6 +26,7 @@ use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 use towpath_wire::client::Urgency;
 
 use super::duties::heartbeats::Heartbeats;
+use super::duties::poll::GroupPoll;
 use super::duties::round::Rounds;
 use super::duties::status::{Published, StatusPoller};
 use super::group::LinkedGroup;
@@ -90,7 +91,8 @@ struct Work<'a> {
     group: &'a LinkedGroup,
     commands: &'a mut mpsc::Receiver<Queued>,
     cancels: &'a mut mpsc::Receiver<Queued>,
-    schedule: Schedule<'a>,
+    /// When the next round is due, on the monotonic clock.
+    round_at: Duration,
     status: StatusPoller<'a>,
     rounds: Rounds<'a>,
 }
@@ -135,7 +137,7 @@ impl Owner {
             group,
             commands: &mut self.inbox.commands,
             cancels: &mut self.inbox.cancels,
-            schedule: Schedule::new(group),
+            round_at: Duration::ZERO,
             status: StatusPoller::new(group, &self.published),
             rounds: Rounds::new(group),
         };
@@ -177,7 +179,6 @@ impl Work<'_> {
                 Heartbeats::of(group).on_source(fence_gone),
                 Heartbeats::of(group).on_target(),
                 Box::pin(group.report_target_expiries(consumed_at_target)),
-                Urgency::Periodic.scope(Box::pin(group.rollout.run(&group.source, &group.target))),
                 group.confirm_identical_offsets()
             )
         };
@@ -193,12 +194,11 @@ impl Work<'_> {
             let (cause, fix) = error.message_and_fix();
             group.findings.raise(Alarm::new(AlarmKind::GroupRecovery, cause, fix));
             tracing::info!(group = group.name(), error = error.one_line(), "cannot recover the group yet");
-            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
             tokio::select! {
                 biased;
                 () = group.stop.cancelled() => return false,
                 Some(cancel) = self.cancels.recv() => Box::pin(self.execute(cancel)).await,
-                () = group.link.env.sleep(delay) => {}
+                () = delays.wait() => {}
             }
         }
         group.findings.clear(AlarmKind::GroupRecovery);
@@ -207,8 +207,11 @@ impl Work<'_> {
 
     async fn take_turns(&mut self, mut notices: Notices) {
         let (group, stop) = (self.group, &self.group.stop);
-        self.schedule = Schedule::new(group);
+        self.round_at = Duration::ZERO;
         loop {
+            let polling =
+                Self::next_poll(group, &mut self.round_at, &self.status, self.rounds.may_be_skipped());
+            // A command does not wait for a poll, which begins again afterwards.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -223,22 +226,46 @@ impl Work<'_> {
                 }
                 Some(()) = notices.consumed_at_target.recv() => {
                     self.rounds.forget_synced();
-                    group.link.mirror.mark_active();
+                    group.link.mirror.polls.mark_active();
                 }
-                () = self.schedule.due() => {
-                    if self.rounds.may_be_skipped() && self.status.skip_if_quiet() {
-                        self.schedule.advance();
-                        continue;
-                    }
+                poll = polling => {
                     // After a partial cutover, the members on the source may wait for the round's heartbeat.
                     let is_shared = group.record().share.is_some();
                     let urgency = if is_shared { Urgency::Urgent } else { Urgency::Periodic };
-                    let round = Box::pin(self.rounds.run(&mut self.status));
+                    let round = group.with_early_polls(Box::pin(self.run_round(poll)));
                     stop.run_until_cancelled(urgency.scope(round)).await;
-                    self.schedule.advance();
                 }
             }
         }
+    }
+
+    /// Waits for the next round that is not skipped, and returns its poll.
+    async fn next_poll(
+        group: &LinkedGroup,
+        round_at: &mut Duration,
+        status: &StatusPoller<'_>,
+        may_skip: bool,
+    ) -> Option<GroupPoll> {
+        let env = &group.link.env;
+        loop {
+            group.with_early_polls(env.sleep(round_at.saturating_sub(env.elapsed()))).await;
+            if !(may_skip && status.skip_round()) {
+                return Urgency::Periodic.scope(group.poll()).await;
+            }
+            *round_at = env.next_tick(group.sync_interval());
+        }
+    }
+
+    async fn run_round(&mut self, mut poll: Option<GroupPoll>) {
+        if let Some(poll) = &mut poll {
+            self.rounds.run(poll).await;
+        }
+        self.publish(poll).await;
+    }
+
+    async fn publish(&mut self, poll: Option<GroupPoll>) {
+        self.status.publish(poll).await;
+        self.round_at = self.group.link.env.next_tick(self.group.sync_interval());
     }
 
     async fn execute(&mut self, Queued { command, request, begun }: Queued) {
@@ -277,33 +304,11 @@ impl Work<'_> {
         result
     }
 
+    /// During a command, a poll takes the place of each round.
     async fn poll_status(&mut self) -> Infallible {
         loop {
-            self.schedule.due().await;
-            self.status.poll().await;
-            self.schedule.advance();
+            let poll = Self::next_poll(self.group, &mut self.round_at, &self.status, false).await;
+            self.publish(poll).await;
         }
-    }
-}
-
-/// When the next round of duties is due. During a command, a status poll takes the place of the round.
-struct Schedule<'a> {
-    group: &'a LinkedGroup,
-    /// On the monotonic clock.
-    due: Duration,
-}
-
-impl Schedule<'_> {
-    fn new(group: &LinkedGroup) -> Schedule<'_> {
-        Schedule { group, due: Duration::ZERO }
-    }
-
-    async fn due(&self) {
-        let env = &self.group.link.env;
-        env.sleep(self.due.saturating_sub(env.elapsed())).await;
-    }
-
-    fn advance(&mut self) {
-        self.due = self.group.link.env.next_tick(self.group.sync_interval());
     }
 }

@@ -12,6 +12,7 @@ use towpath_plans::transition::{Event, GroupMove, MoveKind, transition};
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
+use crate::moves::run::pause::Load;
 use crate::moves::steps::executor::Executor;
 use crate::moves::steps::preflight::Preflight;
 use crate::producers::joint::Participant;
@@ -74,6 +75,7 @@ impl LinkedGroup {
         let outcome = executor.carry_out(next).await;
         self.target.pause_limit.set_spares_members(false);
         let results = executor.into_results();
+        *self.last_load.lock() = if results.hold_timed_out { Some(Load::Heavy) } else { results.load };
         self.settle_evidence(&mut run).await;
         self.move_result(verb, &run, &results, outcome)
     }

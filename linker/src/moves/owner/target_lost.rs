@@ -16,11 +16,8 @@ use crate::moves::source_side::alone::{Lost, Resumed};
 
 /// A lost target is polled often, because once it returns, its consumers can consume until the route is
 /// updated.
-const TARGET_BACKOFF: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(100),
-    delay_max: Duration::from_millis(250),
-    total_max: None,
-};
+const TARGET_BACKOFF: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_millis(100), Duration::from_millis(250));
 /// The interval of status polls while the target is lost.
 const STATUS_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -60,7 +57,7 @@ impl LinkedGroup {
                     error = error.one_line(),
                     "the target is still unreachable"
                 );
-                self.link.env.sleep(delays.next_delay().unwrap_or(TARGET_BACKOFF.delay_max)).await;
+                delays.wait().await;
             }
         };
         let watched = async {

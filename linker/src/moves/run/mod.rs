@@ -4,7 +4,7 @@
 
 mod evictions;
 mod interrupt;
-mod pause;
+pub mod pause;
 pub mod stop;
 
 use std::sync::Arc;

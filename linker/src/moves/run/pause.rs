@@ -28,6 +28,27 @@ impl LastDelivery {
     }
 }
 
+/// How much of `pause_max` a move needed after the members had stopped. That part of the pause grows with the
+/// number of concurrent moves, while the time until the members stop depends mostly on the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Load {
+    Light,
+    Moderate,
+    Heavy,
+}
+
+impl Load {
+    pub fn of(after_stop: Duration, pause_max: Duration) -> Load {
+        if after_stop > pause_max / 3 {
+            Load::Heavy
+        } else if after_stop > pause_max / 6 {
+            Load::Moderate
+        } else {
+            Load::Light
+        }
+    }
+}
+
 /// When delivery stopped on one side and began on the other, on the monotonic clock.
 pub struct Pause {
     env: Env,

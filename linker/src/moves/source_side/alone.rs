@@ -28,11 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for computing the offset ranges that may be redelivered.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The release on the source is retried until it succeeds.
-const RETRY_BACKOFF: RetryPolicy = RetryPolicy {
-    first_delay: Duration::from_millis(100),
-    delay_max: Duration::from_secs(1),
-    total_max: None,
-};
+const RETRY_BACKOFF: RetryPolicy = RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(1));
 
 /// The operations on a group that need no target.
 pub struct SourceAlone<'a> {
@@ -135,7 +131,7 @@ impl SourceAlone<'_> {
         let mut delays = RETRY_BACKOFF.delays(self.env);
         while let Err(error) = self.open(&next.record).await {
             report(format!("cannot release the group on the source yet: {}", error.one_line()));
-            self.env.sleep(delays.next_delay().unwrap_or(RETRY_BACKOFF.delay_max)).await;
+            delays.wait().await;
         }
         Ok(Resumed { record: next.record, members: self.await_readers().await })
     }

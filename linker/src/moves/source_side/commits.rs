@@ -8,8 +8,8 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
 use towpath_linker_groups::fence::Membership;
-use towpath_linker_groups::members::names;
-use towpath_linker_groups::positions::{to_committed, to_positions};
+use towpath_linker_groups::members::{Members, names};
+use towpath_linker_groups::positions::to_committed;
 use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::{Change, Phase, alarm_kind};
@@ -26,6 +26,7 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
+use crate::link::linked_topics::BOTH_SIDES;
 use crate::moves::group::topic_changes::topics_of;
 
 const STRAGGLER_FIX: &str = "stop the group's old deployment on the source, and tell its owners that records may have been processed twice";
@@ -34,7 +35,7 @@ impl SourceSide {
     /// While the route is `target`, commits the target's translated offsets on the source, so that a fence
     /// expiry redelivers only seconds of records. Skips the commit if the source has acknowledged these
     /// offsets, no client has overwritten them, and they cannot expire.
-    /// `described` is the group on the target, if the caller has just described it.
+    /// `described` is the group on the target, and `on_source` the group there, if the caller has just described it.
     ///
     /// # Errors
     /// A request to either cluster fails, a topic's owning link is not running, or the service is stopping.
@@ -42,6 +43,7 @@ impl SourceSide {
         &self,
         record: &GroupMove,
         described: Option<LinkGroupState>,
+        on_source: Option<(Members, Vec<Position>)>,
     ) -> Result<Membership, LinkerError> {
         let Some(hold) = &record.fence else {
             return Ok(Membership::Gone("the journal records no fence".into()));
@@ -66,7 +68,11 @@ impl SourceSide {
         if hold.kind() != HoldKind::Watch {
             self.at_source.holder.follow_topics(hold).await?;
         }
-        let moved = self.detect_foreign_commits(record).await?;
+        let (seen, committed) = match on_source {
+            Some(on_source) => on_source,
+            None => tokio::try_join!(self.describe_group(), self.positions())?,
+        };
+        let moved = self.detect_foreign_commits(record, seen, &committed);
         let Some(state) = self.written_back(state).await? else { return Ok(Membership::Present) };
         let translated = self.positions_for_source(&state, record)?;
         let positions = self.of_linked_topics(&self.topics.known_changes(), translated.clone(), record);
@@ -95,7 +101,7 @@ impl SourceSide {
         topics.extend(topics_of(&self.journaled()[0]));
         // If a topic is re-created between this request and the commit, a later round overwrites its offsets.
         let mut changes = self.topics.known_changes();
-        changes.merge(self.family.topic_changes(&topics).await?);
+        changes.merge(self.topics.observe_changes(&topics, BOTH_SIDES).await?);
         let positions = self.of_linked_topics(&changes, translated, record);
         self.journal_positions(&positions).await?;
         self.commit_as_fence(hold, positions).await
@@ -245,23 +251,20 @@ impl SourceSide {
 
     /// Reports clients that are active on the source despite the fence. Returns whether another client has
     /// committed an offset.
-    async fn detect_foreign_commits(&self, record: &GroupMove) -> Result<bool, LinkerError> {
-        // The requests are batched, because every group on the target sends them in each round.
-        let (seen, now) = self.describe_with_offsets_batched().await;
-        let (now, mut seen) = (to_positions(&now?), seen?);
-        self.remember_copies(&now);
+    fn detect_foreign_commits(&self, record: &GroupMove, mut seen: Members, now: &[Position]) -> bool {
+        self.remember_copies(now);
         let is_held = record.fence.as_ref().is_some_and(FenceHold::admits_members);
         if is_held {
             // Held members are expected. If one commits nevertheless, the offsets reveal it.
             seen.live.clear();
         }
-        let moved = changed(&self.expected_at_source(record), &now);
+        let moved = changed(&self.expected_at_source(record), now);
         if seen.live.is_empty() && moved.is_empty() {
-            return Ok(false);
+            return false;
         }
         if self.is_watched() {
             self.memory.lock().old_deployment_at = Some(self.link.env.elapsed());
-            return Ok(true);
+            return true;
         }
         let commits = self.report_foreign_commits(&moved, &seen.live);
         let mut causes = Vec::new();
@@ -282,7 +285,7 @@ impl SourceSide {
         for commit in commits {
             tracing::warn!(family = self.link.family(), group = self.group.name, "{commit}");
         }
-        Ok(!moved.is_empty())
+        !moved.is_empty()
     }
 
     /// Records other clients' commits on the source in the evidence. Returns a message with the affected offset

@@ -14,9 +14,13 @@ pub struct CopiesRead {
 
 impl SourceSide {
     pub(super) fn remember_copies(&self, found: &[Position]) {
-        let mut memory = self.memory.lock();
-        let written = memory.acknowledged.clone().unwrap_or_default();
-        memory.copies_read = Some(CopiesRead { found: found.to_vec(), written });
+        let written = self.acknowledged();
+        self.memory.lock().copies_read = Some(CopiesRead { found: found.to_vec(), written });
+    }
+
+    /// The offsets that the source has acknowledged last; empty if that is unknown.
+    pub fn acknowledged(&self) -> Vec<Position> {
+        self.memory.lock().acknowledged.clone().unwrap_or_default()
     }
 
     /// What [`SourceSide::commit_back`] has read since the last call.

@@ -102,9 +102,6 @@ struct Memory {
     old_deployment_at: Option<Duration>,
 }
 
-/// A group's members and committed offsets on the source.
-pub type AtSource = (Result<Members, LinkerError>, Result<Committed, LinkerError>);
-
 /// A group that is stopped at the source.
 pub struct Fenced {
     /// Towpath's membership.
@@ -152,16 +149,6 @@ impl SourceSide {
     /// The coordinator is unavailable, or rejects the request.
     pub async fn describe_group(&self) -> Result<Members, LinkerError> {
         self.at_source.describe_group().await
-    }
-
-    pub async fn describe_with_offsets(&self) -> AtSource {
-        tokio::join!(self.at_source.describe_group(), committed(&self.link.source.client, &self.group.name))
-    }
-
-    /// Like [`Self::describe_with_offsets`], but waits briefly to share requests with other groups.
-    pub async fn describe_with_offsets_batched(&self) -> AtSource {
-        let groups = &self.family.at_source;
-        tokio::join!(self.at_source.describe_batched(groups), groups.committed(&self.group.name))
     }
 
     /// The committed offsets, without waiting for pending transactional commits.

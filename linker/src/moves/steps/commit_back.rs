@@ -48,7 +48,7 @@ impl LinkedGroup {
         let commit = async {
             // If another service has taken over, only that service may commit and fence.
             self.link.journal.check_ownership()?;
-            self.source.commit_back(&record, described).await
+            self.source.commit_back(&record, described, None).await
         };
         let committed = match self.until(run.interrupted(record.state), commit).await? {
             Ok(Membership::Present) => Ok(()),

@@ -1,6 +1,8 @@
 //! Maps each effect to its step, and keeps what the step returns for later steps. Every effect is safe to
 //! repeat, because a crash can come right after it.
 
+use std::time::Duration;
+
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
@@ -21,6 +23,7 @@ use super::redelivery::HighWatermarks;
 use super::switch::{Guarded, StoppedAtTarget};
 use super::transactions::Transactions;
 use crate::moves::group::owning_links::Ends;
+use crate::moves::run::pause::Load;
 use crate::moves::run::{Interrupt, StepError};
 use crate::moves::source_side::FenceExpiry;
 
@@ -36,6 +39,10 @@ pub struct StepResults {
     /// Whether a drill's hold has lasted as long as requested.
     pub has_held_for_drill: bool,
     pub redelivery: Option<Redelivery>,
+    /// When the members had stopped, on the monotonic clock.
+    pub(super) stopped_at: Option<Duration>,
+    /// `None` unless the members were stopped.
+    pub load: Option<Load>,
     /// How the move ended.
     pub result: Option<MoveConclusion>,
     /// A fence that is in place, and may not be in the journal yet.

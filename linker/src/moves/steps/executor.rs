@@ -16,6 +16,7 @@ use super::preflight::Preflight;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::retry::{RETRY_BACKOFF, stopping, wait_to_retry};
 use crate::moves::run::Run;
+use crate::moves::run::pause::Load;
 use crate::producers::joint::Participant;
 
 /// Takes one group from a transition to a state at rest.
@@ -98,7 +99,7 @@ impl<'a> Executor<'a> {
                     if Safeguard::RetryAfterRecord.is_off() {
                         return Ok(());
                     }
-                    wait_to_retry(&self.group.link.env, &self.group.stop, &mut delays).await?;
+                    wait_to_retry(&self.group.stop, &mut delays).await?;
                 }
             } else {
                 delays = RETRY_BACKOFF.delays(&self.group.link.env);
@@ -130,6 +131,7 @@ impl<'a> Executor<'a> {
             return Err(halted);
         }
         self.group.source.set_share(record);
+        self.measure_load(record.state);
         if before != *record {
             let verb = record.verb.or(before.verb);
             failpoint::pass(verb, Edge::Before, Point::Journal(record.state));
@@ -167,6 +169,17 @@ impl<'a> Executor<'a> {
             }
         }
         Ok(None)
+    }
+
+    fn measure_load(&mut self, entered: GroupState) {
+        let (now, results) = (self.group.link.env.elapsed(), &mut self.results);
+        if entered == GroupState::Draining {
+            results.stopped_at = Some(now);
+        } else if matches!(entered, GroupState::Verifying | GroupState::Undoing)
+            && let Some(stopped_at) = results.stopped_at.take()
+        {
+            results.load = Some(Load::of(now - stopped_at, self.group.target.pause_limit.duration()));
+        }
     }
 
     /// Performs the effects of `next` in order, until one of them reports an event.
@@ -232,7 +245,7 @@ impl<'a> Executor<'a> {
         let mut error = error;
         loop {
             self.run.step(format!("cannot describe the group on the source cluster: {}", error.one_line()));
-            wait_to_retry(&self.group.link.env, &self.group.stop, &mut delays).await?;
+            wait_to_retry(&self.group.stop, &mut delays).await?;
             match self.perform(record, Effect::AdoptFence).await {
                 Ok(event) => return Ok(event),
                 Err(error @ LinkerError::Superseded { .. }) => return Err(error),

@@ -101,7 +101,7 @@ impl LinkedGroup {
         let mut partitions = self.topics.moving(preflight.topics(), record)?;
         // The `uncommitted` rule must not skip the records of a partition that was added after the gates.
         partitions.retain(|id| preflight.has_evaluated(id));
-        let mut bounds = self.family.source_bounds(&partitions).await?;
+        let mut bounds = bounds(&self.link.source.client, Side::Source, &partitions).await?;
         // Preflight required no `uncommitted` rule for a partition that was empty. Keep its old end offset,
         // so that the group consumes the records that have arrived since.
         for bound in &mut bounds {

@@ -272,7 +272,8 @@ impl Preflight {
         if verb == MoveKind::Rollback && group.group.is_rolling() && seen.members.is_some() {
             report = report.with(Box::pin(group.observer().returning_members(&self.topics)).await?);
         }
-        if seen.members.is_some() && !self.cannot_hold {
+        self.committing_assignments.clear();
+        if seen.members.is_some() && !self.cannot_hold && !self.has_no_members {
             let may_adopt =
                 group.group.is_rolling() && !report.has(GateName::ExactlyOnce) && self.hold.is_none();
             let members = group.observer().settled(verb.leaving()).boxed().await?;

@@ -46,6 +46,13 @@ impl LinkedGroup {
         from: Route,
         to: Route,
     ) -> Result<(), LinkerError> {
+        if to == Route::Draining && self.link.mirror.features.routes_groups {
+            match self.target.switch(record, from, to, Vec::new()).await {
+                // An earlier attempt may have set this route.
+                Err(LinkerError::Answer { .. }) => {}
+                switched => return switched.map(drop),
+            }
+        }
         let now = self.target.describe().await?;
         let forwards = to == Route::Source && now.forwarding.is_some();
         if forwards {

@@ -2,6 +2,7 @@
 
 use towpath_api::exit;
 use towpath_linker_base::operation::CommandResult;
+use towpath_plans::OperationKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 
@@ -23,7 +24,7 @@ async fn a_verb_whose_mover_ends_before_it_has_the_lock_does_nothing() {
         assert_eq!(ending.exit_code, exit::FAILED, "{ending:?}");
     };
     // Its lock is free: nothing else keeps it from acting.
-    let asked = service.operations().begin("rollback", FAMILY, &request());
+    let asked = service.operations().begin(OperationKind::Rollback, FAMILY, &request());
     given_up(mover.execute(MoveKind::Rollback, &request(), &asked).await.with(()));
     given_up(mover.complete(&request().allowing(Risk::NoStop), &asked).await.with(()));
     given_up(mover.release_left_behind(&request(), &asked).await.with(()));

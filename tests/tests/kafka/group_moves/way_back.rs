@@ -1,6 +1,7 @@
 //! The way back: kept open while the group is on the target, taken with Towpath or without it, and given up.
 
 use towpath_api::{Request, exit};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::kafka::KafkaOptions;
@@ -67,7 +68,7 @@ async fn a_rollback_that_waits_for_members_says_so_once_and_keeps_the_source_up(
     let Moved { estate, mut writer, mut early, .. } = KafkaMigration::with_moved_group(kafka, WAIT).await;
     estate.wait_for_gates(MoveKind::Rollback).await;
     // A fence that the group needs is not released, whatever was known when it was asked for.
-    let asked = estate.service().operations().begin("fence-release", FAMILY, &request());
+    let asked = estate.service().operations().begin(OperationKind::FenceRelease, FAMILY, &request());
     let mover = estate.service().family(FAMILY).unwrap().movers[GROUP].clone();
     let refused = mover.release_left_behind(&request(), &asked).await;
     assert_eq!(refused.exit_code, exit::FAILED, "{refused:?}");

@@ -15,21 +15,20 @@ impl Client {
             return error;
         }
         // Another address than the broker's is that of a token endpoint.
-        if let ClientError::Unreachable { address, reason, fix } = &mut error
+        if let ClientError::Unreachable { address, reason, fix, is_advertised } = &mut error
             && address.as_str() == broker_address
             && !self.config().bootstrap.contains(address)
         {
             reason.push_str("; this address is a broker's advertised listener");
             *fix = format!("{fix}; {ADVERTISED_FIX}");
+            *is_advertised = true;
         }
         error
     }
 }
 
 impl ClientError {
-    /// Whether the unreachable address is one that the cluster advertises, and that the configuration does
-    /// not contain.
     pub fn is_advertised_unreachable(&self) -> bool {
-        self.fix().is_some_and(|fix| fix.ends_with(ADVERTISED_FIX))
+        matches!(self, ClientError::Unreachable { is_advertised: true, .. })
     }
 }

@@ -239,5 +239,10 @@ fn not_connected(address: &str, error: &io::Error) -> ClientError {
 }
 
 fn unreachable(address: &str, reason: String, fix: &str) -> ClientError {
-    ClientError::Unreachable { address: address.to_owned(), reason, fix: fix.to_owned() }
+    ClientError::Unreachable {
+        is_advertised: false,
+        address: address.to_owned(),
+        reason,
+        fix: fix.to_owned(),
+    }
 }

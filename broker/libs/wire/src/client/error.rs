@@ -25,6 +25,8 @@ pub enum ClientError {
         reason: String,
         /// What to check.
         fix: String,
+        /// Whether the cluster advertises the address, and the configuration does not contain it.
+        is_advertised: bool,
     },
     /// The TLS handshake failed. Nothing was sent.
     #[error("TLS with {address} failed: {reason}")]

@@ -111,6 +111,7 @@ impl ClusterPin {
                 tracing::warn!(address, "{reason}; fix: {OTHER_CLUSTER_FIX}");
             }
             return Err(ClientError::Unreachable {
+                is_advertised: false,
                 address: address.to_owned(),
                 reason,
                 fix: OTHER_CLUSTER_FIX.to_owned(),

@@ -8,18 +8,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_ok};
+use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::{Request, VersionRange};
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 
-use super::admin::LoggedCommits;
+use super::admin::{LoggedCommits, only, owned};
 use super::cache::Cache;
 use super::capability::Capability;
 use super::cluster::{Broker, ClusterMetadata, TopicMetadata};
 use super::config::ClientConfig;
 use super::connection::Connection;
 use super::error::ClientError;
-use super::observer::Member;
+use super::observer::{Member, Outcomes};
 use super::pool::Pool;
 use super::route::fetch_metadata;
 use super::versions::{client_versions, encodable};
@@ -55,6 +56,8 @@ pub enum To {
 #[derive(Clone)]
 pub struct Client {
     pub(super) inner: Arc<Inner>,
+    /// Whether a failed attempt is repeated within the request timeout.
+    pub(super) retries: bool,
 }
 
 pub(super) struct Inner {
@@ -125,7 +128,16 @@ impl Client {
                 observer: OnceLock::new(),
                 logged_commits: Default::default(),
             }),
+            retries: true,
         }
+    }
+
+    pub(super) fn without_retries(&self) -> Client {
+        Client { inner: self.inner.clone(), retries: false }
+    }
+
+    pub(super) fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::within(if self.retries { self.inner.config.request_timeout } else { Duration::ZERO })
     }
 
     async fn bootstrap_from(&self, address: &str) -> Result<(), ClientError> {
@@ -167,8 +179,7 @@ impl Client {
     /// # Errors
     /// No broker answered within the request timeout.
     pub async fn metadata<T: AsRef<str>>(&self, topics: &[T]) -> Result<ClusterMetadata, ClientError> {
-        let names: Vec<&str> = topics.iter().map(AsRef::as_ref).collect();
-        self.metadata_of(Some(&names)).await
+        self.metadata_of(owned(topics)).await
     }
 
     /// Fetches the metadata of all topics.
@@ -176,7 +187,10 @@ impl Client {
     /// # Errors
     /// As [`Client::metadata`].
     pub async fn metadata_all(&self) -> Result<ClusterMetadata, ClientError> {
-        self.metadata_of(None).await
+        let listed = self.batched(|all| &all.all_topics, vec![()], request_all_topics).await?;
+        let metadata = Arc::unwrap_or_clone(only(listed)?);
+        self.learn(&metadata);
+        Ok(metadata)
     }
 
     /// As [`Client::metadata_all`], for a long-lived client that uses few of the topics, and must not keep
@@ -191,20 +205,32 @@ impl Client {
         })
     }
 
-    fn metadata_of<'a>(
-        &'a self,
-        topics: Option<&'a [&'a str]>,
-    ) -> BoxFuture<'a, Result<ClusterMetadata, ClientError>> {
+    fn metadata_of(&self, topics: Vec<String>) -> BoxFuture<'_, Result<ClusterMetadata, ClientError>> {
         Box::pin(async move {
-            if let Some(observer) = self.observer()
-                && let Some(batched) = observer.metadata(topics).await
-            {
-                self.learn(&batched);
-                return Ok(batched);
+            if topics.is_empty() {
+                return self.refresh_with_retries(&[]).await;
             }
-            self.retrying(|| async { self.refresh(topics).await.map_err(|error| self.failure(error, true)) })
-                .await
+            let outcomes = self.batched(|all| &all.metadata, topics, request_metadata).await?;
+            let names = Vec::from_iter(outcomes.keys().cloned());
+            let all = only(outcomes)?;
+            let topics =
+                names.into_iter().filter_map(|name| Some((name.clone(), all.topics.get(&name)?.clone())));
+            let metadata = ClusterMetadata {
+                cluster_id: all.cluster_id.clone(),
+                brokers: all.brokers.clone(),
+                controller: all.controller,
+                topics: topics.collect(),
+            };
+            self.learn(&metadata);
+            Ok(metadata)
         })
+    }
+
+    async fn refresh_with_retries(&self, topics: &[&str]) -> Result<ClusterMetadata, ClientError> {
+        self.retrying(|| async {
+            self.refresh(Some(topics)).await.map_err(|error| self.failure(error, true))
+        })
+        .await
     }
 
     /// The metadata of one topic, from the cache unless it is missing or too old.
@@ -384,6 +410,14 @@ impl Client {
         Ok(self.shared_connection(to).await?.round_trip())
     }
 
+    /// Sends a request to which the broker responds at once.
+    ///
+    /// # Errors
+    /// The broker does not respond.
+    pub async fn ping(&self, broker: i32) -> Result<(), ClientError> {
+        only(self.batched(|all| &all.pings, vec![broker], request_pings).await?)
+    }
+
     /// Drops the cache entries for `to`, after a response on a [`Client::connection`] has shown that they are
     /// stale.
     pub fn forget_route(&self, to: &To) {
@@ -557,7 +591,7 @@ impl Client {
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, Failure<E>>>,
     {
-        retry(&self.inner.env, RetryPolicy::within(self.inner.config.request_timeout), attempt).await
+        retry(&self.inner.env, self.retry_policy(), attempt).await
     }
 
     /// Whether a failed attempt may be retried. `idempotent`: even if its outcome is unknown.
@@ -583,6 +617,26 @@ impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Client({}, cluster {})", self.inner.config.bootstrap.join(","), self.cluster_id())
     }
+}
+
+fn request_metadata(client: &Client, topics: Vec<String>) -> Outcomes<'_, String, Arc<ClusterMetadata>> {
+    Box::pin(async move {
+        let names = Vec::from_iter(topics.iter().map(String::as_str));
+        let all = Arc::new(client.refresh_with_retries(&names).await?);
+        Ok(topics.into_iter().map(|name| (name, Ok(all.clone()))).collect())
+    })
+}
+
+fn request_pings(client: &Client, brokers: Vec<i32>) -> Outcomes<'_, i32, ()> {
+    let pings = brokers.into_iter().map(move |broker| async move {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        (broker, client.send(To::Broker(broker), request).await.map(drop))
+    });
+    Box::pin(async move { Ok(futures::future::join_all(pings).await.into_iter().collect()) })
+}
+
+fn request_all_topics(client: &Client, _: Vec<()>) -> Outcomes<'_, (), Arc<ClusterMetadata>> {
+    Box::pin(async move { Ok([((), Ok(Arc::new(client.metadata_all_uncached().await?)))].into()) })
 }
 
 fn up_to<R: Request>(max: i16) -> VersionRange {

@@ -127,7 +127,7 @@ impl SpareConnections {
             state.clients.iter().find_map(Weak::upgrade)
         };
         let Some(inner) = inner else { return };
-        let client = Client { inner };
+        let client = Client { inner, retries: true };
         let brokers = client.brokers();
         exhausted.retain(|address| brokers.iter().any(|broker| broker.address == *address));
         let (mut checks, mut logins) = (Vec::new(), Vec::new());

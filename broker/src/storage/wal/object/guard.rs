@@ -90,8 +90,7 @@ impl Guard {
                     self.slots.note(StoreFailure { request: "get", object, reason, fix: SILENT });
                 }
             }
-            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-            self.slots.env.sleep(delay).await;
+            delays.wait().await;
         }
     }
 
@@ -125,8 +124,7 @@ impl Guard {
                 if !self.lease.is_awaited() {
                     break;
                 }
-                let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-                self.slots.env.sleep(delay).await;
+                delays.wait().await;
             }
         }
     }

@@ -137,8 +137,7 @@ impl Slots {
             if let Some(created) = self.try_create(id, nonce, payload.clone(), first).await {
                 return created;
             }
-            let delay = delays.next_delay().unwrap_or(RetryPolicy::FOREVER.delay_max);
-            self.env.sleep(delay).await;
+            delays.wait().await;
         }
     }
 

@@ -1,8 +1,8 @@
 //! The migration of a family as steps, with the button for the next one.
 
 use towpath_api::GroupStatus;
-use towpath_plans::Side;
 use towpath_plans::gates::Verdict;
+use towpath_plans::{OperationKind, Side};
 
 use crate::command::{Command, Verb};
 use crate::family::{Family, has_moved};
@@ -42,7 +42,7 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
         is_current.then(|| {
             // The waits of a migration are listed separately.
             let doing = match &family.status.next {
-                Some(next) if view.verb == "migrate" && !family.is_moving() => {
+                Some(next) if view.verb == OperationKind::Migrate && !family.is_moving() => {
                     format!("the next step is to {}", next.action)
                 }
                 _ => view.doing(),

@@ -2,6 +2,7 @@
 
 use comfy_table::Cell;
 use towpath_api::outcome::{GroupOutcome, MoveResult, MovesOutcome};
+use towpath_plans::OperationKind;
 use towpath_plans::gates::{GateReport, Verdict};
 use towpath_plans::model::{format_duration, format_rounded};
 use towpath_plans::steps::{Inverse, Step};
@@ -84,7 +85,7 @@ pub(super) fn details(moves: &[&GroupOutcome], colours: bool) -> Vec<String> {
 /// In which order a dry run would move the groups.
 fn waves(view: &ReceivedOperation, outcome: &MovesOutcome) -> String {
     let Some(waves) = outcome.waves.as_ref().filter(|_| view.request.dry_run) else { return String::new() };
-    let soak = outcome.soak_ms.filter(|ms| *ms > 0 && view.verb == "cutover");
+    let soak = outcome.soak_ms.filter(|ms| *ms > 0 && view.verb == OperationKind::Cutover);
     let line = |(index, groups): (usize, &Vec<String>)| {
         let soak = soak.filter(|_| index + 1 < waves.len());
         let soak = soak.map(|ms| format!("; then a soak of {}", format_duration(ms))).unwrap_or_default();

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     ApiKey, DescribeClusterRequest, EndTxnRequest, MetadataRequest, ProducerId, TransactionalId,
 };
 
-use super::{name, text};
+use super::{Each, name, only, text};
 use crate::client::{Capability, Client, ClientError, To};
 
 /// The value of `authorized_operations` when a cluster does not report them. Its bits allow nothing.
@@ -35,11 +35,18 @@ pub async fn topic_operations(
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, TopicOperations>, ClientError> {
     let topics = Vec::from_iter(topics);
-    if let Some(observer) = client.observer()
-        && let Some(batched) = observer.topic_operations(&topics).await
-    {
-        return batched.into_iter().map(|(topic, outcome)| outcome.map(|found| (topic, found))).collect();
-    }
+    let found = client.batched(
+        |all| &all.topic_operations,
+        topics,
+        |client, topics| on_topics(client, topics).boxed(),
+    );
+    found.await?.into_iter().map(|(topic, outcome)| Ok((topic, outcome?))).collect()
+}
+
+async fn on_topics(
+    client: &Client,
+    topics: Vec<String>,
+) -> Result<Each<String, TopicOperations>, ClientError> {
     let topics = topics.into_iter().map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
     let topics: Vec<_> = topics.collect();
     if topics.is_empty() {
@@ -58,7 +65,10 @@ pub async fn topic_operations(
                 (_, 0) => OPERATIONS_NOT_REPORTED,
                 (_, allowed) => allowed,
             };
-        Some((topic.name.as_ref()?.to_string(), TopicOperations { allowed, exists: topic.error_code == 0 }))
+        Some((
+            topic.name.as_ref()?.to_string(),
+            Ok(TopicOperations { allowed, exists: topic.error_code == 0 }),
+        ))
     });
     Ok(each.collect())
 }
@@ -68,12 +78,15 @@ pub async fn topic_operations(
 /// # Errors
 /// The cluster does not respond.
 pub async fn cluster_operations(client: &Client) -> Result<i32, ClientError> {
-    if let Some(observer) = client.observer()
-        && let Some(mut batched) = observer.cluster_operations().await
-        && let Some(outcome) = batched.remove(&())
-    {
-        return outcome;
-    }
+    let found = client.batched(
+        |all| &all.cluster_operations,
+        vec![()],
+        |client, _| async move { Ok([((), Ok(on_cluster(client).await?))].into()) }.boxed(),
+    );
+    only(found.await?)
+}
+
+async fn on_cluster(client: &Client) -> Result<i32, ClientError> {
     let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     match client.send(To::Any, request).await {
         Ok(response) => Ok(response.cluster_authorized_operations),

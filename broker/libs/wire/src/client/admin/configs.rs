@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::fan_out::{each, outcome_with_message};
-use super::{Each, text};
+use super::{Each, owned, text};
 use crate::client::{Capability, Client, ClientError, To};
 
 type Configs = BTreeMap<String, ConfigValue>;
@@ -67,13 +67,17 @@ pub async fn describe_topic_configs<T: AsRef<str>>(
     client: &Client,
     topics: &[T],
 ) -> Result<Each<String, BTreeMap<String, ConfigValue>>, ClientError> {
-    if let Some(observer) = client.observer()
-        && let Some(batched) = observer.topic_configs(topics).await
-    {
-        return Ok(batched);
-    }
-    let resources: Vec<_> =
-        topics.iter().map(|topic| ConfigResource::Topic(topic.as_ref().to_owned())).collect();
+    client
+        .batched(
+            |all| &all.topic_configs,
+            owned(topics),
+            |client, topics| Box::pin(of_topics(client, topics)),
+        )
+        .await
+}
+
+async fn of_topics(client: &Client, topics: Vec<String>) -> Result<Each<String, Configs>, ClientError> {
+    let resources: Vec<_> = topics.into_iter().map(ConfigResource::Topic).collect();
     let described = describe_configs(client, &resources).await?;
     let by_name = described.into_iter().map(|(resource, configs)| (resource.name(), configs));
     Ok(by_name.collect())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
-use towpath_env::retry::{Failure, RetryPolicy};
+use towpath_env::retry::Failure;
 
 use super::Each;
 use crate::client::routed::TOPIC_UNKNOWN_MAX;
@@ -34,7 +34,7 @@ where
     I: Clone,
     Fut: Future<Output = Answered<K, V>>,
 {
-    let mut delays = RetryPolicy::within(client.config().request_timeout).delays(client.env());
+    let mut delays = client.retry_policy().delays(client.env());
     let started = client.env().elapsed();
     let mut open: BTreeMap<K, I> = items.into_iter().collect();
     let mut done: Each<K, V> = BTreeMap::new();
@@ -115,16 +115,18 @@ fn complete<K: Ord, V>(
 ) -> Vec<(K, Result<V, ClientError>)> {
     let mut answers: BTreeMap<K, Result<V, ClientError>> = answers.into_iter().collect();
     let outcome = |key: K| {
-        let answer = answers.remove(&key).unwrap_or_else(|| {
-            Err(ClientError::Malformed {
-                address: "a broker".to_owned(),
-                api: "a request about several items",
-                reason: "an item is missing".to_owned(),
-            })
-        });
+        let answer = answers.remove(&key).unwrap_or_else(|| Err(missing_item()));
         (key, answer)
     };
     keys.into_iter().map(outcome).collect()
+}
+
+pub(super) fn missing_item() -> ClientError {
+    ClientError::Malformed {
+        address: "a broker".to_owned(),
+        api: "a request about several items",
+        reason: "an item is missing".to_owned(),
+    }
 }
 
 fn is_retriable(client: &Client, api_key: i16, error: &ClientError, topic_wait_over: bool) -> bool {

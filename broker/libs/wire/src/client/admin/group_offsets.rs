@@ -16,10 +16,9 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 use kafka_protocol::protocol::Request;
-use towpath_env::retry::RetryPolicy;
 
 use super::fan_out::{by_topic, each, outcome, to_coordinator};
-use super::{Each, name, text};
+use super::{Each, name, only, owned, text};
 use crate::client::{Capability, Client, ClientError, To, TopicPartition};
 
 /// A committed offset.
@@ -59,14 +58,10 @@ pub async fn offset_fetch_all(
     group: &str,
     require_stable: bool,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-    if !require_stable
-        && let Some(observer) = client.observer()
-        && let Some(mut batched) = observer.committed(&[group]).await
-        && let Some(outcome) = batched.remove(group)
-    {
-        return outcome;
+    if require_stable {
+        return fetch(client, group, None, true).await;
     }
-    fetch(client, group, None, require_stable).await
+    only(offset_fetch_groups(client, &[group]).await?)
 }
 
 /// The committed offsets of these partitions; those without a commit are left out.
@@ -195,7 +190,7 @@ fn stable_by_log<'a>(
     group: &'a str,
 ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError>> {
     Box::pin(async move {
-        let mut delays = RetryPolicy::within(client.config().request_timeout).delays(client.env());
+        let mut delays = client.retry_policy().delays(client.env());
         let shared = client.inner.logged_commits.lock().entry(group.to_owned()).or_default().clone();
         loop {
             let mut logged = shared.lock().await;
@@ -253,14 +248,18 @@ pub async fn offset_fetch_groups<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, BTreeMap<TopicPartition, CommittedOffset>>, ClientError> {
-    if let Some(observer) = client.observer()
-        && let Some(batched) = observer.committed(groups).await
-    {
-        return Ok(batched);
-    }
-    let items = groups.iter().map(|group| (group.as_ref().to_owned(), ())).collect();
+    client
+        .batched(|all| &all.committed, owned(groups), |client, groups| Box::pin(fetch_groups(client, groups)))
+        .await
+}
+
+async fn fetch_groups(
+    client: &Client,
+    groups: Vec<String>,
+) -> Result<Each<String, BTreeMap<TopicPartition, CommittedOffset>>, ClientError> {
+    let items = groups.into_iter().map(|group| (group, ())).collect();
     each(client, OffsetFetchRequest::KEY, items, to_coordinator, |connection, groups| async move {
-        if connection.versions().supports(OffsetFetchRequest::KEY, MANY_GROUPS_SINCE) {
+        if groups.len() > 1 && connection.versions().supports(OffsetFetchRequest::KEY, MANY_GROUPS_SINCE) {
             let asked = groups.iter().map(|(group, ())| {
                 OffsetFetchRequestGroup::default().with_group_id(GroupId(text(group))).with_topics(None)
             });

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::fan_out::{each, group_not_found, outcome, outcome_with_message, to_coordinator};
-use super::{Each, ask_all_brokers, text};
+use super::{Each, ask_all_brokers, owned, text};
 use crate::client::cache::CoordinatorKind;
 use crate::client::downgrade::LEAVE_MANY_SINCE;
 use crate::client::{Broker, Client, ClientError, Connection, To, TopicPartition};
@@ -127,12 +127,16 @@ pub async fn describe_groups<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, GroupDescription>, ClientError> {
-    if let Some(observer) = client.observer()
-        && let Some(batched) = observer.groups(groups).await
-    {
-        return Ok(batched);
-    }
-    let mut described = describe_classic(client, items(groups)).await?;
+    client
+        .batched(|all| &all.groups, owned(groups), |client, groups| Box::pin(describe(client, groups)))
+        .await
+}
+
+async fn describe(
+    client: &Client,
+    groups: Vec<String>,
+) -> Result<Each<String, GroupDescription>, ClientError> {
+    let mut described = describe_classic(client, items(&groups)).await?;
     let missing = |outcome: &Result<GroupDescription, ClientError>| match outcome {
         Err(error) => error.code() == Some(ResponseError::GroupIdNotFound),
         Ok(_) => false,
@@ -182,13 +186,18 @@ pub async fn group_operations<T: AsRef<str>>(
     client: &Client,
     groups: &[T],
 ) -> Result<Each<String, i32>, ClientError> {
-    if let Some(observer) = client.observer()
-        && let Some(batched) = observer.group_operations(groups).await
-    {
-        return Ok(batched);
-    }
+    client
+        .batched(
+            |all| &all.group_operations,
+            owned(groups),
+            |client, groups| Box::pin(operations(client, groups)),
+        )
+        .await
+}
+
+async fn operations(client: &Client, groups: Vec<String>) -> Result<Each<String, i32>, ClientError> {
     let key = DescribeGroupsRequest::KEY;
-    each(client, key, items(groups), to_coordinator, |connection, groups| async move {
+    each(client, key, items(&groups), to_coordinator, |connection, groups| async move {
         let request = DescribeGroupsRequest::default()
             .with_groups(ids(groups))
             .with_include_authorized_operations(true);

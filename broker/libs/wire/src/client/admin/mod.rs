@@ -79,6 +79,15 @@ async fn ask_all_brokers<R: Request + Clone + 'static>(
     try_join_all(metadata.brokers.keys().map(|&id| client.send(To::Broker(id), request.clone()))).await
 }
 
+/// The first outcome, for a query whose keys all have the same one.
+pub(super) fn only<K, V>(outcomes: Each<K, V>) -> Result<V, ClientError> {
+    outcomes.into_values().next().unwrap_or_else(|| Err(fan_out::missing_item()))
+}
+
+pub(super) fn owned<T: AsRef<str>>(names: &[T]) -> Vec<String> {
+    names.iter().map(|name| name.as_ref().to_owned()).collect()
+}
+
 fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }

@@ -11,6 +11,7 @@ use kafka_protocol::protocol::{Message, Request, VersionRange};
 
 use super::fan_out::{Answered, by_topic, each, outcome, to_leader};
 use super::{CONSUMER, DEBUGGER, Each, name, timeout_ms};
+use crate::client::observer::Outcomes;
 use crate::client::{Client, ClientError, Connection, TopicPartition};
 
 /// Which offset of a partition.
@@ -62,18 +63,28 @@ pub fn list_offsets<'a>(
     partitions: &'a [TopicPartition],
     spec: OffsetSpec,
 ) -> BoxFuture<'a, Result<Each<TopicPartition, ListedOffset>, ClientError>> {
-    Box::pin(async move {
-        if let Some(observer) = client.observer()
-            && let Some(batched) = observer.offsets(partitions, spec).await
-        {
-            return Ok(batched);
+    use OffsetSpec::{At, Earliest, EarliestLocal, Latest, LogEnd, MaxTimestamp, ReadCommittedLatest};
+    let ids = partitions.to_vec();
+    match spec {
+        Earliest => client.batched(|all| &all.log_starts, ids, |client, ids| list(client, ids, Earliest)),
+        Latest => client.batched(|all| &all.high_watermarks, ids, |client, ids| list(client, ids, Latest)),
+        ReadCommittedLatest => {
+            client.batched(|all| &all.last_stable, ids, |client, ids| list(client, ids, ReadCommittedLatest))
         }
-        let items = partitions.iter().map(|id| (id.clone(), ())).collect();
-        each(client, ListOffsetsRequest::KEY, items, to_leader, |connection, items| async move {
-            list_offsets_at(&connection, items, spec).await
-        })
-        .await
-    })
+        // No poll of an idle client needs these, and a search by time reads the broker's disk.
+        LogEnd | MaxTimestamp | EarliestLocal | At(_) => list(client, ids, spec),
+    }
+}
+
+fn list(
+    client: &Client,
+    partitions: Vec<TopicPartition>,
+    spec: OffsetSpec,
+) -> Outcomes<'_, TopicPartition, ListedOffset> {
+    let items = partitions.into_iter().map(|id| (id, ())).collect();
+    Box::pin(each(client, ListOffsetsRequest::KEY, items, to_leader, move |connection, items| async move {
+        list_offsets_at(&connection, items, spec).await
+    }))
 }
 
 /// One offset of each partition, from the broker that leads them all.

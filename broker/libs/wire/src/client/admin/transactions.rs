@@ -14,6 +14,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::fan_out::{by_topic, each, outcome, outcome_with_message, to_leader};
 use super::{Each, ask_all_brokers, name, text};
+use crate::client::observer::Outcomes;
 use crate::client::{Client, ClientError, To, TopicPartition};
 
 /// A producer in the producer state of a partition's leader (KIP-664).
@@ -85,8 +86,15 @@ pub fn describe_producers<'a>(
     client: &'a Client,
     partitions: &'a [TopicPartition],
 ) -> BoxFuture<'a, Result<Each<TopicPartition, Vec<ActiveProducer>>, ClientError>> {
+    client.batched(|all| &all.producers, partitions.to_vec(), request_producers)
+}
+
+fn request_producers(
+    client: &Client,
+    partitions: Vec<TopicPartition>,
+) -> Outcomes<'_, TopicPartition, Vec<ActiveProducer>> {
     Box::pin(async move {
-        let items = partitions.iter().map(|id| (id.clone(), ())).collect();
+        let items = partitions.into_iter().map(|id| (id, ())).collect();
         each(client, DescribeProducersRequest::KEY, items, to_leader, |connection, items| async move {
             let topics = by_topic(items).into_iter().map(|(topic, partitions)| {
                 let indexes = partitions.into_iter().map(|(index, ())| index).collect();

@@ -31,7 +31,12 @@ pub(super) async fn send(
     url: &Url,
     fix: &str,
 ) -> Result<(StatusCode, Vec<u8>), ClientError> {
-    let unreachable = |reason| ClientError::Unreachable { address: public(url), reason, fix: fix.to_owned() };
+    let unreachable = |reason| ClientError::Unreachable {
+        is_advertised: false,
+        address: public(url),
+        reason,
+        fix: fix.to_owned(),
+    };
     let failed = |error: reqwest::Error| unreachable(with_causes(&error.without_url()));
     let mut response = request.send().await.map_err(failed)?;
     let (status, mut body) = (response.status(), Vec::new());

@@ -133,6 +133,7 @@ mod system {
         })?;
         // A ticket that is about to expire still outlasts a failed renewal.
         valid(principal, Duration::ZERO).ok_or_else(|| ClientError::Unreachable {
+            is_advertised: false,
             address: format!("a Kerberos KDC as {name}"),
             reason: String::from_utf8_lossy(&kinit.stderr).trim().to_owned(),
             fix: format!(

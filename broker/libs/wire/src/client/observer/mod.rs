@@ -1,13 +1,13 @@
 //! Lets many clients of one cluster and one login share their periodic requests.
 //!
 //! A caller marks its polls as [`Urgency::Periodic`]. The observer merges their queries into batches
-//! (`queries`), and sends the short requests that have no batched form on a few shared connections. Every
+//! (`batcher`), and sends the short requests that have no batched form on a few shared connections. Every
 //! result comes from a request that was sent after the call, so the urgency changes only how long a call takes.
 //!
 //! Writes and all urgent requests use the client's own connections, and so do polls that the sharing has delayed.
+//! There, only the concurrent queries of that client are batched.
 
 mod batcher;
-mod queries;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,8 +18,9 @@ use tokio::sync::watch;
 use tokio::task::futures::TaskLocalFuture;
 use towpath_env::Env;
 
-use self::queries::Batchers;
-use super::{Client, ClientConfig, ClientError, ClusterMetadata, Connection, To};
+use self::batcher::Batchers;
+pub(super) use self::batcher::Outcomes;
+use super::{Client, ClientError, ClusterMetadata, Connection, To};
 use crate::private::{LinkTopicsRequest, TopicsOp};
 
 /// A broker handles the requests of one connection in turn, so a lane serves a limited number of clients.
@@ -73,6 +74,8 @@ pub struct ClusterObserver(Mutex<Weak<Shared>>);
 
 /// Only members refer to it, so its reference count is their number.
 struct Shared {
+    /// Sends the batches.
+    client: Client,
     batchers: Batchers,
     lanes: Vec<Lanes>,
 }
@@ -92,13 +95,26 @@ struct Lanes {
 /// One shared connection to each broker.
 pub(super) struct Lane {
     pub(super) client: Client,
-    /// On the monotonic clock.
-    suspended_until: Mutex<Duration>,
+    suspension: Suspension,
+}
+
+/// Until when the clients send their own requests, on the monotonic clock.
+#[derive(Default)]
+struct Suspension(Mutex<Duration>);
+
+impl Suspension {
+    fn begin(&self, env: &Env) {
+        *self.0.lock() = env.elapsed() + SUSPENDED_FOR;
+    }
+
+    fn is_active(&self, env: &Env) -> bool {
+        env.elapsed() < *self.0.lock()
+    }
 }
 
 impl Lane {
     fn unless_suspended(&self) -> Option<&Lane> {
-        (self.client.env().elapsed() >= *self.suspended_until.lock()).then_some(self)
+        (!self.suspension.is_active(self.client.env())).then_some(self)
     }
 
     /// Awaits a request on this lane. `None` if `sender` must repeat the request on its own connection, because
@@ -110,18 +126,14 @@ impl Lane {
         request: impl Future<Output = T>,
     ) -> Option<T> {
         let env = self.client.env();
-        let mut timeout = LANE_RESPONSE_MAX;
-        if api_key != ApiKey::Heartbeat as i16
-            && let Some(member) = sender.inner.observer.get()
-        {
-            timeout += member.tolerance();
-        }
+        let member = sender.inner.observer.get()?;
+        let tolerance = if api_key == ApiKey::Heartbeat as i16 { Duration::ZERO } else { member.tolerance() };
         tokio::select! {
             biased;
             response = request => Some(response),
-            () = sender.guarded() => None,
-            () = sleep_without_own_delays(env, timeout) => {
-                *self.suspended_until.lock() = env.elapsed() + SUSPENDED_FOR;
+            () = member.guarded() => None,
+            () = sleep_without_own_delays(env, LANE_RESPONSE_MAX + tolerance) => {
+                self.suspension.begin(env);
                 None
             }
         }
@@ -140,6 +152,7 @@ async fn sleep_without_own_delays(env: &Env, timeout: Duration) {
 pub(super) struct Member {
     shared: Arc<Shared>,
     lane: usize,
+    own_batchers: Batchers,
     /// The number of [`OwnConnections`] guards.
     guards: watch::Sender<usize>,
 }
@@ -151,7 +164,12 @@ impl ClusterObserver {
         let shared = current.upgrade().unwrap_or_else(|| Arc::new(Shared::new(client)));
         *current = Arc::downgrade(&shared);
         let lane = Arc::strong_count(&shared) / CLIENTS_PER_LANE % LANES_MAX;
-        client.inner.observer.get_or_init(|| Member { shared, lane, guards: watch::Sender::new(0) });
+        client.inner.observer.get_or_init(|| Member {
+            shared,
+            lane,
+            own_batchers: Batchers::new(),
+            guards: watch::Sender::new(0),
+        });
     }
 }
 
@@ -163,20 +181,17 @@ impl Shared {
             controller: first.controller(),
             ..ClusterMetadata::default()
         };
-        let new_client = |config: ClientConfig| {
-            let client = Client::unconnected(config, first.env().clone());
+        let new_client = || {
+            let client = Client::unconnected(first.config().clone(), first.env().clone());
             client.learn(&known);
             client
         };
-        let config = first.config();
-        let new_lane = || Lane { client: new_client(config.clone()), suspended_until: Mutex::default() };
+        let new_lane = || Lane { client: new_client(), suspension: Suspension::default() };
         let mut lanes = Vec::new();
         for _ in 0..LANES_MAX {
             lanes.push(Lanes { short: new_lane(), slow: new_lane(), probes: new_lane() });
         }
-        // The retries for one client's partition would delay the whole batch.
-        let without_retries = ClientConfig { request_timeout: Duration::ZERO, ..config.clone() };
-        Shared { batchers: Batchers::new(new_client(without_retries)), lanes }
+        Shared { client: new_client().without_retries(), batchers: Batchers::new(), lanes }
     }
 }
 
@@ -232,19 +247,6 @@ impl Client {
         OwnConnections(guards)
     }
 
-    /// Whether an [`OwnConnections`] guard exists.
-    pub fn uses_own_connections(&self) -> bool {
-        self.inner.observer.get().is_some_and(|member| *member.guards.borrow() > 0)
-    }
-
-    /// Resolves when an [`OwnConnections`] guard exists; never for a client without an observer.
-    pub async fn guarded(&self) {
-        match self.inner.observer.get() {
-            Some(member) => member.guarded().await,
-            None => std::future::pending().await,
-        }
-    }
-
     /// A connection for polls that may take seconds. No urgent request uses it.
     ///
     /// # Errors
@@ -268,7 +270,7 @@ impl Client {
     }
 
     /// `None` if the current request must use the client's own connections.
-    pub(super) fn observer(&self) -> Option<&Member> {
+    fn observer(&self) -> Option<&Member> {
         let member = self.inner.observer.get()?;
         let is_periodic = URGENCY.try_with(|urgency| *urgency == Urgency::Periodic).unwrap_or(false);
         (is_periodic && member.is_sharing()).then_some(member)

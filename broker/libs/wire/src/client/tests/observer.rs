@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::future::try_join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, HeartbeatRequest, HeartbeatResponse, MetadataRequest};
 
@@ -67,6 +68,18 @@ async fn urgent_requests_and_the_polls_of_a_guarded_client_are_not_batched() {
     )
     .unwrap();
     assert_eq!(mock.count(ApiKey::ListOffsets), 3);
+}
+
+#[tokio::test]
+async fn the_concurrent_urgent_queries_of_one_client_are_batched_on_its_own_connection() {
+    let mock =
+        Mock::start(|call: &Call| (call.api == ApiKey::ListOffsets).then(|| offsets(call, |_| 0))).await;
+    let [client, _second, _third] = clients(&mock).await;
+    let ends = try_join_all([1, 2, 3, 3].map(|partition| end_of(&client, partition, Urgency::Urgent))).await;
+    assert_eq!(ends.unwrap(), [1, 2, 3, 3]);
+    let calls = mock.calls(ApiKey::ListOffsets);
+    assert_eq!(calls.len(), 2, "the first caller's, and one for all that came during it");
+    assert_eq!(calls[0].connection, calls[1].connection);
 }
 
 #[tokio::test]

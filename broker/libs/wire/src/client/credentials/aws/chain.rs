@@ -172,6 +172,7 @@ impl<'a> Chain<'a> {
             let text = http::with_causes(&error);
             let words = text.split_whitespace().filter_map(|word| word.split('?').next());
             ClientError::Unreachable {
+                is_advertised: false,
                 address: "a provider of AWS credentials".to_owned(),
                 reason: words.collect::<Vec<_>>().join(" ").replace("Generic S3 error: ", ""),
                 fix: NO_CREDENTIALS_FIX.to_owned(),

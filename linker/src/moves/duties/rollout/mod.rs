@@ -1,9 +1,9 @@
 //! Watches a group for a rolling redeploy, and raises the alarm when all its members wait on the inactive
 //! side.
 //!
-//! The status polls supply most observations. This duty polls only if those are too rare: with a long
-//! `sync_interval`, shortly before the alarm, and while a move is armed. It also knows whether the group is so
-//! quiet that its rounds may be skipped.
+//! [`schedule`] decides from the same polls when the group is polled next.
+
+mod schedule;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::error::Side;
 use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
-use towpath_linker_groups::route::{TargetGroup, positions_of};
+use towpath_linker_groups::route::positions_of;
 use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
@@ -27,25 +27,16 @@ use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::LinkGroupState;
 
+use self::schedule::Demand;
+pub use self::schedule::{ArmedMark, QueueMark};
 use crate::link::Link;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::group::owning_links::Topics;
 use crate::moves::group::progress::consuming_side;
-use crate::moves::source_side::SourceSide;
 
-const TICK: Duration = Duration::from_millis(500);
-const POLL_OFTEN: Duration = Duration::from_millis(750);
-/// Slightly longer than the default `sync_interval`, which therefore causes no additional requests.
-const POLL_RARELY: Duration = Duration::from_millis(5_250);
-/// In a large estate, a round is late because of load, to which another poll would add.
-const POLL_RARELY_IN_LARGE_ESTATE: Duration = Duration::from_secs(12);
 /// No move relies on an older poll. Only the alarm does, because a failed poll does not show that the group
 /// consumes again.
 const POLL_AGE_MAX: Duration = Duration::from_secs(15);
-/// The interval of the rounds while [`RolloutWatch::may_skip_in_queue`] applies.
-const POLL_IN_QUEUE: Duration = Duration::from_secs(60);
-/// The poll at the end of a queue occupies a slot, so it must not wait long for an unavailable coordinator.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Operators may stop the consumers on purpose just before a move, so only a longer alarm is logged as a
 /// warning.
 const WARN_AFTER: Duration = Duration::from_secs(60);
@@ -58,19 +49,15 @@ struct Polls {
     target_members: TargetMembers,
     /// When the latest poll was requested.
     requested: Duration,
-    /// An armed move (`--when-ready`) needs frequent polls until this time.
-    armed_until: Duration,
     /// Whether the target forwards the members while the group is on the source.
     forwards: bool,
-    /// An armed move needs a poll that was requested at this time or later.
-    wanted_since: Duration,
-    /// When a round was last skipped.
-    skipped: Duration,
-    /// The number of [`QueueMark`]s.
-    queued_moves: usize,
+    demand: Demand,
     summary: Summary,
     /// When a poll last had another summary than its predecessor.
     changed_at: Duration,
+    /// Since when the group has been reported as stopped.
+    stopped_since: Option<Duration>,
+    has_warned: bool,
 }
 
 /// The parts of a poll that show whether anything happens in a group.
@@ -93,21 +80,19 @@ pub struct RolloutWatch {
     journal: GroupJournal,
     polls: Mutex<Polls>,
     /// Notified after each poll, and when a move is armed.
-    changed: Notify,
-}
-
-/// Exists while an armed move of the group waits for a slot.
-pub struct QueueMark<'a>(&'a RolloutWatch);
-
-impl Drop for QueueMark<'_> {
-    fn drop(&mut self) {
-        self.0.polls.lock().queued_moves -= 1;
-    }
+    changed: watch::Sender<()>,
 }
 
 impl RolloutWatch {
     pub fn new(link: Arc<Link>, group: GroupPlan, topics: Topics, journal: GroupJournal) -> RolloutWatch {
-        RolloutWatch { link, group, topics, journal, polls: Mutex::default(), changed: Notify::new() }
+        RolloutWatch {
+            link,
+            group,
+            topics,
+            journal,
+            polls: Mutex::default(),
+            changed: watch::Sender::new(()),
+        }
     }
 
     /// Whether the target forwarded the group's members at the latest poll.
@@ -119,183 +104,25 @@ impl RolloutWatch {
         self.polls.lock().rollout.has_only_offset_requests()
     }
 
-    /// Whether the polls have long shown no change, and nothing depends on the next one.
-    pub fn is_quiet(&self) -> bool {
-        let (link, plan) = (&self.link, &self.link.plan);
-        let (state, is_partial) = self.journal.with_record(|record| (record.state, record.share.is_some()));
-        // The records of another family do not end this family's rest, and a soak evaluates the status polls.
-        let may_soak = state == GroupState::OnTarget && !plan.waves.is_default();
-        if !state.is_at_rest() || is_partial || may_soak || !plan.uses.is_empty() {
-            return false;
-        }
-        let armed: Vec<MoveKind> =
-            link.journal.with(|recorded| recorded.armed_in(link.family()).map(|armed| armed.verb).collect());
-        let polls = self.polls.lock();
-        let summary = &polls.summary;
-        let counts = polls.rollout.counts(MoveKind::Cutover);
-        let is_redeployed = state == GroupState::OnSource && counts.waiting + counts.forwarded > 0;
-        let may_move = armed.contains(&MoveKind::Rollback) || (is_redeployed && !armed.is_empty());
-        // Any other group with lag may commit, or must be found stalled, without a new record.
-        let is_unused = state == GroupState::OnSource
-            && summary.member_ids.is_empty()
-            && summary.held_fetchers == 0
-            && !polls.rollout.had_members();
-        let is_unchanged = state.is_over() || polls.requested >= polls.changed_at + link.mirror.quiet_after();
-        is_unchanged && !may_move && (!summary.has_lag || is_unused)
-    }
-
-    pub fn mark_queued(&self) -> QueueMark<'_> {
-        self.polls.lock().queued_moves += 1;
-        QueueMark(self)
-    }
-
-    /// Whether the round after the one at `polled` may be skipped, because the group receives no records and
-    /// only waits for its slot. The polls of thousands of such groups would delay the moves ahead of them.
-    pub fn may_skip_in_queue(&self, polled: Duration) -> bool {
-        let link = &self.link;
-        let is_queued = self.polls.lock().queued_moves > 0;
-        is_queued
-            && link.env.elapsed() < polled + POLL_IN_QUEUE
-            && link.plan.uses.is_empty()
-            && link.mirror.rests_in_large_estate()
-            && self.journal.with_record(|record| record.state == GroupState::OnSource)
-    }
-
-    /// Makes up for skipped rounds. After a failure, [`POLL_AGE_MAX`] still keeps a move from using an old poll.
-    pub async fn refresh(&self, source: &SourceSide, target: &TargetGroup) {
-        let has_skipped = {
-            let polls = self.polls.lock();
-            polls.skipped > polls.requested
-        };
-        if !has_skipped {
-            return;
-        }
-        let requested = self.link.env.elapsed();
-        let poll = async { tokio::join!(source.describe_with_offsets(), target.describe()) };
-        let polled = tokio::time::timeout(REFRESH_TIMEOUT, poll).await;
-        if let Ok(((Ok(source), Ok(committed)), Ok(target))) = polled {
-            self.observe(requested, &source, &committed, &target);
-        }
-    }
-
-    /// This duty does not make up for a round that was skipped on purpose.
-    pub fn note_skipped_round(&self) {
-        self.polls.lock().skipped = self.link.env.elapsed();
-    }
-
-    /// Whether an armed move needs more polls than the rounds supply. In a large estate, it needs only its first
-    /// poll early, unless records wait for a group that is not queued.
-    fn is_hurried(&self, polls: &Polls, now: Duration) -> bool {
-        let has_waiting_records = polls.summary.has_lag && !polls.summary.member_ids.is_empty();
-        now < polls.armed_until
-            && (polls.requested < polls.wanted_since
-                || (has_waiting_records && polls.queued_moves == 0)
-                || !self.link.plan.uses.is_empty()
-                || !self.link.mirror.rests_in_large_estate())
-    }
-
-    fn rare_poll_at(&self, polls: &Polls, tried: Duration) -> Duration {
-        let interval =
-            if self.link.mirror.rests_in_large_estate() { POLL_RARELY_IN_LARGE_ESTATE } else { POLL_RARELY };
-        polls.requested.max(polls.skipped).max(tried) + interval
-    }
-
-    /// Runs beside the group's commands, and changes nothing on a cluster.
-    pub async fn run(&self, source: &SourceSide, target: &TargetGroup) {
-        let (env, family, group) = (&self.link.env, self.link.family(), self.group.name.as_str());
-        let (mut raised, mut has_warned, mut tried) = (None, false, env.elapsed());
-        self.link.mirror.metrics.groups.set_stopped(group, false);
-        loop {
-            if raised.is_none() {
-                self.wait_while_calm(tried).await;
-            } else if self.link.mirror.rests_in_large_estate() {
-                self.wait_for_change().await;
+    /// Exports and logs whether the group has stopped.
+    pub(super) fn report_stop(&self) {
+        let (family, group, now) = (self.link.family(), self.group.name.as_str(), self.link.env.elapsed());
+        let alarm = self.stopped_alarm();
+        self.link.mirror.metrics.groups.set_stopped(group, alarm.is_some());
+        let mut polls = self.polls.lock();
+        match (alarm, polls.stopped_since) {
+            (None, _) => (polls.stopped_since, polls.has_warned) = (None, false),
+            (Some(alarm), None) => {
+                polls.stopped_since = Some(now);
+                tracing::info!(family, group, "{}", alarm.sentence());
             }
-            // All groups wake up together, so that their requests to the source are batched.
-            env.sleep_until_tick(TICK).await;
-            if self.is_poll_due(tried) {
-                tried = env.elapsed();
-                let polled = tokio::join!(source.describe_with_offsets_batched(), target.describe());
-                // The status poll logs the errors.
-                if let ((Ok(source), Ok(committed)), Ok(target)) = polled {
-                    self.observe(tried, &source, &committed, &target);
-                }
-            }
-            let alarm = self.stopped_alarm();
-            self.link.mirror.metrics.groups.set_stopped(group, alarm.is_some());
-            match (alarm, raised) {
-                (None, _) => (raised, has_warned) = (None, false),
-                (Some(alarm), None) => {
-                    raised = Some(env.elapsed());
-                    tracing::info!(family, group, "{}", alarm.sentence());
-                }
-                (Some(alarm), Some(since)) => {
-                    if !has_warned
-                        && env.elapsed() >= since + WARN_AFTER
-                        && self.polls.lock().rollout.had_members()
-                    {
-                        has_warned = true;
-                        tracing::warn!(family, group, "{}", alarm.sentence());
-                    }
+            (Some(alarm), Some(since)) => {
+                if !polls.has_warned && now >= since + WARN_AFTER && polls.rollout.had_members() {
+                    polls.has_warned = true;
+                    tracing::warn!(family, group, "{}", alarm.sentence());
                 }
             }
         }
-    }
-
-    /// Waits as long as the status polls are frequent enough, no move is armed, and no alarm is imminent.
-    async fn wait_while_calm(&self, tried: Duration) {
-        while let Some(remaining) = self.calm_for(tried) {
-            tokio::select! {
-                biased;
-                () = self.changed.notified() => {}
-                () = self.link.env.sleep(remaining) => {}
-            }
-        }
-    }
-
-    /// Only a poll or a move ends the alarm, so a stopped group need not wake at every tick.
-    async fn wait_for_change(&self) {
-        let env = &self.link.env;
-        let is_hurried = self.is_hurried(&self.polls.lock(), env.elapsed());
-        if !is_hurried {
-            tokio::select! {
-                biased;
-                () = self.changed.notified() => {}
-                () = env.sleep(POLL_RARELY_IN_LARGE_ESTATE) => {}
-            }
-        }
-    }
-
-    fn calm_for(&self, tried: Duration) -> Option<Duration> {
-        let record = self.journal.record();
-        let moves = possible_moves(&record);
-        if record.state.is_over() {
-            return Some(POLL_RARELY);
-        }
-        let now = self.link.env.elapsed();
-        let polls = self.polls.lock();
-        let due = self.rare_poll_at(&polls, tried);
-        let may_stop = moves.iter().any(|&kind| {
-            let is_fenced = is_fenced(&record, kind);
-            [now, due].into_iter().any(|at| polls.rollout.stopped_at(kind, is_fenced, at).is_some())
-        });
-        if may_stop || self.is_hurried(&polls, now) || now >= due { None } else { Some(due - now) }
-    }
-
-    fn is_poll_due(&self, tried: Duration) -> bool {
-        let (record, now) = (self.journal.record(), self.link.env.elapsed());
-        let watched = self.polls.lock();
-        let (rollout, verbs) = (&watched.rollout, possible_moves(&record));
-        let is_alarm_due = verbs.iter().any(|&verb| {
-            let is_fenced = is_fenced(&record, verb);
-            rollout.stopped(verb, is_fenced).is_none() && rollout.stopped_at(verb, is_fenced, now).is_some()
-        });
-        let due = if is_alarm_due || self.is_hurried(&watched, now) {
-            watched.requested.max(tried) + POLL_OFTEN
-        } else {
-            self.rare_poll_at(&watched, tried)
-        };
-        !verbs.is_empty() && now >= due
     }
 
     /// Adds a description of the group on both clusters, which was `requested` at this time.
@@ -366,7 +193,7 @@ impl RolloutWatch {
             if summary != watched.summary {
                 // The starvation check must notice that records have begun to wait for this group.
                 if summary.has_lag {
-                    self.link.mirror.mark_active();
+                    self.link.mirror.polls.mark_active();
                 }
                 watched.summary = summary;
                 watched.changed_at = requested;
@@ -405,20 +232,14 @@ impl RolloutWatch {
                 });
             }
             watched.rollout.observe(active, poll);
-            self.changed.notify_one();
+            self.changed.send_replace(());
         }
     }
 
-    /// The members for an armed move, if a poll was requested after `since`. Each call keeps the polls
-    /// frequent for a while.
+    /// The members for an armed move, if a poll was requested after `since`.
     pub fn counts(&self, verb: MoveKind, since: Duration) -> Option<Counts> {
         let (record, now) = (self.journal.record(), self.link.env.elapsed());
-        let mut watched = self.polls.lock();
-        watched.armed_until = now + POLL_RARELY;
-        watched.wanted_since = watched.wanted_since.max(since);
-        if self.is_hurried(&watched, now) {
-            self.changed.notify_one();
-        }
+        let watched = self.polls.lock();
         (watched.is_current(&record, now) && watched.requested >= since).then(|| watched.rollout.counts(verb))
     }
 
@@ -562,7 +383,7 @@ impl RolloutWatch {
     /// either cluster.
     pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
         let watched = self.polls.lock();
-        let is_expected = self.group.is_rolling() || self.link.env.elapsed() < watched.armed_until;
+        let is_expected = self.group.is_rolling() || watched.demand.armed_moves > 0;
         if !is_expected || record.state != GroupState::OnSource || !watched.rollout.has_vanished() {
             return None;
         }
