@@ -39,8 +39,10 @@ const CHECK_BROKERS: &str = "check that all brokers of the source are available"
 /// The latest result, and the history of commits.
 #[derive(Default)]
 pub struct GroupSurvey {
-    /// Refreshes do not overlap, so that results are recorded in order. Each returns its mode.
-    refreshes: SharedQuery<Denied, Infallible>,
+    retrying_refreshes: SharedQuery<(), Infallible>,
+    skipping_refreshes: SharedQuery<(), Infallible>,
+    /// Surveys do not overlap, so that their results are recorded in order.
+    surveying: tokio::sync::Mutex<()>,
     latest: RwLock<SurveyResult>,
 }
 
@@ -91,16 +93,16 @@ impl GroupSurvey {
     ///
     /// The callers that are waiting when a refresh begins share that refresh.
     pub async fn refresh(&self, cluster: &Cluster, denied: Denied) {
-        loop {
-            let query = self.record_survey(cluster, denied).map(|()| Ok(denied));
-            let Ok(mode) = self.refreshes.get(cluster.client.env(), Sharing::default(), query).await;
-            if *mode == denied || *mode == Denied::Retry {
-                return;
-            }
-        }
+        let shared = match denied {
+            Denied::Retry => &self.retrying_refreshes,
+            Denied::Skip => &self.skipping_refreshes,
+        };
+        let query = self.record_survey(cluster, denied).map(Ok);
+        let Ok(_) = shared.get(cluster.client.env(), Sharing::default(), query).await;
     }
 
     async fn record_survey(&self, cluster: &Cluster, denied: Denied) {
+        let _surveying = self.surveying.lock().await;
         let surveyed = tokio::select! {
             surveyed = self.survey(cluster, denied) => surveyed.map_err(|error| error.to_string()),
             () = cluster.client.env().sleep(REFRESH_TIMEOUT) => {

@@ -82,6 +82,12 @@ struct Unit {
     preview_at: Option<Duration>,
 }
 
+impl Unit {
+    async fn refresh_members(&self) {
+        join_all(Vec::from_iter(self.groups.values().map(|mover| mover.refresh_members()))).await;
+    }
+}
+
 /// What an attempt occupies in its family, and in the service.
 struct Permits<'a> {
     _place: SemaphorePermit<'a>,
@@ -252,6 +258,7 @@ impl<'a> ArmedGroups<'a> {
             {
                 // The gates of a soak could fail during a wait in the queue.
                 let slot = if self.is_rollback() || self.waves.soaks {
+                    unit.refresh_members().await;
                     move_slots.skip_queue()
                 } else {
                     self.wait_for_slot(unit, move_slots).await
@@ -264,6 +271,7 @@ impl<'a> ArmedGroups<'a> {
                 {
                     return Permits { _place: place, _turn: turn, slot };
                 }
+                blocked = 0;
             }
             blocked += 1;
             env.sleep(self.gates_retries(unit).delay_after(blocked)).await;
@@ -361,17 +369,10 @@ impl<'a> ArmedGroups<'a> {
 
     /// The groups may skip their polls in the queue, so their members are polled again at its end.
     async fn wait_for_slot<'s>(&self, unit: &Unit, slots: &'s Slots) -> Slot<'s> {
-        let mut marks = Vec::new();
-        for mover in unit.groups.values() {
-            marks.push(mover.mark_queued());
-        }
+        let marks = Vec::from_iter(unit.groups.values().map(|mover| mover.mark_queued()));
         let slot = slots.acquire().await;
         drop(marks);
-        let mut polls = Vec::new();
-        for mover in unit.groups.values() {
-            polls.push(mover.refresh_members());
-        }
-        join_all(polls).await;
+        unit.refresh_members().await;
         slot
     }
 

@@ -118,7 +118,7 @@ impl Slot<'_> {
         match load {
             Some(Load::Heavy) => drop(weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed)),
             Some(Load::Light) if self.weight >= weight.load(Ordering::Relaxed) => {
-                weight.store(self.weight.div_ceil(2), Ordering::Relaxed);
+                weight.fetch_min(self.weight.div_ceil(2), Ordering::Relaxed);
             }
             Some(Load::Light | Load::Moderate) | None => {}
         }
@@ -167,6 +167,13 @@ mod tests {
             wave.into_iter().for_each(|slot| slot.release(Some(load)));
         }
         assert_eq!(sizes, [64, 32, 16, 16, 8, 4, 4, 8, 16]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fast_move_during_an_overload_does_not_limit_later_moves() {
+        let slots = Slots::new(&Env::seeded(1, 0), &Arc::new(Overload::active()), AT_ONCE_MAX);
+        slots.acquire().await.release(Some(Load::Light));
+        assert_eq!(slots.weight.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test(start_paused = true)]

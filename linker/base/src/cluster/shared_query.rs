@@ -46,11 +46,13 @@ pub struct Sharing {
     pub age_max: Duration,
     /// Waits this long for more callers before it begins a query.
     pub linger: Duration,
+    /// After this wait for the queries of others, which may hang until their timeout, it runs its own beside them.
+    pub wait_max: Option<Duration>,
 }
 
 impl Sharing {
     pub fn within(age_max: Duration) -> Sharing {
-        Sharing { age_max, linger: Duration::ZERO }
+        Sharing { age_max, ..Sharing::default() }
     }
 }
 
@@ -70,7 +72,13 @@ impl<T, E: Clone> SharedQuery<T, E> {
     ) -> Result<Arc<T>, E> {
         let next_number = self.begun.load(Ordering::SeqCst);
         let called = env.elapsed();
-        let mut latest = self.latest.lock().await;
+        let mut latest = match sharing.wait_max {
+            None => self.latest.lock().await,
+            Some(wait_max) => match tokio::time::timeout(wait_max, self.latest.lock()).await {
+                Ok(latest) => latest,
+                Err(_) => return query.await.map(Arc::new),
+            },
+        };
         if let Some(Finished { number, began, result }) = &*latest {
             let is_recent = result.is_ok() && called.saturating_sub(*began) < sharing.age_max;
             if *number >= next_number || is_recent {
@@ -113,5 +121,7 @@ mod tests {
         assert_eq!(join_all([lingering; 4].map(&call)).await, [2; 4]);
         assert_eq!(call(Sharing { age_max: Duration::from_secs(2), ..current }).await, 2);
         assert_eq!(call(Sharing { age_max: Duration::from_secs(1), ..current }).await, 3);
+        let impatient = Sharing { wait_max: Some(Duration::from_millis(100)), ..current };
+        assert_eq!(join_all([impatient; 3].map(&call)).await, [4, 5, 6]);
     }
 }

@@ -70,7 +70,7 @@ impl TopicLister {
     ) -> Result<Arc<ClusterTopics>, ClientError> {
         let partitions = if self.is_small() { 0 } else { self.partitions.lock().unwrap_or(0) };
         let linger = LINGER_PER_PARTITION * partitions as u32;
-        self.shared.get(client.env(), Sharing { age_max, linger }, self.query(client)).await
+        self.shared.get(client.env(), Sharing { age_max, linger, wait_max: None }, self.query(client)).await
     }
 
     async fn query(&self, client: &Client) -> Result<ClusterTopics, ClientError> {

@@ -70,10 +70,10 @@ impl Mover {
         self.group.rollout.mark_queued()
     }
 
-    /// Polls the group's members now, if the latest round was skipped. After a failure, [`Mover::counts`] still
+    /// Polls the group's members now, unless they were polled a moment ago. After a failure, [`Mover::counts`] still
     /// rejects an old poll.
     pub async fn refresh_members(&self) {
-        if self.group.rollout.has_skipped_round() {
+        if self.group.rollout.is_poll_stale() {
             let _ = tokio::time::timeout(REFRESH_TIMEOUT, self.group.poll()).await;
         }
     }

@@ -2,6 +2,7 @@
 //! them is made during a pause, because a shared query may wait for the previous one.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use futures::FutureExt;
 use towpath_linker_base::cluster::GroupSettings;
@@ -14,6 +15,10 @@ use super::OFFSETS_TOPIC;
 use super::clock::{self, Ahead};
 use crate::moves::batching::FamilyGroups;
 
+/// A rollback must not wait for another move's query to a cluster or a store that hangs.
+const SHARING: Sharing =
+    Sharing { age_max: Duration::ZERO, linger: Duration::ZERO, wait_max: Some(Duration::from_secs(1)) };
+
 #[derive(Default)]
 pub struct SharedObservations {
     evidence_probe: SharedQuery<(), String>,
@@ -24,14 +29,13 @@ pub struct SharedObservations {
 impl FamilyGroups {
     pub(in crate::moves) async fn group_settings(&self) -> GroupSettings {
         let query = self.link.source.group_settings().map(Ok).boxed();
-        let Ok(settings) =
-            self.observations.group_settings.get(&self.link.env, Sharing::default(), query).await;
+        let Ok(settings) = self.observations.group_settings.get(&self.link.env, SHARING, query).await;
         GroupSettings::clone(&settings)
     }
 
     pub(super) async fn is_evidence_writable(&self) -> Result<(), String> {
         let query = self.link.ledger.writable().boxed();
-        self.observations.evidence_probe.get(&self.link.env, Sharing::default(), query).await.map(drop)
+        self.observations.evidence_probe.get(&self.link.env, SHARING, query).await.map(drop)
     }
 
     /// The number of partitions of the source's `__consumer_offsets`; 0 if the source does not list the topic.
@@ -43,7 +47,7 @@ impl FamilyGroups {
     /// See [`clock::cluster_ahead`].
     pub(super) async fn cluster_ahead(&self, side: Side) -> Option<Ahead> {
         let query = clock::cluster_ahead(self.link.mirror.client(side), &self.link.env).map(Ok).boxed();
-        let Ok(ahead) = self.observations.clocks[side].get(&self.link.env, Sharing::default(), query).await;
+        let Ok(ahead) = self.observations.clocks[side].get(&self.link.env, SHARING, query).await;
         *ahead
     }
 }

@@ -26,6 +26,7 @@ impl LinkedGroup {
         request: &Request,
         operation: &Arc<Operation>,
     ) -> CommandResult<GroupOutcome> {
+        *self.last_load.lock() = None;
         if let Err(halted) = self.link.halt.check_not_halted() {
             return CommandResult::failed(&halted);
         }

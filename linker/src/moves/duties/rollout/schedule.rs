@@ -84,9 +84,11 @@ impl RolloutWatch {
         now
     }
 
-    pub fn has_skipped_round(&self) -> bool {
+    /// Whether the latest poll is too old to begin a move.
+    pub fn is_poll_stale(&self) -> bool {
         let polls = self.polls.lock();
         polls.demand.skipped > polls.requested
+            || self.link.env.elapsed() > polls.requested + POLL_OFTEN + TICK
     }
 
     /// Skips the round that is due, if both the group and its family are quiet, or if the group receives no

@@ -17,6 +17,8 @@ use crate::client::{Client, ClientError, ClusterMetadata, TopicPartition};
 
 /// The longest time for which a broker that hangs delays the callers that do not need it, unless they are many.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
+/// The same for the batches of one client, whose callers may have paused their consumers.
+const URGENT_RESPONSE_MAX: Duration = Duration::from_millis(500);
 
 const BROKERS_MAX: usize = 1_000;
 const TOPICS_MAX: usize = 500;
@@ -90,8 +92,12 @@ impl Client {
             let shared = kind(&member.shared.batchers);
             if self.observer().is_some() && keys.len() <= shared.keys_max {
                 let client = member.shared.client.clone();
-                let sender =
-                    Sender { client, request, linger: member.linger(), tolerance: member.tolerance() };
+                let sender = Sender {
+                    client,
+                    request,
+                    linger: member.linger(),
+                    timeout: RESPONSE_MAX + member.tolerance(),
+                };
                 let outcomes = tokio::select! {
                     biased;
                     outcomes = shared.query(sender, &keys) => outcomes,
@@ -105,7 +111,7 @@ impl Client {
             let unbatched = own.unbatched.try_lock();
             if unbatched.is_err() {
                 let client = self.without_retries();
-                let sender = Sender { client, request, linger: LINGER_MIN, tolerance: Duration::ZERO };
+                let sender = Sender { client, request, linger: LINGER_MIN, timeout: URGENT_RESPONSE_MAX };
                 if let Some(outcomes) = own.query(sender, &keys).await {
                     return Ok(outcomes);
                 }
@@ -130,8 +136,7 @@ struct Sender<K, V> {
     client: Client,
     request: Request<K, V>,
     linger: Duration,
-    /// Added to [`RESPONSE_MAX`].
-    tolerance: Duration,
+    timeout: Duration,
 }
 
 struct Query<K, V> {
@@ -176,7 +181,7 @@ where
             let env = sender.client.env();
             env.sleep(sender.linger).await;
             // A broker handles them in turn anyway. If they were sent together, the wait for the earlier ones
-            // would count towards `RESPONSE_MAX`, and a large estate would look like a broker that hangs.
+            // would count towards the timeout, and a large estate would look like a broker that hangs.
             for batch in self.take_batches() {
                 if self.suspension.is_active(env) {
                     return;
@@ -213,7 +218,7 @@ where
         let response = tokio::select! {
             biased;
             response = (sender.request)(&sender.client, Vec::from_iter(batch.keys)) => response,
-            () = sleep_without_own_delays(env, RESPONSE_MAX + sender.tolerance) => return self.suspension.begin(env),
+            () = sleep_without_own_delays(env, sender.timeout) => return self.suspension.begin(env),
         };
         let Ok(outcomes) = response else { return };
         for query in batch.queries {
