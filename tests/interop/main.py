@@ -82,7 +82,8 @@ def compare(
 
 
 def print_report(comparisons: list[report.Comparison], differences: list[report.Difference]) -> None:
-    print(report.verdict(comparisons)[1], report.table(comparisons), report.counting(comparisons), sep="\n\n")
+    print(report.verdict(comparisons)[1], report.table(comparisons), report.RULES, sep="\n\n")
+    print(report.counting(comparisons))
     listed = {test for difference in differences for test in difference.tests}
     for test in comparisons:
         name = f"{test.suite.name} {test.test}"
@@ -115,7 +116,11 @@ def main() -> int:
     print_report(comparisons, differences)
     passed, _ = report.verdict(comparisons)
     if passed and arguments.publish:
-        report.publish(PAGE, comparisons, report.BEGIN_CLUSTER if arguments.cluster else report.BEGIN)
+        if arguments.cluster:
+            on_one_broker = [known for known in differences if not known.cluster]
+            report.publish(PAGE, comparisons, report.BEGIN_CLUSTER, published=on_one_broker)
+        else:
+            report.publish(PAGE, comparisons)
     return 0 if passed else 1
 
 
