@@ -17,6 +17,8 @@ const ALARM_MS_MAX: u64 = 20_000;
 
 /// Moves everything, completes the family, and switches the source off. The producer stays stopped.
 pub async fn complete(operator: &mut Operator) {
+    // A direct write after the cutover would delay `complete` by a quiet period.
+    operator.deployments.stop_producer().await;
     operator.deployments.deploy_producer_for_cutover().await;
     cut_over_the_rest().await;
     operator.await_recovery().await;
