@@ -19,6 +19,41 @@ const CRATES: [(&str, &str); 4] = [
     ("towpath_linker_base", "linker/base/src"),
 ];
 
+const HEADS: [&str; 4] = ["key", "type", "default", "description"];
+
+/// The top-level keys that an operator usually sets. A page begins with them.
+const BROKER_COMMON: [&str; 12] = [
+    "listen",
+    "advertised",
+    "listeners",
+    "users",
+    "authorizer",
+    "link_principals",
+    "data",
+    "store",
+    "http",
+    "node_id",
+    "cluster",
+    "sources",
+];
+const SERVICE_COMMON: [&str; 10] = [
+    "clusters",
+    "store",
+    "data",
+    "http",
+    "http_tls",
+    "tokens",
+    "signing_key",
+    "probes",
+    "catalogs",
+    "region",
+];
+
+/// The sections that only tune the program. A page ends with them.
+const TUNING: [&str; 4] = ["groups", "transactions", "storage", "limits"];
+const TUNING_NOTE: &str =
+    "**Tuning.** Keep these defaults, unless a guide, an alert or an error names a key.\n\n";
+
 pub fn broker_page() -> String {
     // Each optional section is present, so that serde fills in its defaults.
     let minimal = json!({
@@ -28,13 +63,46 @@ pub fn broker_page() -> String {
         "sources": { "NAME": { "bootstrap": "" } },
     });
     let config: BrokerConfig = serde_json::from_value(minimal).unwrap();
-    Sources::read().section("", "broker/src/config.rs", "BrokerConfig", &json!(config))
+    page("broker/src/config.rs", "BrokerConfig", &json!(config), &BROKER_COMMON)
 }
 
 pub fn service_page() -> String {
     let minimal = json!({ "clusters": { "NAME": { "bootstrap": "" } }, "store": "", "data": "" });
     let config: ServiceConfig = serde_json::from_value(minimal).unwrap();
-    Sources::read().section("", "linker/base/src/config.rs", "ServiceConfig", &json!(config))
+    page("linker/base/src/config.rs", "ServiceConfig", &json!(config), &SERVICE_COMMON)
+}
+
+fn page(file: &str, name: &str, defaults: &Value, common_keys: &[&str]) -> String {
+    let mut sections = Vec::new();
+    Sources::read().add_section(&mut sections, "", file, name, defaults);
+    let mut other = sections.remove(0).rows;
+    let mut common = Vec::new();
+    for key in common_keys {
+        let index = other.iter().position(|row| row[0] == code(key));
+        common.push(other.remove(index.unwrap_or_else(|| panic!("{name} has no key {key}"))));
+    }
+    let mut text = format!("## Common keys\n\n{}", table(HEADS, common));
+    text += &format!("## Other top-level keys\n\n{}", table(HEADS, other));
+    sections.sort_by_key(Section::is_tuning);
+    for section in sections {
+        let note = if section.is_tuning() { TUNING_NOTE } else { "" };
+        text += &format!("## {}\n\n{note}{}", code(&section.path), table(HEADS, section.rows));
+    }
+    text
+}
+
+/// The table of one struct. It is listed once, under the first key that has this type.
+struct Section {
+    path: String,
+    file: String,
+    name: String,
+    rows: Vec<[String; 4]>,
+}
+
+impl Section {
+    fn is_tuning(&self) -> bool {
+        TUNING.contains(&self.path.as_str())
+    }
 }
 
 /// The text of each file that has a deserializable type, by path.
@@ -54,15 +122,27 @@ impl Sources {
         Sources(files.filter(|(_, text)| text.contains("Deserialize")).collect())
     }
 
-    /// The table of the struct `name`, followed by the tables of its nested structs.
-    fn section(&self, path: &str, file: &str, name: &str, defaults: &Value) -> String {
+    /// Adds the table of the struct `name`, followed by the tables of its nested structs. Returns the path under
+    /// which the struct is listed.
+    fn add_section(
+        &self,
+        sections: &mut Vec<Section>,
+        path: &str,
+        file: &str,
+        name: &str,
+        defaults: &Value,
+    ) -> String {
+        if let Some(listed) = sections.iter().find(|section| section.file == file && section.name == name) {
+            return listed.path.clone();
+        }
         let items = source::parse(file);
         let Some(Item::Struct(item)) = definition(&items, name) else { panic!("{file} lacks {name}") };
         let container = options(&item.attrs, "serde");
         if let Some(entry) = container.get("try_from") {
-            return self.section(path, file, entry, defaults);
+            return self.add_section(sections, path, file, entry, defaults);
         }
-        let (mut rows, mut nested) = (Vec::new(), String::new());
+        let index = sections.len();
+        sections.push(Section { path: path.into(), file: file.into(), name: name.into(), rows: Vec::new() });
         for field in &item.fields {
             let serde = options(&field.attrs, "serde");
             if serde.contains_key("skip") {
@@ -86,16 +166,20 @@ impl Sources {
                         "BTreeMap" => ("map", ".NAME", &value["NAME"]),
                         _ => ("mapping", "", value),
                     };
-                    let section_path = format!("{key_path}{suffix}");
-                    nested.push_str(&self.section(&section_path, &file, &name, defaults));
-                    format!("[{kind}](#{})", section_path.replace(['.', '[', ']'], "").to_lowercase())
+                    let listed =
+                        self.add_section(sections, &format!("{key_path}{suffix}"), &file, &name, defaults);
+                    format!("[{kind}](#{})", listed.replace(['.', '[', ']'], "").to_lowercase())
                 }
             };
             let has_default = container.contains_key("default") || serde.contains_key("default");
-            rows.push([code(&key), kind, default(&key, field, has_default.then_some(value)), meaning]);
+            sections[index].rows.push([
+                code(&key),
+                kind,
+                default(&key, field, has_default.then_some(value)),
+                meaning,
+            ]);
         }
-        let title = if path.is_empty() { "Top-level keys".to_owned() } else { code(path) };
-        format!("## {title}\n\n{}{nested}", table(["key", "type", "default", "description"], rows))
+        path.to_owned()
     }
 
     fn shape(&self, file: &str, of: &Type) -> Shape {
