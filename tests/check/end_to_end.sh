@@ -6,7 +6,8 @@ run_demo() {
     local command=("$programs/towpath" demo)
     if [[ $tier = ci && -z $(pages_skip_reason) ]]; then command=(tests/readme "$programs"); fi
     TMPDIR=$scratch timed "the demo" timeout --foreground --verbose --kill-after 10 "$fast_test_limit_s" "${command[@]}" >"$scratch/demo" 2>&1 &
-    step "the demo" await_job $! "$scratch/demo"
+    step "the demo" await_job $! "$scratch/demo" &&
+        step "each step of the demo fits 100 columns" awk '/^ *[0-9.]+ s  / { steps++; if (length > 100) { print; long++ } } END { exit long || !steps }' "$scratch/demo"
 }
 
 run_pages() {

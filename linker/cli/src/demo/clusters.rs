@@ -43,6 +43,8 @@ pub const GROUPS: [Group; 2] = [
     Group { name: "towpath-demo-ranker", assignor: "range", topics: &[VIEWS, CARTS] },
     Group { name: "towpath-demo-features", assignor: "roundrobin", topics: &[VIEWS, CARTS, SEARCHES] },
 ];
+/// The replay drill projects the demo's high rate onto the whole retention. A week would exceed its budget.
+const RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// How long the source may take to forget what the demo made there.
 const CLEAN_MAX: Duration = Duration::from_secs(30);
 /// Between two checks.
@@ -221,14 +223,15 @@ impl Clusters {
     /// The source refuses.
     pub async fn create_topics(&self) -> Result<()> {
         for topic in &TOPICS {
-            self.create_topic(topic.name, topic.partitions).await?;
+            let topic = NewTopic::new(topic.name, topic.partitions);
+            self.create_topic(topic.with_config("retention.ms", RETENTION_MS.to_string())).await?;
         }
         Ok(())
     }
 
-    pub async fn create_topic(&self, name: &str, partitions: i32) -> Result<()> {
-        let created = admin::create_topic(&self.source, NewTopic::new(name, partitions)).await;
-        created.map(drop).with_context(|| format!("cannot create topic {name}"))
+    pub async fn create_topic(&self, topic: NewTopic) -> Result<()> {
+        let failure = format!("cannot create topic {}", topic.name);
+        admin::create_topic(&self.source, topic).await.map(drop).context(failure)
     }
 
     /// Deletes the demo's groups and topics at the source and waits until the source no longer knows them.

@@ -35,7 +35,7 @@ pub async fn family(clusters: &Clusters, env: &Env) -> Result<String> {
         family.groups
     );
     Ok(format!(
-        "towpath discover: {} and {} must move together, because the groups share topics",
+        "towpath discover: {} and {} must move together, as one family",
         counted(family.topics.len() as u64, "topic"),
         counted(family.groups.len() as u64, "group")
     ))

@@ -20,6 +20,8 @@ use crate::show::{count, counted};
 
 const PART_MAX: Duration = Duration::from_secs(60);
 const BURST_MS: u64 = 2_000;
+/// A replay has a verdict only if its read is sustained. At this rate, the demo's few records take long enough.
+const REPLAY_BYTES_PER_S: u64 = 3_000_000;
 
 fn drill(kind: DrillKind) -> DrillBody {
     DrillBody::new(kind, asked("the demo", false))
@@ -39,14 +41,19 @@ pub async fn run(stage: &mut Stage, progress: &ProgressLog, builders: usize) -> 
         anyhow::Ok(())
     };
     let drills = async {
-        measure("drill replay", "drills", serde_json::to_value(drill(DrillKind::Replay))?).await?;
+        let replay = DrillBody {
+            side: Some(towpath_plans::Side::Target),
+            rate_bytes_per_s: Some(REPLAY_BYTES_PER_S),
+            ..drill(DrillKind::Replay)
+        };
+        measure("drill replay", "drills", serde_json::to_value(replay)?).await?;
         let burst = DrillBody { duration_ms: Some(BURST_MS), ..drill(DrillKind::Burst) };
         measure("drill burst", "drills", serde_json::to_value(burst)?).await
     };
     let cost = CostBody { request: asked("the demo", false), ..CostBody::default() };
     tokio::try_join!(drills, measure("cost", "cost", serde_json::to_value(cost)?))?;
     rollback(stage, progress, builders).await?;
-    recovery(stage, progress).await
+    recovery(stage, progress, builders).await
 }
 
 async fn rollback(stage: &Stage, progress: &ProgressLog, builders: usize) -> Result<()> {
@@ -58,11 +65,11 @@ async fn rollback(stage: &Stage, progress: &ProgressLog, builders: usize) -> Res
     at_work(stage, BUILDER, Side::Target, builders).await
 }
 
-/// One of the feature builders stops, and its owner starts it again.
-async fn recovery(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
+/// All feature builders stop, and their owner starts them again. If only one left, that would be a scale-down.
+async fn recovery(stage: &mut Stage, progress: &ProgressLog, builders: usize) -> Result<()> {
     let id = begin_recovery(stage, FailureKind::Consumer).await?;
-    stage.stop_members(BUILDER, Side::Target, 1).await;
-    stage.start_members(BUILDER, Side::Target, 0..1)?;
+    stage.stop_members(BUILDER, Side::Target, builders).await;
+    stage.start_members(BUILDER, Side::Target, 0..builders)?;
     let result = service(stage)?.measured(&id).await?;
     progress.step(&format!("towpath drill recovery {FAMILY}: {result}"));
     Ok(())
@@ -100,10 +107,7 @@ pub async fn kill_broker(stage: &Stage, progress: &ProgressLog) -> Result<Option
     processes.until("the other brokers take over", |status| owned(status) == 0).await?;
     let takeover_ms = (stage.env.elapsed() - killed_at).as_millis() as u64;
     progress.step(&format!("the other brokers own these partitions after {} ms", count(takeover_ms)));
-    progress.step(&format!(
-        "towpath drill recovery {FAMILY} --failure broker: {}",
-        service(stage)?.measured(&drill).await?
-    ));
+    progress.step(&format!("towpath drill recovery {FAMILY}: {}", service(stage)?.measured(&drill).await?));
     processes.restore().await?;
     let status = processes.until("the restarted broker takes load", |status| owned(status) > 0).await?;
     progress.step(&format!("broker {id} was restarted, and owns {}", counted(owned(&status), "partition")));

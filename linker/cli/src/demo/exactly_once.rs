@@ -12,6 +12,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
+use towpath_wire::client::admin::NewTopic;
 
 use super::ledger::Side;
 use super::linking_service::{LinkingService, MoveKind};
@@ -90,7 +91,7 @@ impl Drop for Worker {
 pub async fn run(stage: &Stage, service: &LinkingService) -> Result<Vec<String>> {
     let connection = |side| stage.clusters.connection(side, SHOP);
     for topic in [INPUT, OUTPUT] {
-        stage.clusters.create_topic(topic, 1).await?;
+        stage.clusters.create_topic(NewTopic::new(topic, 1)).await?;
     }
     let mut on_source = Worker::start(write_receipts, connection(Side::Source)?)?;
     let group =

@@ -2,6 +2,7 @@
 //! API that the commands of `towpath` talk to, and an evidence bundle that is verified offline with a public
 //! key.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use towpath_linker_mirror::workers::WorkerSpec;
 use towpath_plans::Plan;
 use towpath_plans::evidence::{self, PublicKey, Signer};
 use towpath_plans::model::format_size;
-use towpath_plans::readiness::{Check, Scorecard};
+use towpath_plans::readiness::Scorecard;
 
 use super::clusters::{Clusters, GROUPS, RANKER, TOPICS};
 use super::features::{BUILDER, OnlineStore, RANKER_PROBE, STORE_PROBE, Serving};
@@ -330,18 +331,13 @@ impl LinkingService {
         Ok(begun.id)
     }
 
-    /// Waits for a measurement, and says in a few words what it found.
+    /// Waits for a measurement. Returns its result, with the figure of the check that decides it.
     pub async fn measured(&self, id: &str) -> Result<String> {
         let view = self.ended(id, id).await?;
         let Some(Outcome::Measured(measured)) = &view.outcome else { return Err(ended_badly(id, view)) };
-        let each = measured.measurements.iter().map(|score| {
-            let side = score.side.map(|side| format!(" on the {side}")).unwrap_or_default();
-            let is_prediction =
-                matches!(score.check, Check::Burst | Check::Replay) && !score.subject.is_empty();
-            let group = if is_prediction { format!("{}: ", score.subject) } else { String::new() };
-            format!("{group}{}{side}", towpath_wording::scorecard::observed(score))
-        });
-        Ok(each.collect::<Vec<_>>().join(", "))
+        let worst = measured.measurements.iter().min_by_key(|score| Reverse((score.counts, score.result)));
+        let worst = worst.with_context(|| format!("{id} has measured nothing"))?;
+        Ok(format!("{}, {}", worst.result, towpath_wording::scorecard::observed(worst)))
     }
 
     /// Whether a recovery drill has measured its baseline, which is its first step, or has ended.
@@ -411,6 +407,8 @@ fn plan_document(is_secure: bool) -> Value {
             json!({ "name": group.name, "pause_max": PAUSE_MAX })
         }),
         "security": if is_secure { "copy" } else { "own" },
+        // The rollback window cannot exceed the topics' retention.
+        "gates": { "way_back_min": "30m" },
         "freshness": { "interval": "200ms", "window": "20s" },
         "readiness": { "failures": ["consumer"], "monthly_cost_max": 5_000 },
     });

@@ -76,13 +76,12 @@ async fn open(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -
         Some(processes) => format!("a cluster of {} bundled brokers", processes.count()),
         None => "the bundled broker".to_owned(),
     };
-    progress.step(&format!("target: {target}, with its data in {}", stage.clusters.store()));
+    progress.step(&format!("target: {target}, with a temporary folder as its object store"));
     stage.source_is_touched = true;
     stage.clusters.create_topics().await?;
     if stage.clusters.is_secure() {
         stage.clusters.grant(&plan(true)?, &stage.env).await?;
-        progress
-            .step("both clusters require TLS and authentication, and enforce ACLs (docs/guides/security.md)");
+        progress.step("both clusters require TLS and authentication, and enforce ACLs");
     }
     let source = stage.clusters.connection(Side::Source, SHOP)?;
     let ledger = std::sync::Arc::clone(&stage.ledger);
@@ -95,13 +94,8 @@ async fn open(stage: &mut Stage, progress: &ProgressLog, legacy: Option<&str>) -
         Ok(stage.production.as_ref().is_some_and(Production::is_live).then_some(()))
     })
     .await?;
-    let topics: Vec<&str> = TOPICS.iter().map(|topic| topic.name).collect();
-    let records = stage.ledger.lock().records();
-    progress.step(&format!(
-        "{} records in {}; the producers keep writing",
-        count(records),
-        topics.join(", ")
-    ));
+    let records = count(stage.ledger.lock().records());
+    progress.step(&format!("{records} records in {} topics; the producers keep writing", TOPICS.len()));
     for (group, members) in MEMBERS.into_iter().enumerate() {
         at_work(stage, group, Side::Source, members).await?;
         let Group { name, assignor, .. } = &GROUPS[group];
@@ -135,9 +129,7 @@ async fn link(stage: &mut Stage, progress: &ProgressLog, workers: u8) -> Result<
         count(diff.differences)
     ));
     table::apply(linking_service, &stage.clusters, &stage.env).await?;
-    progress.step(&format!(
-        "towpath table apply: the carts become the Iceberg table {TABLE}, with hashed sessions"
-    ));
+    progress.step(&format!("towpath table apply: the carts become the Iceberg table {TABLE}"));
     Ok(())
 }
 
@@ -285,8 +277,7 @@ async fn check_totals(
     })
     .await?;
     linking_service(stage)?.complete().await?;
-    progress
-        .step(&format!("towpath complete {FAMILY}: the migration has ended; rollback is no longer possible"));
+    progress.step(&format!("towpath complete {FAMILY}: done; rollback is no longer possible"));
     for (group, members) in MEMBERS.into_iter().enumerate() {
         stage.stop_members(group, Side::Target, members).await;
     }
@@ -350,8 +341,7 @@ async fn held(stage: &Stage, progress: &ProgressLog, group: usize, members: usiz
     }) {
         bail!("a member of {name} that should be held on the target was rejected: {refused}");
     }
-    progress
-        .step(&format!("{members} consumers of {name} are held on the target, without errors or records"));
+    progress.step(&format!("{members} consumers of {name} are held on the target, without errors"));
     Ok(())
 }
 

@@ -22,6 +22,7 @@ use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
+use towpath_wire::client::admin::NewTopic;
 
 use super::clusters::Clusters;
 use super::ledger::Side;
@@ -44,7 +45,7 @@ pub async fn run(brokers: u8, output: &Output) -> Result<()> {
 
 async fn serve(clusters: &Clusters, env: &Env, output: &Output) -> Result<()> {
     for (topic, partitions) in FAMILIES.iter().flat_map(|family| family.topics) {
-        clusters.create_topic(topic, *partitions).await?;
+        clusters.create_topic(NewTopic::new(*topic, *partitions)).await?;
     }
     let cluster = |side| json!({ "bootstrap": clusters.bootstrap(side), "region": "local" });
     let file = json!({
