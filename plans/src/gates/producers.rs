@@ -3,7 +3,7 @@
 use super::capacity::{CapacityObserved, kafkajs};
 use super::evaluate::Finding;
 use super::observe::{LagObserved, Permission};
-use super::{DurabilityObserved, Gate, GateName, GateReport, QuietPeriod, Risk};
+use super::{DurabilityObserved, Gate, GateName, GateReport, QuietPeriod, Risk, shell_word};
 use crate::model::{Plan, format_count, format_duration, format_rounded};
 use crate::transition::MoveKind;
 
@@ -229,7 +229,7 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                 more => format!(" and {}", format_count(more, "more partition")),
             };
             let listed: Vec<String> = found.iter().take(LISTED_MAX).map(named).collect();
-            let (source, target) = (&plan.source, &plan.target);
+            let (source, target, family) = (&plan.source, &plan.target, shell_word(&plan.family));
             let reason = match seen.quiet {
                 _ if seen.has_undated => {
                     format!("the last direct writes to {source} have no timestamp, so they may be recent")
@@ -256,9 +256,9 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                 format!("{}{more}", listed.join(", ")),
                 reason,
                 format!(
-                    "give every producer {target}'s bootstrap.servers and wait for the quiet period; or deny the remaining producers with \
-                     --deny-direct; or pass --accept direct-writers and copy their records later with `towpath strays copy {}`",
-                    plan.family
+                    "give every producer {target}'s bootstrap.servers, and wait for the quiet period; if all have it, skip the \
+                     wait with `towpath cutover {family} --producers --accept direct-writers`; a later direct write then raises \
+                     an alarm, and `towpath strays copy {family}` copies it; --deny-direct rejects such writes instead"
                 ),
             )
             .offering(Risk::DirectWriters)
@@ -394,7 +394,7 @@ mod tests {
         let report = evaluate_producers(&Plan::new("views", "a", "b"), MoveKind::Cutover, false, &seen);
         let gate = report.refusing()[0];
         assert!(gate.reason.contains("a nightly job"), "{gate:?}");
-        assert!(gate.fix.contains("--accept direct-writers"), "{gate:?}");
+        assert!(gate.fix.contains("`towpath cutover views --producers --accept direct-writers`"), "{gate:?}");
     }
 
     #[test]

@@ -154,7 +154,7 @@ const ACTIONS: &[(&str, Action)] = &[
     ("wait until the diff has caught up|run `towpath diff views`", |w, _| w.seen.diff = well().diff),
     ("towpath resume views", |w, _| w.seen.paused.clear()),
     ("towpath strays copy views`, and", |w, _| value(&mut w.seen.positions).strays.clear()),
-    ("towpath cutover views --producers", |w, _| w.output = OutputObserved::Promoted),
+    ("towpath cutover views --producers($|[^ ])", |w, _| w.output = OutputObserved::Promoted),
     ("run `towpath cutover views`", |w, _| w.moved.is_on_target = true),
     ("towpath drill replay views", |w, _| w.has_replayed = true),
     ("resolve the alarms that `towpath status views` lists", |w, _| w.moved.alarms.clear()),
