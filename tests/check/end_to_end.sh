@@ -1,18 +1,18 @@
 # shellcheck shell=bash disable=SC2154
 # The checks that run the built binaries: the commands of the documentation, released data, scenarios and soak runs.
 
-# CI runs the demo as the command of the README, which needs namespaces.
+# Beyond the fast tier, the demo runs as the command of the README, which needs namespaces.
 run_demo() {
     local command=("$programs/towpath" demo)
-    if [[ $tier = ci && -z $(pages_skip_reason) ]]; then command=(tests/readme "$programs"); fi
+    if [[ $tier != fast && -z $(pages_skip_reason) ]]; then command=(tests/readme "$programs"); fi
     TMPDIR=$scratch timed "the demo" timeout --foreground --verbose --kill-after 10 "$fast_test_limit_s" "${command[@]}" >"$scratch/demo" 2>&1 &
     step "the demo" await_job $! "$scratch/demo" &&
         step "each step of the demo fits 100 columns" awk '/^ *[0-9.]+ s  / { steps++; if (length > 100) { print; long++ } } END { exit long || !steps }' "$scratch/demo"
 }
 
 run_pages() {
-    local pages=(README.md) jobs=() index reason
-    pages+=(docs/start/tutorial.md docs/guides/{security,kafka-target,deploying,backup,broker-cluster,tables,masking}.md)
+    local pages jobs=() index reason
+    pages=(docs/start/tutorial.md docs/guides/{security,kafka-target,deploying,backup,broker-cluster,tables,masking}.md)
     pages+=("docs/guides/migrate.md#migrating-to-a-kafka-cluster" "docs/guides/migrate.md#migrating-to-the-bundled-broker")
     reason=$(pages_skip_reason)
     # Each page has a network of its own and mostly waits, so several run at once.

@@ -8,7 +8,8 @@ declare -A running_lanes=() # the parts of each lane, by process ID
 select_parts() {
     local parts=(links unit simulation) name turn=0
     [ "$tier" != all ] || parts+=(kills connect jobs soak deployments)
-    if includes_full; then parts+=(kafka pages stores console tables faults readiness differential); else parts+=(demo); fi
+    ! includes_full || parts+=(kafka pages stores console tables faults readiness differential)
+    parts+=(demo)
     [ "$tier" = fast ] || parts+=(released lints doc)
     parts+=(scenarios)
     for name in ${only//,/ }; do
