@@ -113,7 +113,7 @@ async fn main() -> Result<()> {
     let (title, about, cells) = if !options.traffic.is_empty() {
         traffic::measure(&options).await?
     } else if options.lag {
-        lag::measure(&mut source().await?, &options).await?
+        lag::measure(&options).await?
     } else if options.cluster {
         catch_up::to_kafka(&mut source().await?, &options).await?
     } else {
@@ -130,7 +130,7 @@ async fn main() -> Result<()> {
             println!(
                 "{:<52}{}",
                 row[0],
-                row[1..].iter().map(|cell| format!("{cell:>22}")).collect::<String>()
+                row[1..].iter().map(|cell| format!("  {cell:>20}")).collect::<String>()
             );
         }
     }

@@ -122,8 +122,13 @@ impl Target {
 
 /// Starts one Apache Kafka broker.
 pub async fn kafka(version: &str) -> Result<Kafka> {
-    Kafka::start_with(KafkaOptions { jvm: JVM.map(str::to_owned).to_vec(), ..KafkaOptions::new(version) })
-        .await
+    kafka_in(&std::env::temp_dir(), version).await
+}
+
+/// Starts one Apache Kafka broker whose data is under `parent`.
+pub async fn kafka_in(parent: &Path, version: &str) -> Result<Kafka> {
+    let jvm = JVM.map(str::to_owned).to_vec();
+    Kafka::start_with(KafkaOptions { jvm, parent: parent.to_owned(), ..KafkaOptions::new(version) }).await
 }
 
 pub fn folder() -> Result<TempDir> {

@@ -1,4 +1,4 @@
-//! The lag under a steady load, and the CPU time that mirroring adds to the source.
+//! The lag under a steady load, beside the lag of a consumer on the source.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -17,10 +17,9 @@ use towpath_wire::batch::split;
 use towpath_wire::client::admin::{NewTopic, OffsetSpec, create_topic, list_offset, read_batches};
 use towpath_wire::client::{Client, TopicPartition};
 
-use super::contender::{Contender, Target, folder};
+use super::contender::{Contender, Target, folder, kafka_in};
 use super::distant::Distant;
 use super::load::{self, PARTITIONS, RECORD_BYTES, percentile};
-use super::proc::cpu_seconds;
 use super::{Measured, Options, figure};
 
 /// For each of the observed partitions.
@@ -37,6 +36,7 @@ const LAG_MAX_MS: i64 = 10_000;
 const CAUGHT_UP_LAG_MS: f64 = 1_000.0;
 /// The producers wait for each response, so they send less than the load on a saturated machine.
 const SENT_PERCENT_MIN: usize = 90;
+const MEMORY: &str = "/dev/shm";
 const CREATED_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy)]
@@ -61,13 +61,12 @@ const S3_DELAY: Duration = Duration::from_millis(20);
 struct Observed {
     outcome: Outcome,
     lags_ms: Vec<f64>,
-    source_cores: f64,
 }
 
 impl Observed {
-    fn cell(&mut self, of: &dyn Fn(&mut Observed) -> f64) -> String {
+    fn cell(&mut self) -> String {
         match self.outcome {
-            Outcome::Sustained => figure(of(self)),
+            Outcome::Sustained => [50, 99].map(|rank| figure(percentile(&mut self.lags_ms, rank))).join(", "),
             Outcome::ToolFellBehind => "not sustained".to_owned(),
             Outcome::ProducersFellBehind => "load not reached".to_owned(),
         }
@@ -104,57 +103,79 @@ impl Outcome {
     }
 }
 
-pub async fn measure(source: &mut Kafka, options: &Options) -> Result<Measured> {
-    let (client, source_id) = (connect(&source.bootstrap()).await?, source.process_id(0)?);
-    let mut cells = vec![["", "MirrorMaker 2", "Towpath"].map(str::to_owned).to_vec()];
-    cells.extend(onto_s3(source, source_id).await?);
+/// A tool with its target.
+#[derive(Clone, Copy)]
+enum Column {
+    MirrorMaker,
+    OntoKafka,
+    OntoBundledBroker,
+}
+
+impl Column {
+    const ALL: [Column; 3] = [Column::MirrorMaker, Column::OntoKafka, Column::OntoBundledBroker];
+
+    fn title(self) -> &'static str {
+        match self {
+            Column::MirrorMaker => "MirrorMaker 2 onto Kafka",
+            Column::OntoKafka => "Towpath onto Kafka",
+            Column::OntoBundledBroker => "Towpath onto the bundled broker",
+        }
+    }
+
+    async fn start(self, source: &Kafka, topic: &str, version: &str) -> Result<Contender> {
+        match self {
+            Column::MirrorMaker => {
+                Contender::mirror_maker(source, Target::kafka(version).await?, topic, None)
+            }
+            Column::OntoKafka => Contender::service(source, Target::kafka(version).await?, topic).await,
+            Column::OntoBundledBroker => Contender::service(source, Target::broker(&[]).await?, topic).await,
+        }
+    }
+}
+
+pub async fn measure(options: &Options) -> Result<Measured> {
+    // On a shared disk, the source's unsynced writes would delay the syncs of the target's WAL.
+    let source = kafka_in(Path::new(MEMORY), &options.kafka).await?;
+    let client = connect(&source.bootstrap()).await?;
+    let heading = ["", "The source itself"].into_iter().chain(Column::ALL.map(Column::title));
+    let mut cells = vec![Vec::from_iter(heading.map(str::to_owned))];
+    let s3_rows = onto_s3(&source).await?;
     let compared: &[&[Load]] = if options.only_s3 { &[] } else { &RUNS };
     for &loads in compared {
         let Load { topic, partitions, .. } = loads[0];
         create(&client, topic, partitions).await?;
         let mut runs: Vec<Vec<Observed>> = Vec::new();
-        for is_towpath in [false, true] {
-            let contender = match is_towpath {
-                true => Contender::service(source, Target::broker(&[]).await?, topic).await?,
-                false => Contender::mirror_maker(source, Target::kafka(&options.kafka).await?, topic, None)?,
-            };
+        for column in Column::ALL {
+            let contender = column.start(&source, topic, &options.kafka).await?;
             contender.link().await?;
             let ends = ends(&client, topic).await?;
             contender.reach(ends.iter().sum()).await?;
-            runs.push(observe_all(&client, source_id, loads, Some(&contender)).await?);
+            runs.push(observe_all(&client, loads, Some(&contender)).await?);
             contender.stop().await?;
             // The next contender would otherwise begin with this one's records.
-            if !is_towpath && partitions == PARTITIONS {
+            if partitions == PARTITIONS {
                 empty(&source.bootstrap()).await?;
-                create_topic(&client, NewTopic::new(topic, partitions)).await?;
+                create(&client, topic, partitions).await?;
             }
         }
-        let alone = observe_all(&client, source_id, loads, None).await?;
+        let mut alone = observe_all(&client, loads, None).await?;
         for (index, load) in loads.iter().enumerate().rev() {
             let name = match load.partitions {
                 PARTITIONS => format!("{} MB/s", load.bytes_per_s / 1_000_000),
                 _ => "5,000 partitions".to_owned(),
             };
-            let mut row = |what: &str, of: &dyn Fn(&mut Observed) -> f64| {
-                let figures = runs.iter_mut().map(|run| run[index].cell(of));
-                cells.push([format!("{name}: {what}")].into_iter().chain(figures).collect());
-            };
-            row("lag p50, ms", &|observed| percentile(&mut observed.lags_ms, 50));
-            row("lag p99, ms", &|observed| percentile(&mut observed.lags_ms, 99));
-            row("added to the source, % of a core", &|observed| {
-                (observed.source_cores - alone[index].source_cores) * 100.0
-            });
+            let mut row = vec![name, alone[index].cell()];
+            row.extend(runs.iter_mut().map(|run| run[index].cell()));
+            cells.push(row);
         }
     }
+    cells.extend(s3_rows);
     let about = format!(
-        "The source is Apache Kafka {}. MirrorMaker 2 writes to one Apache Kafka broker with `linger.ms=0`, and `towpath serve` \
-         writes to the bundled broker and compares both sides. Six partitions each receive 25 batches a second. In the last case, \
-         those batches have two records, and 1,000 more such batches a second go to 4,994 other partitions in turn. The lag runs \
-         from the producer's send to a consumer of the six partitions on the target, so it includes both brokers. Each figure is \
-         from one window of 10 s, which begins 5 s after its load. Each tool warms up for 20 s, and drains its backlog before each \
-         load. A load is *not sustained* if a partition's lag stays above 1 s for the second half of the window, or if records \
-         are still missing 10 s after the window. It is *not reached* if the producers send less than {SENT_PERCENT_MIN}% of it. \
-         In the S3 rows, the bundled broker has the object WAL on SeaweedFS, behind a proxy that adds {S3_DELAY:?} to each request.",
+        "Each cell has the median and the p99 of the lag in ms, from the producer's send to a consumer, in one window of 10 s after \
+         a warm-up. The source is Apache Kafka {} on tmpfs, and its own lag is the floor. Six partitions each receive 25 batches a \
+         second; the case with 5,000 partitions adds 1,000 small batches a second to the others. MirrorMaker 2 has `linger.ms=0`, \
+         and Towpath also compares both sides. The S3 store is SeaweedFS with {S3_DELAY:?} of added latency. A load is *not \
+         sustained* if the lag stays above 1 s.",
         options.kafka
     );
     Ok(("Lag under a steady load", about, cells))
@@ -170,8 +191,8 @@ async fn create(client: &Client, topic: &str, partitions: i32) -> Result<()> {
 }
 
 /// Returns the rows for a bundled broker that acknowledges through S3.
-async fn onto_s3(source: &Kafka, source_id: u32) -> Result<Vec<Vec<String>>> {
-    let memory = Folder::new_in(Path::new("/dev/shm"), "towpath-bench-store-")?;
+async fn onto_s3(source: &Kafka) -> Result<Vec<Vec<String>>> {
+    let memory = Folder::new_in(Path::new(MEMORY), "towpath-bench-store-")?;
     let store = Distant::start(memory.path(), S3_DELAY).await?;
     let data = folder()?;
     let arguments = ["--wal", "object", "--store", store.url()].map(str::to_owned);
@@ -183,24 +204,22 @@ async fn onto_s3(source: &Kafka, source_id: u32) -> Result<Vec<Vec<String>>> {
     create(&client, topic, partitions).await?;
     let contender = Contender::service(source, Target::start(broker, data).await?, topic).await?;
     contender.link().await?;
-    let run = observe_all(&client, source_id, S3_LOADS, Some(&contender)).await?;
+    let run = observe_all(&client, S3_LOADS, Some(&contender)).await?;
     contender.stop().await?;
     empty(&source.bootstrap()).await?;
 
     let mut rows = Vec::new();
     for (load, mut observed) in S3_LOADS.iter().zip(run) {
-        for percent in [50, 99] {
-            let name = format!("{} MB/s onto S3: lag p{percent}, ms", load.bytes_per_s / 1_000_000);
-            let lag = observed.cell(&|observed| percentile(&mut observed.lags_ms, percent));
-            rows.push(vec![name, String::new(), lag]);
-        }
+        let mut row = vec![format!("{} MB/s, with the WAL on S3", load.bytes_per_s / 1_000_000)];
+        row.resize(1 + Column::ALL.len(), String::new());
+        row.push(observed.cell());
+        rows.push(row);
     }
     Ok(rows)
 }
 
 async fn observe_all(
     source: &Client,
-    source_id: u32,
     loads: &[Load],
     contender: Option<&Contender>,
 ) -> Result<Vec<Observed>> {
@@ -218,24 +237,20 @@ async fn observe_all(
         }
         let start_ms = env.now_ms() + LEAD_IN_MS;
         let window = start_ms..start_ms + WINDOW_MS;
-        let source_cores = async {
-            env.sleep(Duration::from_millis(LEAD_IN_MS as u64)).await;
-            let before = cpu_seconds(source_id)?;
-            env.sleep(Duration::from_millis(WINDOW_MS as u64)).await;
-            Ok((cpu_seconds(source_id)? - before) * 1e3 / WINDOW_MS as f64)
+        let (bootstrap, topic) = match contender {
+            Some(contender) => (contender.target.bootstrap.clone(), contender.topic.as_str()),
+            None => (source.config().bootstrap.join(","), load.topic),
         };
-        let readers = contender.into_iter().flat_map(|contender| {
-            let window = &window;
-            (0..PARTITIONS).map(move |partition| lags(contender, partition, window.clone()))
-        });
-        let (partitions, source_cores) = tokio::select! {
+        let readers = (0..PARTITIONS)
+            .map(|partition| lags(&bootstrap, TopicPartition::new(topic, partition), window.clone()));
+        let partitions = tokio::select! {
             Err(error) = write(source, load) => return Err(error),
-            observed = async { tokio::try_join!(try_join_all(readers), source_cores) } => observed?,
+            partitions = try_join_all(readers) => partitions?,
         };
         let scheduled_records = load.bytes_per_s / RECORD_BYTES * WINDOW_MS as usize / 1_000;
         let outcome = Outcome::of(&partitions, scheduled_records);
         let lags_ms = partitions.into_iter().flatten().flatten().collect();
-        all.push(Observed { outcome, lags_ms, source_cores });
+        all.push(Observed { outcome, lags_ms });
     }
     Ok(all)
 }
@@ -265,15 +280,15 @@ async fn write(source: &Client, load: &Load) -> Result<Infallible> {
 
 /// The lag of each record that was sent to a partition during the window, in ms. Returns `None` if some of
 /// those records do not arrive in time.
-async fn lags(contender: &Contender, partition: i32, window: Range<i64>) -> Result<Option<Vec<f64>>> {
-    let target = connect(&contender.target.bootstrap).await?;
-    let (env, id) = (target.env(), TopicPartition::new(contender.topic.as_str(), partition));
+async fn lags(bootstrap: &str, id: TopicPartition, window: Range<i64>) -> Result<Option<Vec<f64>>> {
+    let target = connect(bootstrap).await?;
+    let env = target.env();
     let first = list_offset(&target, &id, OffsetSpec::Latest).await?.offset;
     let mut next = first;
     let mut lags = Vec::new();
     loop {
         if env.now_ms() >= window.end + LAG_MAX_MS {
-            ensure!(next > first, "{}: no record was read from partition {partition}", contender.name);
+            ensure!(next > first, "no record of {id} was read from {bootstrap}");
             return Ok(None);
         }
         // A mirror may be silent for longer than one read waits.
