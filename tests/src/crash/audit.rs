@@ -7,15 +7,31 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use crate::clients::built;
+use crate::daemon::Daemon;
 use crate::process::{Output, Process};
 use crate::stores::Store;
+use crate::wait;
 
-/// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`]: a broker may be killed before that, and then the
-/// next one deletes what is left.
+/// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`].
 pub const GRACE: Duration = Duration::from_secs(10);
 const AUDIT_MAX: Duration = Duration::from_secs(120);
+const SWEEPS_MAX: Duration = Duration::from_secs(180);
 /// What `towpath broker audit` exits with when it found something.
 const FINDINGS: i32 = 5;
+
+/// Waits for the broker's second sweep, which removes the orphans of the last kill. A slow start or a fault of
+/// the store can delay that sweep beyond [`GRACE`].
+///
+/// # Errors
+/// When the broker does not sweep.
+pub async fn await_sweeps(broker: &Daemon) -> Result<()> {
+    wait::until("the second orphan sweep", SWEEPS_MAX, async || {
+        // The series exists only after the first sweep.
+        let sweeps = broker.metric("towpath_broker_orphan_sweeps_total", "done").await;
+        Ok(sweeps.is_ok_and(|count| count >= 2.0).then_some(()))
+    })
+    .await
+}
 
 /// Audits every byte; what it found, if anything.
 ///

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use serde::Serialize;
 use towpath_env::Env;
 
-use super::audit::{GRACE, audited};
+use super::audit::{GRACE, audited, await_sweeps};
 use super::{CrashSettings, WARNINGS_OF_FAULTS, broker};
 use crate::daemon::Daemon;
 use crate::kafka::{Kafka, KafkaOptions};
@@ -174,6 +174,9 @@ impl Victim {
     /// When the audit cannot run.
     pub async fn audit(&mut self) -> Result<()> {
         let Broker::Towpath(towpath) = &self.broker else { return Ok(()) };
+        if towpath.daemon.is_started() {
+            await_sweeps(&towpath.daemon).await?;
+        }
         self.report.audits += 1;
         if let Some(found) = audited(&towpath.store, GRACE, towpath.daemon.folder()).await? {
             self.report.audit_findings.push(format!("after {} kills: {found}", self.report.kills));
@@ -187,6 +190,7 @@ impl Victim {
     /// When it does not stop, or the audit cannot run.
     pub async fn stop(mut self) -> Result<KillReport> {
         if let Broker::Towpath(towpath) = &mut self.broker {
+            await_sweeps(&towpath.daemon).await?;
             towpath.daemon.stop().await?;
             let mut declared = Vec::new();
             if let Some(proxy) = &towpath.proxy {
