@@ -54,7 +54,7 @@ def readme_picture(page: Page, console: str) -> None:
     click(page, "Cut over")
     click(page, "Cut over")
     expect(page.locator(".heading .badge")).to_have_text("done")
-    page.set_viewport_size({"width": 1440, "height": 1270})
+    page.set_viewport_size({"width": 1440, "height": 1320})
     page.goto(f"{console}/families/product-views")
     # The charts are full when their line begins near the left edge. The first samples may have no lag.
     expect(page.locator(".chart .line").first).to_have_attribute("d", re.compile(r"^M\d\d?,"))
