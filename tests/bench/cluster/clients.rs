@@ -64,32 +64,24 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
     let plain = start(&folder.path().join("plain"), &store, &json!({ "store": url("plain") })).await?;
     let config = json!({ "store": url("split"), "wal_store": url(WAL_STORE_PREFIX) });
     let split = start(&folder.path().join("split"), &store, &config).await?;
-    let kafka = if options.alone { None } else { Some(start_kafka(KAFKA, folder.path()).await?) };
 
-    let mut clusters = vec![("Towpath", plain.bootstrap()), ("Towpath with `wal_store`", split.bootstrap())];
     let mut warm_up_rounds = 0;
-    if let Some(kafka) = &kafka {
+    let mut columns = Vec::new();
+    // Kafka's JVMs become slower again while they are idle, so their rounds directly follow the warm-up.
+    if !options.alone {
+        let kafka = start_kafka(KAFKA, folder.path()).await?;
         warm_up_rounds = warm_up(&kafka.bootstrap(), folder.path(), options).await?;
-        clusters.push(("Kafka", kafka.bootstrap()));
+        columns.push(("Kafka", rounds("Kafka", &kafka.bootstrap(), folder.path(), options).await?));
     }
-    let length = Duration::from_secs(options.seconds);
-    let mut columns = vec![Vec::<Round>::new(); clusters.len()];
-    for round in 0..options.rounds {
-        for index in (0..clusters.len()).map(|turn| (round + turn) % clusters.len()) {
-            let (name, bootstrap) = &clusters[index];
-            let mut figures = measure(bootstrap, folder.path(), options).await.context(*name)?;
-            figures.extend(librdkafka::measure(bootstrap, LEAD_IN, length).await.context(*name)?);
-            let values: Vec<String> = figures.iter().map(|(_, value)| figure(*value)).collect();
-            println!("round {}, {name}: {}", round + 1, values.join(", "));
-            columns[index].push(figures);
-        }
+    for (name, brokers) in [("Towpath with `wal_store`", &split), ("Towpath", &plain)] {
+        columns.insert(0, (name, rounds(name, &brokers.bootstrap(), folder.path(), options).await?));
     }
 
-    let heading = std::iter::once("median (min..max)").chain(clusters.iter().map(|(name, _)| *name));
+    let heading = std::iter::once("median (min..max)").chain(columns.iter().map(|(name, _)| *name));
     let mut cells = vec![heading.map(str::to_owned).collect()];
-    for (row, (name, _)) in columns[0].first().context("no round")?.iter().enumerate() {
+    for (row, (name, _)) in columns[0].1.first().context("no round")?.iter().enumerate() {
         let mut line = vec![name.clone()];
-        for rounds in &columns {
+        for (_, rounds) in &columns {
             let values: Vec<f64> = rounds.iter().map(|round| round[row].1).collect();
             let Spread { median, min, max } = Spread::of(&values).context("a figure is not a number")?;
             line.push(format!("{} ({}..{})", figure(median), figure(min), figure(max)));
@@ -113,6 +105,19 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
         ),
         cells,
     })
+}
+
+async fn rounds(name: &str, bootstrap: &str, folder: &Path, options: &Options) -> Result<Vec<Round>> {
+    let length = Duration::from_secs(options.seconds);
+    let mut rounds = Vec::new();
+    for round in 1..=options.rounds {
+        let mut figures = measure(bootstrap, folder, options).await.context(name.to_owned())?;
+        figures.extend(librdkafka::measure(bootstrap, LEAD_IN, length).await.context(name.to_owned())?);
+        let values: Vec<String> = figures.iter().map(|(_, value)| figure(*value)).collect();
+        println!("round {round}, {name}: {}", values.join(", "));
+        rounds.push(figures);
+    }
+    Ok(rounds)
 }
 
 /// Repeats the load until Kafka's JVMs have compiled their hot code. Returns the number of rounds.

@@ -35,7 +35,7 @@ pub struct Figures {
 pub async fn to_bundled_broker(source: &mut Kafka, options: &Options) -> Result<Measured> {
     let target = async |is_towpath| match is_towpath {
         true => Target::broker(&[]).await,
-        false => Target::kafka(&options.kafka).await,
+        false => Target::kafka(&std::env::temp_dir(), &options.kafka).await,
     };
     let cells = compare(source, options, target).await?;
     let about = format!("{} MirrorMaker 2 writes to one Apache Kafka broker. {METHOD}", describe(options));

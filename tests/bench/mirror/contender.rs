@@ -101,9 +101,9 @@ impl Target {
         })
     }
 
-    /// A new Apache Kafka of one broker.
-    pub async fn kafka(version: &str) -> Result<Target> {
-        let mut kafka = kafka(version).await?;
+    /// A new Apache Kafka broker, whose data is under `parent`.
+    pub async fn kafka(parent: &Path, version: &str) -> Result<Target> {
+        let mut kafka = kafka_in(parent, version).await?;
         let target = Target::shared(&mut kafka, 1)?;
         Ok(Target { own: Some(Own::Kafka(kafka)), ..target })
     }

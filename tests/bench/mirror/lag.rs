@@ -123,11 +123,11 @@ impl Column {
     }
 
     async fn start(self, source: &Kafka, topic: &str, version: &str) -> Result<Contender> {
+        // On a disk, Kafka would stall while the kernel writes back the previous load.
+        let kafka = async || Target::kafka(Path::new(MEMORY), version).await;
         match self {
-            Column::MirrorMaker => {
-                Contender::mirror_maker(source, Target::kafka(version).await?, topic, None)
-            }
-            Column::OntoKafka => Contender::service(source, Target::kafka(version).await?, topic).await,
+            Column::MirrorMaker => Contender::mirror_maker(source, kafka().await?, topic, None),
+            Column::OntoKafka => Contender::service(source, kafka().await?, topic).await,
             Column::OntoBundledBroker => Contender::service(source, Target::broker(&[]).await?, topic).await,
         }
     }
@@ -172,7 +172,7 @@ pub async fn measure(options: &Options) -> Result<Measured> {
     cells.extend(s3_rows);
     let about = format!(
         "Each cell has the median and the p99 of the lag in ms, from the producer's send to a consumer, in one window of 10 s after \
-         a warm-up. The source is Apache Kafka {} on tmpfs, and its own lag is the floor. Six partitions each receive 25 batches a \
+         a warm-up. Both Kafka brokers run version {} on tmpfs. The source's lag is the floor. Six partitions each receive 25 batches a \
          second; the case with 5,000 partitions adds 1,000 small batches a second to the others. MirrorMaker 2 has `linger.ms=0`, \
          and Towpath also compares both sides. The S3 store is SeaweedFS with {S3_DELAY:?} of added latency. A load is *not \
          sustained* if the lag stays above 1 s.",
