@@ -31,7 +31,7 @@ pub enum Command {
     Clients(crate::cluster::clients::Options),
     /// Object requests per GiB written, against write rate and against the values of one key of the storage.
     Requests(RequestsOptions),
-    /// Writes the page and the plots of a results file into `docs`.
+    /// Writes the page and its picture into `docs`, from a results file.
     Publish {
         /// As written by a run.
         results: PathBuf,
@@ -82,7 +82,7 @@ pub struct RunOptions {
     /// Where the results go; their plots go beside them.
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Writes page and plots into `docs` as well, as `publish` does.
+    /// Also updates the page in `docs`, as `publish` does.
     #[arg(long)]
     pub publish: bool,
     /// A key under `storage:` of Towpath's configuration: `block_cache_bytes_max=8388608`. May be repeated.

@@ -5,9 +5,7 @@ use std::str::FromStr;
 use super::load::PARTITIONS;
 
 /// Cases with the same records are adjacent, so that the source is filled once for all of them.
-pub const PUBLISHED_CASES: &str = "orders-zstd,orders-zstd-kafka,orders-zstd-tls,orders-zstd-distant,\
-    orders-zstd-unlimited-1core,orders-zstd-unlimited-2cores,orders-zstd-unlimited-2cores-distant,\
-    orders-lz4,orders-lz4-kafka,orders-none,orders-none-kafka,orders-snappy,orders-gzip,clicks-zstd";
+pub const PUBLISHED_CASES: &str = "orders-zstd,orders-zstd-kafka,orders-zstd-tls,orders-zstd-distant";
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 

@@ -1,7 +1,8 @@
 //! What people see of a run: lines and tables on the terminal ([`text`]), a page ([`page`]), and plots
-//! ([`ratios`], [`latency`], drawn with [`svg`]). All of it is made from the results alone.
+//! ([`overview`], [`ratios`], [`latency`], drawn with [`svg`]). All of it is made from the results alone.
 
 pub mod latency;
+pub mod overview;
 pub mod page;
 pub mod ratios;
 pub mod scale;

@@ -9,30 +9,30 @@ use anyhow::{Context, Result};
 use super::super::requests::Table;
 use super::super::results::{Run, Who};
 use super::super::service_table::{ServiceTable, published};
-use super::text;
+use super::{overview, text};
 
 const PAGE: &str = "docs/benchmarks.md";
 const FOLDER: &str = "docs/benchmarks";
 const RESULTS: &str = "results.json";
 const CLUSTER: &str = "cluster.json";
 const REQUESTS: &str = "requests.json";
+const OVERVIEW: &str = "overview.svg";
 /// Followed by `broker`, `requests` or the title of a [`ServiceTable`].
 const BLOCK_START: &str = "<!-- generated: ";
 const BLOCK_END: &str = "<!-- end -->";
 
-/// Writes page, plots, and the results they are made of. A table of requests that is not given stays what it
-/// was.
+/// Writes the page, its picture and their results. Without `requests`, the published table of requests stays.
 pub fn publish(run: &Run, requests: Option<&Table>, repository: &Path) -> Result<()> {
     let folder = repository.join(FOLDER);
     run.write(&folder.join(RESULTS))?;
-    super::draw(run, &folder)?;
     let path = folder.join(REQUESTS);
     if let Some(table) = requests {
         table.write(&path)?;
     }
     let page = repository.join(PAGE);
     let text = updated_page(repository)?;
-    std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))
+    std::fs::write(&page, text).with_context(|| format!("write {}", page.display()))?;
+    Ok(std::fs::write(folder.join(OVERVIEW), overview::draw(run, &published_tables(repository)?)?)?)
 }
 
 /// Replaces the table of the cluster with default clients.
@@ -41,9 +41,10 @@ pub fn publish_cluster(table: &ServiceTable, repository: &Path) -> Result<()> {
     publish(&published_run(repository)?, None, repository)
 }
 
-fn published_cluster(repository: &Path) -> Result<Option<ServiceTable>> {
-    let path = repository.join(FOLDER).join(CLUSTER);
-    path.exists().then(|| Ok(serde_json::from_slice(&std::fs::read(&path)?)?)).transpose()
+fn published_tables(repository: &Path) -> Result<Vec<ServiceTable>> {
+    let mut tables = published(repository)?;
+    tables.push(serde_json::from_slice(&std::fs::read(repository.join(FOLDER).join(CLUSTER))?)?);
+    Ok(tables)
 }
 
 /// The results that the page was made of.
@@ -77,9 +78,8 @@ fn updated_page(repository: &Path) -> Result<String> {
     let path = repository.join(FOLDER).join(REQUESTS);
     let requests = if path.exists() { requests_part(&Table::read(&path)?) } else { String::new() };
     blocks.insert("requests".to_owned(), requests);
-    for result in published(repository)?.into_iter().chain(published_cluster(repository)?) {
-        let ServiceTable { title, command, about, cells } = result;
-        blocks.insert(title, format!("`{command}`\n\n{about}\n\n{}", table(&cells)));
+    for ServiceTable { title, command, cells, .. } in published_tables(repository)? {
+        blocks.insert(title, format!("`{command}`\n\n{}", table(&cells)));
     }
     let page = std::fs::read_to_string(repository.join(PAGE)).with_context(|| format!("read {PAGE}"))?;
     replace_blocks(&page, &blocks)
@@ -168,16 +168,20 @@ mod tests {
     #[test]
     fn publishing_replaces_the_blocks_and_keeps_the_prose() {
         let folder = tempfile::tempdir().unwrap();
+        let (from, to) = (towpath_tests::cache::repository().join(FOLDER), folder.path().join(FOLDER));
+        std::fs::create_dir_all(&to).unwrap();
+        for name in [CLUSTER, "service.json"] {
+            std::fs::copy(from.join(name), to.join(name)).unwrap();
+        }
         let path = folder.path().join(PAGE);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, "before\n<!-- generated: broker -->\nstale\n<!-- end -->\nafter\n").unwrap();
-        publish(&sample(), None, folder.path()).unwrap();
+        let mut run = Run::read(&from.join(RESULTS)).unwrap();
+        run.scenarios.splice(0..0, sample().scenarios.into_iter().filter(|it| it.name == "ack-10"));
+        publish(&run, None, folder.path()).unwrap();
         let page = std::fs::read_to_string(path).unwrap();
         assert!(page.starts_with("before\n") && page.ends_with("after\n"), "{page}");
-        assert!(page.contains("| MB/s | 175 (150..200) | 50 |") && !page.contains("stale"), "{page}");
-        for plot in ["ratios.svg", "latency.svg"] {
-            assert!(folder.path().join(FOLDER).join(plot).exists());
-        }
+        assert!(page.contains("| p99, ms | 14 (12..16) | 4 |") && !page.contains("stale"), "{page}");
+        assert!(std::fs::read_to_string(to.join(OVERVIEW)).unwrap().contains(">2 Towpath<"));
     }
 
     #[test]
@@ -199,10 +203,10 @@ mod tests {
     fn the_page_in_the_repository_is_that_of_the_results_beside_it() {
         let repository = towpath_tests::cache::repository();
         let page = std::fs::read_to_string(repository.join(PAGE)).unwrap();
-        assert_eq!(
-            page,
-            updated_page(&repository).unwrap(),
-            "fix: tests/bench/run publish {FOLDER}/{RESULTS}"
-        );
+        let fix = format!("fix: tests/bench/run publish {FOLDER}/{RESULTS}");
+        assert_eq!(page, updated_page(&repository).unwrap(), "{fix}");
+        let picture = std::fs::read_to_string(repository.join(FOLDER).join(OVERVIEW)).unwrap();
+        let (run, tables) = (published_run(&repository).unwrap(), published_tables(&repository).unwrap());
+        assert_eq!(picture, overview::draw(&run, &tables).unwrap(), "{fix}");
     }
 }
