@@ -444,8 +444,7 @@ fn leader_of(
     records: &Records,
 ) -> Result<i32, (ResponseError, String)> {
     let topic = found.as_ref().map_err(refusal)?;
-    let partition = topic.partitions.iter().find(|partition| partition.index == records.partition);
-    match partition.map(|partition| partition.leader) {
+    match topic.partition(records.partition).map(|partition| partition.leader) {
         Some(Some(leader)) => Ok(leader),
         Some(None) => {
             Err((ResponseError::LeaderNotAvailable, "the partition has no leader on the source".to_owned()))

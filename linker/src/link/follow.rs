@@ -842,8 +842,7 @@ impl Follow {
 
 /// Which broker leads a partition; a topic that was re-created may have partitions that its mirror lacks.
 fn leader_at(cluster: &ClusterMetadata, id: &TopicPartition) -> Option<i32> {
-    let partitions = &cluster.topics.get(&id.topic)?.partitions;
-    partitions.iter().find(|partition| partition.index == id.partition)?.leader
+    cluster.topics.get(&id.topic)?.partition(id.partition)?.leader
 }
 
 /// The source's topics that a link mirrors, by name.

@@ -76,7 +76,7 @@ impl Connections {
         id: &TopicPartition,
     ) -> Result<(Option<i32>, Option<Arc<Connection>>), ClientError> {
         let topic = client.topic(&id.topic).await?;
-        let leader = topic.partitions.iter().find(|one| one.index == id.partition).and_then(|one| one.leader);
+        let leader = topic.partition(id.partition).and_then(|partition| partition.leader);
         let idle = self.0.lock().get_mut(&leader).and_then(|idle| {
             idle.retain(|connection| connection.is_usable());
             idle.pop()

@@ -117,8 +117,7 @@ fn newer_epochs(answer: &TopicMetadata, cached: &TopicMetadata) -> TopicMetadata
         return topic;
     }
     for partition in &mut topic.partitions {
-        let known = cached.partitions.iter().find(|known| known.index == partition.index);
-        if let Some(known) = known
+        if let Some(known) = cached.partition(partition.index)
             && known.leader_epoch > partition.leader_epoch
             && partition.leader_epoch >= 0
         {

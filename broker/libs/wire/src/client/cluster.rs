@@ -65,6 +65,14 @@ pub struct TopicMetadata {
     pub partitions: Vec<PartitionMetadata>,
 }
 
+impl TopicMetadata {
+    /// Callers look up every partition of a topic, so a linear search would take quadratic time.
+    pub fn partition(&self, index: i32) -> Option<&PartitionMetadata> {
+        let position = self.partitions.binary_search_by_key(&index, |partition| partition.index).ok()?;
+        self.partitions.get(position)
+    }
+}
+
 /// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {

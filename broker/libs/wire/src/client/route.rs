@@ -65,8 +65,7 @@ impl Client {
     /// The leader of a partition, from the cache or the cluster.
     pub(super) async fn leader(&self, topic: &str, partition: i32) -> Result<Broker, ClientError> {
         let metadata = self.cached_topic(topic).await?;
-        let found = metadata.partitions.iter().find(|found| found.index == partition);
-        let Some(found) = found else {
+        let Some(found) = metadata.partition(partition) else {
             self.inner.cache.forget_topic(topic);
             let subject = format!("{topic}-{partition}");
             let code = ResponseError::UnknownTopicOrPartition;
