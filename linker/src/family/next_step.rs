@@ -164,6 +164,18 @@ impl Running {
                         ("the producers were".to_owned(), format!("cutover {family} --producers"))
                     }
                 };
+                let repeats_cutover = |armed: &&Armed| match part {
+                    _ if armed.verb != MoveKind::Cutover || armed.migration.is_some() => false,
+                    _ if armed.overruled.is_some() => false,
+                    Part::Group(group) => armed.pending.contains(group),
+                    Part::Producers => armed.scope == Scope::Producers,
+                    Part::Connector(_) => false,
+                };
+                if let Some(armed) = recorded.armed_in(name).find(repeats_cutover) {
+                    let reason = format!("{what} rolled back, and {} repeats that cutover", armed.id);
+                    waits.push(Wait::new("an armed cutover", reason, ""));
+                    continue;
+                }
                 let reason = format!("{what} rolled back, and only a person repeats that cutover");
                 waits.push(Wait::new(OPERATOR, reason, format!("towpath {command}")));
             }
