@@ -329,7 +329,7 @@ pub fn default_wal_price(prices: &Prices) -> String {
     let [steady, blocked] = [DEFAULT_PUTS_PER_S, BLOCKED_PUTS_PER_S]
         .map(|puts_per_s| format_amount(cents(puts_per_s * month / 1_000.0 * prices.put_per_1000)));
     format!(
-        "WAL puts: {steady}-{blocked} {} a month per busy broker; cheaper: storage.wal_dollars_per_month_max: 60",
+        "WAL puts on S3: {steady}-{blocked} {} a month per busy broker; cheaper: storage.wal_dollars_per_month_max: 60",
         prices.currency
     )
 }

@@ -335,7 +335,7 @@ impl RolloutWatch {
             self.polls.lock().stall.stalled_for(Duration::from_millis(self.group.freshness_max_ms))?;
         let (name, source) = (&self.group.name, &self.link.source);
         let cause = format!(
-            "the group has had members through {} for {}, but has committed nothing although records wait",
+            "the group has had members through {}, but has committed nothing for {}, although records wait",
             self.link.target.name,
             format_rounded(waited.as_millis() as u64)
         );
