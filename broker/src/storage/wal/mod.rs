@@ -187,9 +187,17 @@ impl Wal {
     /// Makes everything queued durable, then stops.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         let closed = self.shared.close();
+        let object_ended = self.object.as_ref().map(|object| object.ended.clone());
+        let tasks = self.tasks.clone();
         async move {
             // An error means that the WAL has failed, which `failed` reports.
             let _ = closed.await;
+            // The runtime cancels requests when the process exits. A task that still ran would log that as a
+            // failure of the store.
+            if let Some(ended) = object_ended {
+                ended.cancel();
+                tasks.ended().await;
+            }
         }
     }
 }

@@ -132,7 +132,7 @@ pub(super) struct Object {
     #[cfg_attr(not(test), expect(dead_code, reason = "only a test kills it"))]
     writer: AbortHandle,
     /// Stops the tasks beside the writer.
-    ended: CancellationToken,
+    pub(super) ended: CancellationToken,
 }
 
 impl Wal {

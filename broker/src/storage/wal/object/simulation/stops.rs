@@ -25,6 +25,19 @@ async fn suspended(world: &World, running: &Running) -> WalError {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_task_of_a_closed_wal_still_runs() {
+    let world = World::new(4);
+    let one = long_idle(&world).await;
+    let (closed, tasks) = (one.wal.close(), one.wal.tasks.clone());
+    // A spawned task continues as soon as it is woken, before the tasks that are woken after it.
+    let have_ended = tokio::spawn(async move {
+        closed.await;
+        futures::FutureExt::now_or_never(tasks.ended()).is_some()
+    });
+    assert!(have_ended.await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_ends_while_the_metadata_does_not_answer_and_acknowledges_nothing_without_proof() {
     let world = World::new(4);
     let mut one = long_idle(&world).await;
