@@ -10,6 +10,7 @@ steps:
   - topic: { on: legacy, name: views, partitions: 3 }
   - topic: { on: legacy, name: prices, partitions: 1, configs: { cleanup.policy: compact } }
   - produce: { on: legacy, topic: views, as: late, background: true, rate: 100, records: { seed: 1, bytes_max: 200, now: true } }
+  - await_acked: { load: late, more: 1 }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "diff views" }
   - towpath: { run: "cutover views --producers" }
