@@ -29,5 +29,5 @@ steps:
   - await_consumer: { name: popularity_again, more: 50 }
   - await_consumer: { name: inventory_again, more: 50 }
   - finish: { load: now }
-  - expect_delivered: { consumers: [popularity, popularity_there, popularity_again], loads: [past, now], repeats: uncommitted, within_s: 120 }
-  - expect_delivered: { consumers: [inventory, inventory_there, inventory_again], loads: [past, now], repeats: uncommitted, within_s: 120 }
+  - expect_delivered: { consumers: [popularity, popularity_there, popularity_again], loads: [past, now], repeats: uncommitted, evicted: [popularity, popularity_there], within_s: 120 }
+  - expect_delivered: { consumers: [inventory, inventory_there, inventory_again], loads: [past, now], repeats: uncommitted, evicted: [inventory, inventory_there], within_s: 120 }

@@ -30,4 +30,4 @@ steps:
   - await_consumer: { name: t1, more: 50 }
   - await_consumer: { name: t2, more: 50 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: uncommitted }
+  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: uncommitted, evicted: [s1, s2] }

@@ -38,7 +38,7 @@ steps:
   - await_consumer: { name: s2, assigned: 5, more: 50 }
   - finish: { load: stock }
   - finish: { load: later }
-  - expect_delivered: { consumers: [s1, s2, t1], loads: [stock, prices, later], repeats: uncommitted, within_s: 120 }
+  - expect_delivered: { consumers: [s1, s2, t1], loads: [stock, prices, later], repeats: uncommitted, evicted: [s1, s2, t1], within_s: 120 }
   - stop_consumer: { name: s2 }
   - towpath: { run: "cancel pricing" }
   - towpath: { run: "link inventory.yaml --dry-run", exit: 1, says: ["no other plan mirrors it"] }

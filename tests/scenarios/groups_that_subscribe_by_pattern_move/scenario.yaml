@@ -38,7 +38,7 @@ steps:
   - list_topics: { on: target, clients: [rdkafka, java, franz-go, kafka-python], topics: [stock, views.app, views.web] }
   - finish: { load: web }
   - finish: { load: app }
-  - expect_delivered: { consumers: [s1, t1], loads: [web, app], repeats: uncommitted }
-  - expect_delivered: { consumers: [s2, t2], loads: [web, app], repeats: uncommitted }
-  - expect_delivered: { consumers: [s3, t3], loads: [web, app], repeats: uncommitted }
-  - expect_delivered: { consumers: [s4, t4], loads: [web, app], repeats: uncommitted }
+  - expect_delivered: { consumers: [s1, t1], loads: [web, app], repeats: uncommitted, evicted: [s1] }
+  - expect_delivered: { consumers: [s2, t2], loads: [web, app], repeats: uncommitted, evicted: [s2] }
+  - expect_delivered: { consumers: [s3, t3], loads: [web, app], repeats: uncommitted, evicted: [s3] }
+  - expect_delivered: { consumers: [s4, t4], loads: [web, app], repeats: uncommitted, evicted: [s4] }

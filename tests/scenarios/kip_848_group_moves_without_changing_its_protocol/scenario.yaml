@@ -24,4 +24,4 @@ steps:
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, protocol: consumer }
   - await_consumer: { name: s2, assigned: 4, more: 20 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: uncommitted, evicted: [s1] }
+  - expect_delivered: { consumers: [s1, s2, t1, t2], loads: [load], repeats: uncommitted, evicted: [s1, t1, t2] }

@@ -35,4 +35,4 @@ steps:
         - towpath: { run: "rollback views --group ranker" }
         - await_consumer: { name: source, more: 10 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }
+  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted, evicted: [source, target] }

@@ -37,4 +37,4 @@ steps:
         - towpath: { run: "cutover views --group ranker --accept members-ready" }
         - await_consumer: { name: target, more: 10 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }
+  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted, evicted: [source, target] }

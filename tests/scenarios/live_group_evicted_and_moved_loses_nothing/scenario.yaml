@@ -35,4 +35,4 @@ steps:
   - consume: { on: legacy, topics: [views], as: s4, group: ranker, assignor: "${assignor}" }
   - await_consumer: { name: s4, assigned: 6, more: 100 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2, s3, s4, t1, t2, t3], loads: [load], repeats: uncommitted, within_s: 120 }
+  - expect_delivered: { consumers: [s1, s2, s3, s4, t1, t2, t3], loads: [load], repeats: uncommitted, evicted: [s1, s2, s3, t1, t2, t3], within_s: 120 }

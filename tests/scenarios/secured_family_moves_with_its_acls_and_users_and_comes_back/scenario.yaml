@@ -33,4 +33,4 @@ steps:
   - consume: { on: legacy, topics: [views], as: s3, group: ranker, login: *ranker }
   - await_consumer: { name: s3, assigned: 4, more: 50 }
   - finish: { load: load }
-  - expect_delivered: { consumers: [s1, s2, s3, t1, t2], loads: [load], repeats: uncommitted, within_s: 120 }
+  - expect_delivered: { consumers: [s1, s2, s3, t1, t2], loads: [load], repeats: uncommitted, evicted: [s1, s2, t1, t2], within_s: 120 }

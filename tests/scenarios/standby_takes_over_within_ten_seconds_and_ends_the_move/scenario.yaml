@@ -30,4 +30,4 @@ steps:
   - await_consumer: { name: "${reader}", more: 10 }
   - await_command: { name: killed }
   - finish: { load: load }
-  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }
+  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted, evicted: [source, target] }

@@ -24,4 +24,4 @@ steps:
   - stop_consumer: { name: straggler }
   - stop_consumer: { name: source }
   - finish: { load: load }
-  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted }
+  - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted, evicted: [source] }

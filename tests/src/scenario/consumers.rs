@@ -347,8 +347,12 @@ fn check_repeats(log: &[Reported], allowed: Repeats, evicted: &[String]) -> Resu
     let mut repeats = 0;
     let mut delivered: BTreeMap<Place, (u64, &str)> = BTreeMap::new();
     let mut committed: BTreeMap<(String, i32), i64> = BTreeMap::new();
+    let mut last_assignment: BTreeMap<&str, u64> = BTreeMap::new();
     for (number, name, event) in log {
         match event {
+            Event::Assigned(_) => {
+                last_assignment.insert(name, *number);
+            }
             Event::Committed(offsets) => {
                 for (topic, partition, offset) in offsets {
                     let known = committed.entry((topic.clone(), *partition)).or_insert(0);
@@ -362,8 +366,10 @@ fn check_repeats(log: &[Reported], allowed: Repeats, evicted: &[String]) -> Resu
                 let before = delivered.insert((topic.clone(), partition, offset), (*number, name));
                 let again = before.is_some();
                 repeats += usize::from(again);
-                let overlaps =
-                    evicted.iter().any(|one| one == name) && before.is_some_and(|(_, first)| first != *name);
+                // After a new assignment, a consumer must begin at the committed offset.
+                let has_old_assignment = |since: u64| last_assignment.get(name).is_some_and(|at| *at < since);
+                let overlaps = evicted.iter().any(|one| one == name)
+                    && before.is_some_and(|(at, first)| first != *name && has_old_assignment(at));
                 let fault = match allowed {
                     Repeats::Any => false,
                     Repeats::None => again,
@@ -418,6 +424,21 @@ mod tests {
         let log: Vec<Reported> =
             events.iter().cloned().enumerate().map(|(n, e)| (n as u64, "one", e)).collect();
         check_repeats(&log, allowed, &[]).is_ok()
+    }
+
+    #[test]
+    fn an_evicted_consumer_may_repeat_its_successor_only_under_its_old_assignment() {
+        let assigned = Event::Assigned(vec![("t".to_owned(), 0)]);
+        let commit = Event::Committed(vec![("t".to_owned(), 0, 1)]);
+        let passes = |assigned_at: u64, evicted: &[String]| {
+            let mut log = vec![(1, "new", record(0)), (2, "new", commit.clone()), (4, "old", record(0))];
+            log.push((assigned_at, "old", assigned.clone()));
+            log.sort_by_key(|(number, ..)| *number);
+            check_repeats(&log, Repeats::Uncommitted, evicted).is_ok()
+        };
+        assert!(passes(0, &["old".to_owned()]));
+        assert!(!passes(3, &["old".to_owned()]));
+        assert!(!passes(0, &[]));
     }
 
     #[test]

@@ -655,7 +655,7 @@ pub struct ExpectDelivered {
     #[serde(default)]
     pub repeats: Repeats,
     /// Consumers that keep fetching until they notice their eviction. A successor may already have committed
-    /// those records.
+    /// those records. The exception ends with the consumer's next assignment.
     #[serde(default)]
     pub evicted: Vec<String>,
     /// A file with what `rollback --target-lost --json` said: nothing was delivered again but what it names.
