@@ -96,7 +96,7 @@ fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored,
         )
     }));
     paragraphs.extend(problems.iter().map(|problem| format!("{problem:#}")));
-    paragraphs.push(format!("next: start the brokers with empty data folders and --store {store}"));
     paragraphs.push("if the linking service shared the old store, change its `store` too".into());
+    paragraphs.push(format!("next: start the brokers with empty data folders and --store {store}"));
     paragraphs.iter().map(|text| sanitized(text)).collect::<Vec<_>>().join("\n\n")
 }
