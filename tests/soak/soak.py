@@ -1,7 +1,7 @@
 """Keeps a secured estate linked under load, with moves, redeploys and restarts.
 
-The run fails if a command fails, a record is missing, or a resource does not level off. It tests `towpath` in
-TOWPATH_BIN_DIR, or else in target/debug. docs/benchmarks.md#an-hour-under-load has the results.
+The run fails if a command fails, a record is missing or redelivered, or a resource does not level off. It tests
+`towpath` in TOWPATH_BIN_DIR, or else in target/debug. docs/benchmarks.md#an-hour-under-load has the results.
 
 Each family has a held group and a rolling group, and repeats the cutover and rollback of its groups and producers.
 A restart hides a leak, so after the first part of the run only the source restarts.
@@ -16,6 +16,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -47,6 +48,7 @@ class Soak:
         self.samples: list[growth.Sample] = []
         self.restart_minutes: list[float] = []
         self.failures: list[str] = []
+        self.redelivered: Counter[str] = Counter()
         self.began = time.monotonic()
 
     def minute(self) -> float:
@@ -91,6 +93,13 @@ class Soak:
                 print(json.dumps(self.samples[-1]), file=file, flush=True)
                 stopping.wait(SAMPLE_INTERVAL_S)
 
+    def check_redeliveries(self) -> None:
+        """Runs after each move, so that the log shows which move or restart came before a redelivery."""
+        for group in (group for family in self.families for group in family.groups):
+            if count := group.redelivered - self.redelivered[group.name]:
+                self.redelivered[group.name] += count
+                self.fail(f"{group.name} received {count} records again")
+
     def operate(self) -> None:
         self.began = time.monotonic()
         sampler, restarts, turns = Instance(self.sample), list(RESTARTS), self.turns()
@@ -107,6 +116,7 @@ class Soak:
             with self.continuing():
                 next(turns).advance()
             time.sleep(max(0, next_move - time.monotonic()))
+            self.check_redeliveries()
         sampler.stop()
 
     def verify(self) -> None:
@@ -121,6 +131,7 @@ class Soak:
                 self.deployment.towpath("diff", family.name)
                 self.deployment.towpath("evidence", "export", family.name, "--output", bundle)
                 self.deployment.towpath("evidence", "verify", bundle, "--trust", key)
+        self.check_redeliveries()
 
     def close(self) -> None:
         instances = [instance for family in self.families for instance in family.instances()]
@@ -137,9 +148,8 @@ class Soak:
         self.failures += [f"{it.subject}: {it.unit} did not level off" for it in series if it.verdict() == "grows"]
         moves = sum(family.moves for family in self.families)
         records = sum(family.writer.acknowledged for family in self.families)
-        redelivered = sum(group.redelivered for family in self.families for group in family.groups)
         print(f"{'FAILED' if self.failures else 'Passed'}: {moves} moves and {len(self.restart_minutes)} restarts")
-        print(f"{records:,} records were acknowledged, and {redelivered:,} deliveries were repeated.")
+        print(f"{records:,} records were acknowledged, and {self.redelivered.total():,} deliveries were repeated.")
         print(*self.failures, "", growth.table(series), "", f"The plots are in {self.output}/soak.svg.", sep="\n")
 
 
