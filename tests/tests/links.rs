@@ -14,6 +14,8 @@ mod discovery;
 mod distant_move;
 #[path = "links/doctor.rs"]
 mod doctor;
+#[path = "links/dual_writes.rs"]
+mod dual_writes;
 #[path = "links/evidence_size.rs"]
 mod evidence_size;
 #[path = "links/http_api.rs"]
@@ -28,6 +30,8 @@ mod kafka_target;
 mod kafkajs;
 #[path = "links/large_estate.rs"]
 mod large_estate;
+#[path = "links/longer_retention.rs"]
+mod longer_retention;
 #[path = "links/lost_store.rs"]
 mod lost_store;
 #[path = "links/name_switch.rs"]
@@ -72,6 +76,8 @@ mod stored_batches;
 mod streams;
 #[path = "links/unseen/mod.rs"]
 mod unseen;
+#[path = "links/watches.rs"]
+mod watches;
 #[path = "links/without_clusters.rs"]
 mod without_clusters;
 #[path = "links/worker_api.rs"]

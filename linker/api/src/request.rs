@@ -144,6 +144,7 @@ impl CommandBody {
             "complete" => GatedCommand::Complete,
             "resume" => GatedCommand::Resume,
             "cancel" => GatedCommand::Cancel,
+            "copy" => GatedCommand::CopyDirectWrites,
             _ => return None,
         })
     }

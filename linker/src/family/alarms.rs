@@ -30,6 +30,7 @@ impl Running {
         raised.extend(self.producers.alarms());
         raised.extend(self.connectors.alarms());
         raised.extend(self.movers.values().flat_map(|mover| mover.alarms()));
+        raised.extend(self.rollback_window_alarms());
         raised.extend(self.starvation.alarms());
         self.alarm_starts.lock().stamp(&mut raised, link.env.now_ms());
         let mut alarms = arrange(raised);

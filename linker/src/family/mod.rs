@@ -9,6 +9,7 @@ pub mod name_switch;
 pub mod next_step;
 mod redeploys;
 mod registry;
+mod rollback_window;
 mod scorecard;
 pub mod unplanned;
 

@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::cluster::removal::{alter_topic, remove_topic};
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::changes::extends_retention;
 use towpath_plans::removal::{Basis, Removal, authorize};
 use towpath_wire::client::admin::{ConfigChange, ConfigSource, OffsetSpec, describe_topic_configs};
 use towpath_wire::client::{Client, TopicMetadata, TopicPartition};
@@ -70,7 +71,15 @@ impl Follow {
         let failed = || LinkerError::cluster(Side::Target, format!("describe {name}"));
         let mut described = describe_topic_configs(target, &[name]).await.map_err(failed())?;
         let configs = described.remove(name).transpose().map_err(failed())?.unwrap_or_default();
-        let wanted = self.new_topic(name, source).await?;
+        let mut wanted = self.new_topic(name, source).await?;
+        for (key, value) in &mut wanted.topic.configs {
+            let own = configs.get(key).filter(|config| config.source == ConfigSource::Resource);
+            if let Some(chosen) = own.and_then(|config| config.value.as_ref())
+                && extends_retention(key, value, chosen)
+            {
+                value.clone_from(chosen);
+            }
+        }
         if !self.mirror.features.has_mirror_topics {
             return recreate(&self.creator, target, &wanted, existing, &configs).await;
         }

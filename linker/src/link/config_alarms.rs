@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use towpath_linker_base::cluster::limits::has_old_format;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::{Action, Decision, Step, Values};
+use towpath_plans::gates::quoted;
 
 use super::config_changes::ComparedConfigs;
 use super::retention::deletes_more;
-use super::settings::{AFTER, BEFORE, Configs, DIFFERENCE, value};
+use super::settings::{AFTER, BEFORE, Configs, DIFFERENCE, TIMESTAMPS, value};
 
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;
@@ -75,6 +77,9 @@ impl ConfigAlarms {
             } else if let Some(finding) = finding(compared, decision, now) {
                 findings.insert(decision.key.clone(), finding);
             }
+        }
+        if compared.moved.is_some() {
+            findings.extend(write_back_findings(compared));
         }
     }
 
@@ -144,7 +149,7 @@ impl ConfigAlarms {
         findings.retain(|finding| {
             is_wanted(finding) && finding.restored.as_ref().is_none_or(|restored| now < restored.alarm_until)
         });
-        findings.sort_by_key(|finding| !finding.endangers_records);
+        findings.sort_by_key(|finding| (finding.alarm.severity, !finding.endangers_records));
         findings.into_iter().take(REPORTED_MAX).map(|finding| finding.alarm.clone()).collect()
     }
 }
@@ -182,6 +187,13 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
             );
             (kind, cause, fix)
         }
+        // The general fix could give the source `LogAppendTime`.
+        Action::Alarm { .. } | Action::Conflict(_) if key == TIMESTAMPS && compared.moved.is_some() => {
+            let cause =
+                format!("{key} of {topic} is {on_source} on the source, and {on_target} on the target");
+            let fix = format!("set {key}=CreateTime on the target, and change it after the completion");
+            (AlarmKind::ChangeNotFollowed, cause, fix)
+        }
         Action::Alarm { kind, changed: Side::Target } | Action::Conflict(kind)
             if deletes_more(key, source, target) =>
         {
@@ -215,6 +227,37 @@ fn finding(compared: &ComparedConfigs<'_>, decision: &Decision, now: Duration) -
     };
     let alarm = Alarm::new(kind, cause, fix).of_topic(topic).named(key);
     Some(Finding { alarm, endangers_records, restored })
+}
+
+/// The conditions of the producers' gate `settings` that no longer hold, by config. They follow from the source's
+/// values alone, whichever side has changed.
+fn write_back_findings(compared: &ComparedConfigs<'_>) -> Vec<(String, Finding)> {
+    let ComparedConfigs { topic, source, source_bootstrap, .. } = *compared;
+    let found = |key: &str, needed: &str, harm: &str| {
+        let cause = format!("{topic} has {key}={} on the source, which {harm}", shown(source, key));
+        let fix = format!(
+            "run `kafka-configs.sh --bootstrap-server {} --alter --entity-type topics --entity-name {} --add-config \
+             {key}={needed}`",
+            source_bootstrap.join(","),
+            quoted(topic)
+        );
+        let alarm = Alarm::new(AlarmKind::WriteBackConfig, cause, fix).of_topic(topic).named(key);
+        (key.to_owned(), Finding { alarm, endangers_records: false, restored: None })
+    };
+    let mut findings = Vec::new();
+    if value(source, TIMESTAMPS) == Some("LogAppendTime") {
+        let harm = "replaces the timestamps of the records that the link writes back; the diff lists those records, and \
+                    the target has their original timestamps";
+        findings.push(found(TIMESTAMPS, "CreateTime", harm));
+    }
+    if has_old_format(source) {
+        findings.push(found(
+            "message.format.version",
+            "0.11.0",
+            "rejects the records that the link writes back",
+        ));
+    }
+    findings
 }
 
 fn ineffective_copy(compared: &ComparedConfigs<'_>, key: &str, to: Side) -> Finding {

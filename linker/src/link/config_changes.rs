@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_plans::Side;
 use towpath_plans::changes::{
-    Action, Agreed, Change, ComparedConfig, Decision, Phase, RetentionIntent, Step, Values,
+    Action, Agreed, Change, ComparedConfig, Decision, Phase, RetentionIntent, Step, Values, extends_retention,
 };
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::ConfigSource;
@@ -28,6 +28,8 @@ pub(super) struct ComparedConfigs<'a> {
     /// The producer cutover; `None` while the producers write to the source.
     pub moved: Option<&'a ProducersMove>,
     pub intent: &'a RetentionIntent,
+    /// For the commands in fixes.
+    pub source_bootstrap: &'a [String],
 }
 
 impl ComparedConfigs<'_> {
@@ -70,6 +72,7 @@ impl ComparedConfigs<'_> {
                 source_leads: self.source_leads(),
                 phase: self.phase,
                 intended: self.intent.intended(&key),
+                is_extended: self.intent.is_extended(&key),
             };
             let decision = compared.decide(&mut state, |side| self.change_on(side, &key, &values));
             if !state.is_empty() {
@@ -121,6 +124,11 @@ impl ComparedConfigs<'_> {
             Change::ConfigRemoved
         } else if deletes_more(key, other, changed) {
             Change::RetentionShortened
+        } else if value(other, key)
+            .zip(value(changed, key))
+            .is_some_and(|(other, changed)| extends_retention(key, other, changed))
+        {
+            Change::RetentionExtended
         } else if [BEFORE, AFTER, DIFFERENCE].contains(&key)
             || (key == MESSAGE_BYTES && is_lower(key, other, changed))
         {
@@ -194,6 +202,7 @@ mod tests {
                 phase: Phase::BothWays,
                 moved: Some(&self.moved),
                 intent: &RetentionIntent::default(),
+                source_bootstrap: &[],
             };
             let decisions = compared.decide(&mut self.agreed);
             self.alarms.update(&compared, &decisions, Duration::ZERO);
@@ -234,6 +243,18 @@ mod tests {
             let mut comparisons = Comparisons::new();
             comparisons.steps(key, ("1", Resource), ("1", Resource));
             assert!(comparisons.steps(key, ("1", Resource), ("2", Resource)).is_empty(), "{key}");
+        }
+    }
+
+    #[test]
+    fn an_old_message_format_on_the_source_raises_an_alarm() {
+        for (format, kinds) in [("0.10.2-IV0", vec![AlarmKind::WriteBackConfig]), ("0.11.0-IV2", vec![])] {
+            let mut comparisons = Comparisons::new();
+            comparisons.steps("message.format.version", (format, Resource), ("3.0-IV1", Broker));
+            assert_eq!(
+                Vec::from_iter(comparisons.alarms.all(Duration::ZERO).iter().map(|it| it.kind)),
+                kinds
+            );
         }
     }
 
@@ -281,6 +302,7 @@ mod tests {
                 phase: Phase::BothWays,
                 moved: Some(&moved),
                 intent: &RetentionIntent::default(),
+                source_bootstrap: &[],
             };
             let decisions = compared.decide(&mut agreed);
             alarms.update(&compared, &decisions, now);

@@ -192,6 +192,7 @@ impl Follow {
             phase: self.phase(),
             moved,
             intent,
+            source_bootstrap: &self.mirror.source.config().bootstrap,
         };
         let decisions = compared.decide(agreed);
         self.config_alarms.update(&compared, &decisions, self.mirror.env.elapsed());
@@ -231,6 +232,10 @@ impl Follow {
                     to
                 }
                 Step::Reconcile(Action::Nothing) => continue,
+                Step::Extended => {
+                    self.differ(found, topic, what, "kept: the target retains records for longer");
+                    continue;
+                }
                 Step::Reconcile(Action::Keep) => {
                     self.differ(
                         found,

@@ -74,6 +74,7 @@ impl Follow {
             });
             intent.observe(RetentionObserved {
                 period: if incomplete.contains(name) { None } else { self.source_period(name) },
+                phase: self.phase(),
                 is_new_copy,
                 configs: configs.collect(),
                 only_on_target_before: only_on_target.remove(name).unwrap_or_default(),

@@ -46,6 +46,8 @@ pub(super) struct Examined {
     pub retained: Range<i64>,
     /// Whether `retention.bytes` is the likely cause.
     pub is_full: bool,
+    /// Whether all of the records have expired on the source, whose retention the target's owner has extended.
+    has_expired_on_source: bool,
     /// Whether the link keeps the records.
     pub is_only_copy: bool,
     /// Whether the records are those of a topic that the source has re-created, which an operator has chosen to keep.
@@ -109,7 +111,7 @@ impl Follow {
 
         let mut by_size = BTreeSet::new();
         for (replicator, intent) in &due {
-            if limit("retention.bytes", |key| intent.for_expiry(key)).is_some() {
+            if limit("retention.bytes", |key| intent.for_source_expiry(key)).is_some() {
                 by_size.insert(replicator.id.topic.as_str());
             }
         }
@@ -136,20 +138,27 @@ impl Follow {
         let positions = replicator.positions();
         let deleted = deleted_on_source(replicator, positions.source_log_start);
         let retention_ms = limit("retention.ms", |key| intent.for_expiry(key));
-        let expired_before_ms =
-            retention_ms.map(|ms| self.mirror.env.now_ms() - ms + CLOCK_SKEW_MS.min(ms / 100));
+        let expired_before_ms = |ms: i64| self.mirror.env.now_ms() - ms + CLOCK_SKEW_MS.min(ms / 100);
         let unprocessed = deleted.start.max(self.processed_before(id).await)..deleted.end;
+        let target = &self.mirror.target;
         let retained =
-            first_retained(&self.mirror.target, id, unprocessed, expired_before_ms).await?..deleted.end;
+            first_retained(target, id, unprocessed, retention_ms.map(expired_before_ms)).await?..deleted.end;
+        let source_retention_ms = limit("retention.ms", |key| intent.for_source_expiry(key));
+        let has_expired_on_source = source_retention_ms != retention_ms
+            && !retained.is_empty()
+            && first_retained(target, id, retained.clone(), source_retention_ms.map(expired_before_ms))
+                .await?
+                == retained.end;
 
         // Retention by size never leaves less than its limit. The size of the remaining records is only estimated
         // from their offsets, so half of the limit suffices.
         let log = positions.of(Side::Target);
         let remaining_share = (log.end - deleted.end) as f64 / (log.end - log.start).max(1) as f64;
-        let sizes = size_bytes.zip(limit("retention.bytes", |key| intent.for_expiry(key)));
+        let sizes = size_bytes.zip(limit("retention.bytes", |key| intent.for_source_expiry(key)));
         let examined = Examined {
             source_start: positions.source_log_start,
             is_full: sizes.is_some_and(|(size, limit)| size as f64 * remaining_share >= limit as f64 / 2.0),
+            has_expired_on_source,
             is_only_copy: is_only_copy(intent, id, &retained),
             retained,
             is_earlier_topic: replicator
@@ -189,7 +198,9 @@ impl Follow {
     }
 
     pub(super) fn purge_alarms(&self) -> Vec<Alarm> {
-        self.only_copies(|_, examined| !examined.is_full && !examined.is_earlier_topic)
+        self.only_copies(|_, examined| {
+            !examined.is_full && !examined.has_expired_on_source && !examined.is_earlier_topic
+        })
     }
 
     /// Examines both clusters again, and names the records that only the target has, with one sentence for each

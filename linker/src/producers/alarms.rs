@@ -7,17 +7,19 @@ use towpath_plans::model::format_count;
 use towpath_wire::client::TopicPartition;
 
 use super::Producers;
-use super::early::{early_writes_fix, is_early_write};
+use super::early::{UNLESS_WRITTEN_TWICE, early_writes_fix, is_early_write};
 use crate::link::alarms::one_for_each_topic;
 
 impl Producers {
     pub fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = one_for_each_topic(self.direct_write_alarms());
+        alarms.extend(self.dual_write_alarms());
         alarms.extend(self.reorder_alarms());
         alarms.extend(one_for_each_topic(self.unchecked_order_alarms()));
         alarms.extend(self.transaction_alarms.lock().iter().cloned());
         alarms.extend(self.durability_alarms());
         alarms.extend(self.kafkajs_alarm());
+        alarms.extend(self.capacity_alarm());
         alarms.extend(self.evidence_alarm());
         alarms
     }
@@ -45,7 +47,7 @@ impl Producers {
                 Alarm::new(AlarmKind::DirectWrites, written, early_writes_fix(&self.link))
             } else {
                 let fix = Fix::with(FixAction::CopyDirectWrites.of(self.link.family()), |command| {
-                    format!("move or stop that producer, then run {command}")
+                    format!("move or stop that producer, then run {command}; {UNLESS_WRITTEN_TWICE}")
                 });
                 Alarm::new(AlarmKind::DirectWrites, written, fix)
             };

@@ -21,9 +21,13 @@ pub(super) async fn observe(
     if status.brokers.len() > 1 {
         seen.kafkajs = kafkajs_producers(topics).into_iter().collect();
     }
-    let Some(TargetWal { put_us, batching_delay_ms, has_budget }) = slowest_wal(&status) else {
-        return Ok(());
-    };
+    seen.capacity = loads(&status, topics);
+    Ok(())
+}
+
+/// `None` for the disk WAL.
+pub(super) fn loads(status: &BrokersStatus, topics: &[LinkTopicState]) -> Option<CapacityObserved> {
+    let TargetWal { put_us, batching_delay_ms, has_budget } = slowest_wal(status)?;
     let mut capacity = CapacityObserved {
         put_us,
         batching_delay_ms,
@@ -47,8 +51,7 @@ pub(super) async fn observe(
             })
         }));
     }
-    seen.capacity = Some(capacity);
-    Ok(())
+    Some(capacity)
 }
 
 /// `None` for Kafka, for the disk WAL, and for a broker that does not report its status.

@@ -36,10 +36,13 @@ impl Producers {
         if !mirror.features.relies_on_replicas {
             return;
         }
+        let mut lagging_since = BTreeMap::new();
         loop {
             if mirror.origin() == Side::Source {
                 self.durability_alarms.lock().clear();
-            } else if let Ok(Some(observed)) = self.observe_durability().await {
+                lagging_since.clear();
+            } else if let Ok(Some(mut observed)) = self.observe_durability().await {
+                observed.disregard_brief_lag(&mut lagging_since, mirror.env.elapsed());
                 let alarms = observed.alarms(&self.record().accepted_replication, &self.durability_alarms());
                 *self.durability_alarms.lock() = alarms;
             }

@@ -12,6 +12,10 @@ use towpath_plans::topics::may_be_output_of;
 
 use crate::link::Link;
 
+/// The end of each fix that copies direct writes.
+pub(super) const UNLESS_WRITTEN_TWICE: &str = "if the producer writes each record to both clusters, a copy would double \
+     them: see docs/guides/moving-producers.md#a-producer-that-writes-to-both-clusters";
+
 /// Whether a direct write on `side` would be an early write.
 pub(crate) fn is_early_write(link: &Link, side: Side) -> bool {
     link.mirror.is_early_write(side, &link.journal)
@@ -60,7 +64,7 @@ pub(crate) fn early_writes_fix(link: &Link) -> Fix {
     Fix::with(FixAction::CutoverProducers.of(link.family()), |command| {
         format!(
             "run {command}, so that the link copies these records to {}; if the producer does not belong on {}, stop \
-             it and run `{copy}` instead",
+             it and run `{copy}` instead; {UNLESS_WRITTEN_TWICE}",
             link.source.name, link.target.name
         )
     })

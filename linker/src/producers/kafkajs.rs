@@ -4,18 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use towpath_linker_base::cluster::brokers::describe;
 use towpath_linker_base::error::Side;
-use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::KAFKAJS_FIX;
+use towpath_wire::private::{BrokersStatus, LinkTopicState};
 
 use super::Producers;
 use super::capacity::kafkajs_producers;
-use super::redeploy::poll_topics;
 
-/// The broker lists a producer for ten minutes after its last write.
-const TOPIC_CHECKS_PER_POLL: u32 = 12;
 const ALARM_FOR: Duration = Duration::from_millis(AlarmKind::KafkajsProducer.lasts_ms());
 
 #[derive(Default)]
@@ -52,32 +48,22 @@ impl Producers {
         Some(Alarm::new(AlarmKind::KafkajsProducer, cause, fix).with_hosts(hosts))
     }
 
-    pub(super) async fn watch_kafkajs(&self) {
-        let link = &*self.link;
-        if !link.mirror.features.forwards_producers {
+    pub(super) fn forget_listed_kafkajs(&self) {
+        self.kafkajs.lock().listed.clear();
+    }
+
+    /// `topics` are from a poll after the producer cutover.
+    pub(super) fn check_kafkajs(&self, topics: &[LinkTopicState], status: &BrokersStatus) {
+        // With one broker, no partition changes its leader.
+        if status.brokers.len() <= 1 {
             return;
         }
-        let interval = link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL;
-        let mut connection = None;
-        loop {
-            link.mirror.polls.next(Poll::Cluster, interval).await;
-            if link.mirror.origin() == Side::Source {
-                continue;
-            }
-            let Some(topics) = Box::pin(poll_topics(link, &mut connection)).await else { continue };
-            let listed = &kafkajs_producers(&topics) - &self.kafkajs.lock().accepted;
-            let has_new = !listed.is_subset(&self.kafkajs.lock().listed);
-            if has_new {
-                // With one broker, no partition changes its leader.
-                let status = Box::pin(describe(&link.target.client, Side::Target)).await;
-                if !status.is_ok_and(|status| status.brokers.len() > 1) {
-                    continue;
-                }
-                let mut known = self.kafkajs.lock();
-                known.reported = listed.iter().cloned().collect();
-                known.alarm_until = link.env.elapsed() + ALARM_FOR;
-            }
-            self.kafkajs.lock().listed = listed;
+        let mut known = self.kafkajs.lock();
+        let listed = &kafkajs_producers(topics) - &known.accepted;
+        if !listed.is_subset(&known.listed) {
+            known.reported = listed.iter().cloned().collect();
+            known.alarm_until = self.link.env.elapsed() + ALARM_FOR;
         }
+        known.listed = listed;
     }
 }

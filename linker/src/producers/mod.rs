@@ -12,6 +12,7 @@ mod alarms;
 pub(crate) mod capacity;
 mod deny;
 mod direct;
+mod dual_writes;
 mod durability;
 pub(crate) mod early;
 mod end;
@@ -20,6 +21,7 @@ mod forwarded;
 mod history;
 pub mod joint;
 mod kafkajs;
+mod moved;
 mod observe;
 mod permissions;
 mod redeploy;
@@ -80,6 +82,8 @@ pub struct Producers {
     follows_name: bool,
     transaction_alarms: parking_lot::Mutex<Vec<Alarm>>,
     durability_alarms: parking_lot::Mutex<Vec<Alarm>>,
+    capacity_alarm: parking_lot::Mutex<Option<Alarm>>,
+    dual_writes: parking_lot::Mutex<dual_writes::Findings>,
     kafkajs: parking_lot::Mutex<kafkajs::KnownProducers>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
@@ -146,6 +150,8 @@ impl Producers {
             throttled: Default::default(),
             transaction_alarms: Default::default(),
             durability_alarms: Default::default(),
+            capacity_alarm: Default::default(),
+            dual_writes: Default::default(),
             kafkajs: Default::default(),
         }
     }
@@ -205,6 +211,11 @@ impl Producers {
             )));
         }
         Box::pin(self.prepare_gates(verb, operation)).await?;
+        if verb == MoveKind::Cutover
+            && let Err(error) = Box::pin(self.check_dual_writes(request)).await
+        {
+            return Ok(CommandResult::blocked(&error));
+        }
         let denied = if direct.deny && verb == MoveKind::Cutover {
             self.direct_writers(direct, operation).await?
         } else {

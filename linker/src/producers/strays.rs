@@ -33,6 +33,9 @@ impl Producers {
     ) -> Result<CommandResult<StraysCopyOutcome>, LinkerError> {
         let _held = self.hold()?;
         let waiting = self.copyable_strays().boxed().await?;
+        if let Err(error) = Box::pin(self.check_dual_writes(request)).await {
+            return Ok(CommandResult::blocked(&error));
+        }
         let copied =
             if request.dry_run { 0 } else { self.copy_direct_writes(Some(request.actor.clone())).await? };
         Ok(CommandResult::done(StraysCopyOutcome {
@@ -96,7 +99,8 @@ impl Producers {
             self.keep_reporting(),
             self.keep_recording_moves().boxed(),
             self.watch_redeploy(),
-            self.watch_kafkajs().boxed(),
+            self.watch_moved_producers().boxed(),
+            Urgency::Periodic.scope(self.watch_dual_writes()).boxed(),
             Urgency::Periodic.scope(self.watch_transactions()),
             Urgency::Periodic.scope(self.watch_durability()),
             Box::pin(self.forwarded.keep_saved())

@@ -138,7 +138,9 @@ alarm_kinds! {
     "The mirror of a topic has halted, for example because the topic was created again or truncated."
     OpenTransaction "open_transaction" Warning, Migration, Resolved, starves_groups: true;
     "A transaction has been open for so long that the records after it are not copied."
-    DirectWrites "direct_writes" Warning, Migration, Resolved, starves_groups: true;
+    DualWrites "dual_writes" Critical, Migration, Resolved, starves_groups: true, harms_records: true;
+    "A producer seems to write each record to both clusters, so the link doubles its records."
+    DirectWrites "direct_writes" Warning, Migration, Resolved, starves_groups: true, follows_from: &[AlarmKind::DualWrites];
     "Records that a client wrote to the link's side of a partition have not been copied to the other cluster."
     PaddingFailed "padding_failed" Critical, Migration, Resolved, starves_groups: true;
     "Records are not mirrored, because the link cannot pad offsets."
@@ -154,9 +156,11 @@ alarm_kinds! {
     "The service cannot determine whether the groups can receive all records."
     GroupStalled "group_stalled" Critical, Migration, Resolved, follows_from: MIRROR_STOPS;
     "A group that uses the target has stopped committing while records wait. This also blocks `complete`."
+    WriteBackConfig "write_back_config" Critical, Migration, Resolved, harms_records: true;
+    "After the producer cutover, a config of a source topic alters or rejects the records that the link writes back."
     Differences "differences" Critical, Migration, Resolved;
     "The diff has found records that differ between the clusters."
-    DirectWritesLost "direct_writes_lost" Critical, Migration, Restart, harms_records: true;
+    DirectWritesLost "direct_writes_lost" Critical, Migration, Acknowledged, harms_records: true;
     "A cluster deleted direct writes before they were copied."
     RejectedWrites "rejected_writes" Critical, Migration, After(15 * MINUTE_MS), harms_records: true;
     "The target has rejected writes, so records may be on neither cluster."
@@ -228,12 +232,18 @@ alarm_kinds! {
     "A topic, config, ACL, quota or user was changed on one cluster, and the link does not change the other."
     DurabilityReduced "durability_reduced" Warning, Nothing, Resolved;
     "After the producer cutover, a topic has become less durable on the target than on the source."
+    ProducerNearLimit "producer_near_limit" Warning, Nothing, Resolved;
+    "After the producer cutover, a producer writes nearly as fast as it can on the bundled broker."
+    RollbackWindow "rollback_window" Warning, Nothing, Resolved, follows_from: OUTAGES;
+    "The source will soon delete records that a moved group has not consumed, and that its rollback would need."
     KafkajsProducer "kafkajs_producer" Warning, Nothing, After(15 * MINUTE_MS);
     "A KafkaJS producer that the producer cutover did not accept has begun to write to a cluster of bundled brokers."
     ShortDeleteRetention "short_delete_retention" Warning, Migration, Resolved;
     "A compacted topic can delete its padding too early."
     UnmirroredTopic "unmirrored_topic" Warning, Migration, Resolved;
     "A client uses a topic on the target that no link mirrors."
+    SimilarTopic "similar_topic" Warning, Nothing, Resolved, follows_from: &[AlarmKind::UnmirroredTopic];
+    "No link mirrors a new source topic, which a moved group's subscription pattern may select."
     TargetOnlyChangelog "target_only_changelog" Warning, Migration, Resolved;
     "A changelog topic exists only on the target, so a rollback would lose its state."
     OtherReplicator "other_replicator" Warning, Migration, Resolved;

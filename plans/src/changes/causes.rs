@@ -5,6 +5,7 @@ use super::Change::{self, *};
 /// A config of the brokers also changes the topics that inherit it.
 const CONFIG_CHANGES: &[Change] = &[
     RetentionShortened,
+    RetentionExtended,
     InputLimited,
     TimestampTypeChanged,
     ConfigChanged,

@@ -17,6 +17,8 @@ pub struct ComparedConfig<'a> {
     pub phase: Phase,
     /// See [`super::RetentionIntent`]; `None` for a config that removes no records.
     pub intended: Option<&'a str>,
+    /// See [`super::RetentionIntent::is_extended`].
+    pub is_extended: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub enum Step {
     Pin,
     /// Set the source's value on the target, which has never had it. The target's policy may reject that.
     Initialize,
+    /// The target's owner has chosen a longer retention than the source has.
+    Extended,
     Reconcile(Action),
 }
 
@@ -37,6 +41,7 @@ impl Step {
             Step::Pin | Step::Initialize | Step::Reconcile(Action::Restore(_)) => Some(Side::Target),
             Step::Reconcile(Action::Copy { to }) => Some(to),
             Step::Unsupported
+            | Step::Extended
             | Step::Reconcile(Action::Nothing | Action::Keep | Action::Alarm { .. } | Action::Conflict(_)) => {
                 None
             }
@@ -68,6 +73,11 @@ impl ComparedConfig<'_> {
     pub fn decide(&self, agreed: &mut Agreed, change_on: impl Fn(Side) -> Change) -> Decision {
         let decision =
             |step, permit| Decision { key: self.key.to_owned(), values: self.values.clone(), step, permit };
+        if self.is_extended && self.is_overridden_on_target && self.values.target.as_deref() == self.intended
+        {
+            *agreed = Agreed::on(self.values.clone());
+            return decision(Step::Extended, None);
+        }
         let before = agreed.clone();
         let step = self.propose(agreed, change_on);
         let Some(to) = step.writes_to() else { return decision(step, None) };

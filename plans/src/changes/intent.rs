@@ -4,13 +4,16 @@
 //! source that was emptied while it was inactive looks like one whose owner has just deleted its records. The
 //! link therefore attributes a change to the owner only if the source was active at both comparisons around the
 //! change, without a move in between. After a move, or without this state, the link keeps what the target has.
+//!
+//! The target's owner may also choose a longer retention than the source has. That choice lasts until the source
+//! retains as much, whatever happens on the source meanwhile.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::Agreed;
+use super::{Agreed, Change, Phase, Response, respond};
 use crate::Side;
 use crate::removal::{
     Basis, CLEANUP_POLICY, EXPIRY_CONFIGS, Permit, Removal, authorize, is_retention_config, retains_less,
@@ -48,12 +51,39 @@ struct IntendedConfig {
     /// The clusters' values at the last comparison.
     source: String,
     target: String,
+    /// `Target` if `intended` extends the source's retention. Absent in the state of version 0.6, which did not
+    /// notice such a choice.
+    #[serde(default)]
+    chosen_on: Option<Side>,
+}
+
+impl IntendedConfig {
+    fn is_extended(&self) -> bool {
+        self.chosen_on == Some(Side::Target)
+    }
+
+    /// Whether the target's owner has set `target`, as opposed to the link.
+    fn is_choice_of_target(&self, target: &str) -> bool {
+        let is_new = target != self.target || self.chosen_on.is_none();
+        is_new && target != self.intended
+    }
+}
+
+/// Whether the value `target` of this config keeps every record that `source` keeps, and more.
+pub fn extends_retention(key: &str, source: &str, target: &str) -> bool {
+    // Many tools write the policy `delete` into every topic, which is no choice against compaction.
+    let is_usual_policy = key == CLEANUP_POLICY && target.contains("delete");
+    is_retention_config(key)
+        && retains_less(key, source, target)
+        && !retains_less(key, target, source)
+        && !is_usual_policy
 }
 
 /// One comparison of a topic.
 pub struct RetentionObserved<'a> {
     /// `None` while the target is active, and if a part of the observation has failed.
     pub period: Option<SourcePeriod>,
+    pub phase: Phase,
     /// Whether the target's topic has no records from before this state. Compaction leaves the log start offset
     /// unchanged, so the offsets alone do not show what the source has lost of such records.
     pub is_new_copy: bool,
@@ -86,6 +116,7 @@ impl RetentionIntent {
                         intended: source.clone(),
                         source: source.clone(),
                         target: source.clone(),
+                        chosen_on: Some(Side::Source),
                     },
                 );
             }
@@ -98,7 +129,8 @@ impl RetentionIntent {
         self.is_same_period(period) && !self.source_expires_early()
     }
 
-    /// Whether the source has a shorter retention that the link has declined.
+    /// Whether the source has a shorter retention than intended, because the link has declined a change or the
+    /// target's owner has extended the retention.
     fn source_expires_early(&self) -> bool {
         EXPIRY_CONFIGS.iter().any(|key| {
             self.configs.get(*key).is_some_and(|config| retains_less(key, &config.source, &config.intended))
@@ -133,8 +165,15 @@ impl RetentionIntent {
             self.only_copy_before = observed.only_on_target_before;
         }
         let is_plain_copy = observed.is_new_copy && self.only_copy_before.is_empty();
+        let may_extend = respond(Change::RetentionExtended, Side::Target, observed.phase) == Response::Local;
         for RetentionConfig { key, source, target, is_overridden_on_target } in observed.configs {
-            let intended = match self.configs.get(key) {
+            let known = self.configs.get(key);
+            let was_extended = known.is_some_and(IntendedConfig::is_extended);
+            let is_longer_override = is_overridden_on_target && extends_retention(key, source, target);
+            let is_new_choice = may_extend && known.is_none_or(|known| known.is_choice_of_target(target));
+            let is_chosen = is_longer_override && (was_extended || is_new_choice);
+            let intended = match known {
+                _ if is_chosen => target,
                 None if is_plain_copy => source,
                 None => target,
                 Some(_) if is_overridden_on_target && source == target => target,
@@ -154,10 +193,12 @@ impl RetentionIntent {
                 }
                 Some(known) => &known.intended,
             };
+            let is_extended = (is_chosen || was_extended) && extends_retention(key, source, intended);
             let config = IntendedConfig {
                 intended: intended.to_owned(),
                 source: source.to_owned(),
                 target: target.to_owned(),
+                chosen_on: Some(if is_extended { Side::Target } else { Side::Source }),
             };
             self.configs.insert(key.to_owned(), config);
         }
@@ -166,6 +207,16 @@ impl RetentionIntent {
 
     pub fn intended(&self, key: &str) -> Option<&str> {
         Some(&self.configs.get(key)?.intended)
+    }
+
+    /// Whether the intended value is one that the target's owner has chosen, and that keeps more than the source's.
+    pub fn is_extended(&self, key: &str) -> bool {
+        self.configs.get(key).is_some_and(IntendedConfig::is_extended)
+    }
+
+    /// The value by which the source deletes records without surprising anybody.
+    pub fn for_source_expiry(&self, key: &str) -> Option<&str> {
+        if self.is_extended(key) { self.last_on_source(key) } else { self.for_expiry(key) }
     }
 
     /// The value by which the link decides that records on the target have expired. An operator may have extended
@@ -235,6 +286,7 @@ mod tests {
         for &(period, source, target) in comparisons {
             intent.observe(RetentionObserved {
                 period: period.map(SourcePeriod),
+                phase: if period.is_some() { Phase::Linked } else { Phase::BothWays },
                 is_new_copy: false,
                 configs: vec![RetentionConfig { key, source, target, is_overridden_on_target: true }],
                 only_on_target_before: if period == Some(2) { [(0, 5)].into() } else { BTreeMap::new() },
@@ -255,6 +307,35 @@ mod tests {
     fn the_active_source_does_not_shorten_the_retention_of_an_only_copy() {
         let intent = after("retention.ms", &[(Some(2), "30", "30"), (Some(2), "5", "30")]);
         assert_eq!(intent.intended("retention.ms"), Some("30"));
+    }
+
+    #[test]
+    fn the_links_own_write_extends_nothing() {
+        let comparisons =
+            [(Some(0), "7", "7"), (Some(0), "30", "7"), (Some(0), "1", "30"), (Some(0), "1", "30")];
+        let intent = after("retention.ms", &comparisons);
+        assert_eq!((intent.intended("retention.ms"), intent.is_extended("retention.ms")), (Some("1"), false));
+    }
+
+    #[test]
+    fn an_extension_that_version_0_6_has_ignored_is_kept() {
+        let stored =
+            r#"{"period":0,"configs":{"retention.ms":{"intended":"1","source":"1","target":"365"}}}"#;
+        let mut intent: RetentionIntent = serde_json::from_str(stored).unwrap();
+        intent.observe(RetentionObserved {
+            period: Some(SourcePeriod::BEFORE_ANY_MOVE),
+            phase: Phase::Linked,
+            is_new_copy: false,
+            configs: vec![RetentionConfig {
+                key: "retention.ms",
+                source: "1",
+                target: "365",
+                is_overridden_on_target: true,
+            }],
+            only_on_target_before: BTreeMap::new(),
+        });
+        assert_eq!(intent.for_expiry("retention.ms"), Some("365"));
+        assert_eq!(intent.for_source_expiry("retention.ms"), Some("1"));
     }
 
     #[test]

@@ -18,7 +18,9 @@ pub use self::agreed::{Action, Agreed, Values};
 pub use self::causes::{EXPIRIES, REQUESTS};
 pub use self::config::{ComparedConfig, Decision, Step};
 pub use self::deletions::{consumes_on, first_needed};
-pub use self::intent::{RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod};
+pub use self::intent::{
+    RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod, extends_retention,
+};
 use crate::Side;
 use crate::alarms::AlarmKind;
 
@@ -52,6 +54,7 @@ changes! {
     RecordsDeleted "Delete records"
     RecordsExpired "Let records expire"
     RetentionShortened "Change a topic config so that more records are deleted"
+    RetentionExtended "Change a topic config so that more records are kept"
     InputLimited "Lower `max.message.bytes`, or change a timestamp bound"
     TimestampTypeChanged "Change `message.timestamp.type`"
     ConfigChanged "Change another topic config"
@@ -158,10 +161,13 @@ pub fn respond(change: Change, side: Side, phase: Phase) -> Response {
         // The link changes no topic of the source before the producer cutover.
         (C::PartitionsAdded, Source) => Follow,
         (C::PartitionsAdded, Target) => by_producers(Alarm(AlarmKind::TopicSync), Follow),
-        (C::InputLimited | C::TimestampTypeChanged | C::ConfigChanged | C::ConfigRemoved, Source) => Follow,
+        (C::RetentionExtended | C::InputLimited | C::ConfigChanged | C::ConfigRemoved, Source) => Follow,
+        // A longer history is a reason to migrate, and the source may have no room for it.
+        (C::RetentionExtended, Target) => by_producers(Local, Follow),
         (C::ConfigChanged, Target) => by_producers(not_followed, Follow),
         (C::InputLimited, Target) => by_producers(Restore(RetentionChanged), Follow),
-        // With the target's timestamp type, the source could replace the timestamps of written-back records.
+        // With `LogAppendTime`, the source replaces the timestamps of written-back records.
+        (C::TimestampTypeChanged, Source) => by_producers(Follow, Alarm(AlarmKind::WriteBackConfig)),
         (C::TimestampTypeChanged, Target) => by_producers(Restore(RetentionChanged), not_followed),
         // A topic operator removes every config that its own definition of the topic lacks.
         (C::ConfigRemoved, Target) => Restore(RetentionChanged),

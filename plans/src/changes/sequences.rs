@@ -60,6 +60,10 @@ struct World {
     moves: u64,
     /// The owner has given up the records before this offset. The link cannot read this ledger.
     given_up_before: i64,
+    /// The longer retention that the target's owner has chosen. It is part of that ledger.
+    extension: Option<i64>,
+    /// Whether the link has compared the clusters since the last event.
+    is_compared: bool,
     agreed: Option<Agreed>,
     intent: RetentionIntent,
 }
@@ -73,6 +77,8 @@ impl World {
             clusters,
             moves: 0,
             given_up_before: 0,
+            extension: None,
+            is_compared: false,
             agreed: None,
             intent: RetentionIntent::default(),
         };
@@ -97,7 +103,16 @@ impl World {
     /// Returns whether every record that the link had to keep is still there.
     fn step(&mut self, event: Event, timing: Timing) -> bool {
         match event {
-            Event::SetRetention(side, retention) => self.set_retention(side, Some(retention)),
+            Event::SetRetention(side, retention) => {
+                // No cluster shows a change that is undone, or followed by a move, before the next comparison.
+                let is_seen = timing == Timing::ThenCompared && self.on(side).retention() != retention;
+                if side == Target && is_seen && self.active() == Source && self.is_compared {
+                    self.extension = Some(retention);
+                } else if side == Target {
+                    self.extension = None;
+                }
+                self.set_retention(side, Some(retention));
+            }
             // A topic operator's removal is no decision about records. The link must undo it in time.
             Event::RemoveOverride(Target) => self.on(Target).retention_override = None,
             Event::RemoveOverride(Source) => self.set_retention(Source, None),
@@ -111,14 +126,22 @@ impl World {
                 self.agreed = None;
                 self.intent = RetentionIntent::default();
                 self.moves %= 2;
+                self.extension = self.extension.filter(|_| self.is_compared);
             }
         }
+        let on_source = self.on(Source).retention();
+        self.extension = self.extension.filter(|retention| *retention > on_source);
+        self.is_compared = false;
         // A service compares the clusters when it starts.
         if timing == Timing::Unobserved && !matches!(event, Event::Restart | Event::LoseState) {
             self.expire();
             return true;
         }
-        let limits = self.clusters.each_ref().map(|cluster| cluster.log_start.max(self.given_up_before));
+        let mut limits = self.clusters.each_ref().map(|cluster| cluster.log_start.max(self.given_up_before));
+        if self.extension.is_some() {
+            let extended = Cluster { retention_override: self.extension, ..*self.on(Target) };
+            limits[Target as usize] = extended.retained_from();
+        }
         for _ in 0..2 {
             self.compare();
             self.expire();
@@ -140,6 +163,7 @@ impl World {
 
     /// One comparison of the link.
     fn compare(&mut self) {
+        self.is_compared = true;
         let [source, target] = self.clusters.clone();
         let [on_source, on_target] = [&source, &target].map(|cluster| cluster.retention().to_string());
         let is_overridden_on_target = target.retention_override.is_some();
@@ -152,6 +176,7 @@ impl World {
         self.intent.forget_gone(|_| target.log_start);
         self.intent.observe(RetentionObserved {
             period: (self.active() == Source).then_some(SourcePeriod(self.moves)),
+            phase,
             is_new_copy: false,
             configs: vec![RetentionConfig {
                 key: KEY,
@@ -174,12 +199,13 @@ impl World {
             source_leads,
             phase,
             intended,
+            is_extended: self.intent.is_extended(KEY),
         };
         let change_on = |side| match side {
             Target if !is_overridden_on_target => Change::ConfigRemoved,
             Target if target.retention() < source.retention() => Change::RetentionShortened,
             Source if source.retention() < target.retention() => Change::RetentionShortened,
-            Source | Target => Change::ConfigChanged,
+            Source | Target => Change::RetentionExtended,
         };
         let write = match self.rules {
             Rules::TableAlone => {

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use super::evaluate::Finding;
 use super::{Gate, GateName, Risk};
+use crate::alarms::{Alarm, AlarmKind};
 use crate::model::format_size;
 
 /// Kafka's default for `max.in.flight.requests.per.connection`. Each request has at most one batch for a
@@ -19,6 +20,8 @@ const OTHER_BATCH_BYTES: u64 = 1_000_000;
 /// An acknowledgement that is slower by less than this, or less than twice as slow, is not worth a warning.
 const NOTICEABLE_US: u64 = 20_000;
 const LISTED_MAX: usize = 3;
+/// The share of its limit from which a producer raises the alarm.
+const ALARM_PERCENT: u64 = 80;
 /// A put to S3 Standard, for the forecast of a target that has not written yet.
 const ASSUMED_PUT_US: u64 = 30_000;
 
@@ -256,6 +259,22 @@ impl CapacityObserved {
         Some(finding.gate(GateName::Capacity, limit))
     }
 
+    /// The alarm after the producer cutover. A producer cannot exceed its limit there, so one that needs more shows
+    /// only as a rate near that limit.
+    pub fn alarm(&self) -> Option<Alarm> {
+        let (load @ ProducerLoad { client, partition, bytes_per_s, .. }, limit) = self.tightest()?;
+        if bytes_per_s * 100 < limit * ALARM_PERCENT {
+            return None;
+        }
+        let cause = format!(
+            "{client} has written {}/s to {partition}, and can sustain about {}/s, so its sends may block or expire",
+            format_size(*bytes_per_s),
+            format_size(limit)
+        );
+        let alarm = Alarm::new(AlarmKind::ProducerNearLimit, cause, self.throughput_fix(load));
+        Some(alarm.with_hosts(client.rsplit(' ').next()))
+    }
+
     fn throughput_fix(&self, load: &ProducerLoad) -> String {
         let on_brokers = broker_fix(self.budget_delay_ms(load) > 0);
         let (requests, batch_bytes) = load.assumed_window();
@@ -324,6 +343,16 @@ pub(super) fn kafkajs(clients: &[String]) -> Option<Gate> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_moved_producer_near_its_limit_raises_an_alarm() {
+        let limit = TargetWal::DEFAULT.java_bytes_per_s();
+        for (bytes_per_s, is_raised) in [(limit / 2, false), (limit * 9 / 10, true)] {
+            let producers = vec![ProducerLoad::java(bytes_per_s)];
+            let alarm = CapacityObserved { producers, ..TargetWal::DEFAULT.assumed() }.alarm();
+            assert_eq!(alarm.is_some_and(|alarm| alarm.fix.text.contains("batch.size")), is_raised);
+        }
+    }
     use crate::gates::Verdict::{Fail, Pass};
 
     #[test]

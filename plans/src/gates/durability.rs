@@ -2,6 +2,7 @@
 //! kept.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ use crate::model::format_count;
 
 /// The maximum number of topics that the gate lists.
 const LISTED_MAX: usize = 3;
+const LAGGING_MAX: Duration = Duration::from_secs(600);
 
 /// How one cluster protects the records of a topic. `None` stands for a config that the cluster does not
 /// report.
@@ -39,8 +41,8 @@ impl Durability {
     }
 
     fn replication(&self) -> Replication {
-        let Durability { replicas, min_in_sync, has_unclean_elections, .. } = *self;
-        Replication { replicas, min_in_sync, has_unclean_elections }
+        let Durability { replicas, min_in_sync, has_unclean_elections, is_tiered, .. } = *self;
+        Replication { replicas, min_in_sync, has_unclean_elections, is_tiered }
     }
 
     fn in_sync_replicas(&self) -> usize {
@@ -52,18 +54,22 @@ impl Durability {
     }
 }
 
-/// The part of [`Durability`] that is watched after the producer cutover. Retention has its own alarms, and
-/// replicas lag after every restart of a broker.
+/// The part of [`Durability`] that `--accept durability` accepts for good. Retention has its own alarms, and lagging
+/// replicas are meant to catch up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
     replicas: usize,
     min_in_sync: Option<usize>,
     has_unclean_elections: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_tiered: bool,
 }
 
 impl From<Replication> for Durability {
-    fn from(Replication { replicas, min_in_sync, has_unclean_elections }: Replication) -> Durability {
-        Durability { replicas, min_in_sync, has_unclean_elections, ..Durability::default() }
+    fn from(
+        Replication { replicas, min_in_sync, has_unclean_elections, is_tiered }: Replication,
+    ) -> Durability {
+        Durability { replicas, min_in_sync, has_unclean_elections, is_tiered, ..Durability::default() }
     }
 }
 
@@ -79,17 +85,24 @@ impl TopicDurability {
     /// How the target's replication is weaker than both the source's and the `accepted` one. `None` if a
     /// cluster did not describe the topic.
     fn weaker_replication(&self, accepted: Option<&Replication>) -> Option<Weaknesses> {
-        let mut needed = self.source.as_ref()?.replication();
+        let (source, target) = self.source.as_ref().zip(self.target.as_ref())?;
+        let mut needed = source.replication();
         if let Some(accepted) = accepted {
             needed.replicas = needed.replicas.min(accepted.replicas);
             needed.min_in_sync = needed.min_in_sync.min(accepted.min_in_sync);
             needed.has_unclean_elections |= accepted.has_unclean_elections;
+            needed.is_tiered &= accepted.is_tiered;
         }
-        let target = Some(self.target.as_ref()?.replication().into());
+        // The source's policy decides whether the topic can be tiered. The target's policy has another alarm.
+        let watched = |replication: Replication, lagging_replicas| Durability {
+            lagging_replicas,
+            cleanup_policy: source.cleanup_policy.clone(),
+            ..replication.into()
+        };
         Some(Weaknesses::of(&TopicDurability {
             topic: self.topic.clone(),
-            source: Some(needed.into()),
-            target,
+            source: Some(watched(needed, 0)),
+            target: Some(watched(target.replication(), target.lagging_replicas)),
         }))
     }
 }
@@ -214,6 +227,19 @@ impl DurabilityObserved {
             .collect()
     }
 
+    /// Disregards the target's lagging replicas unless they have lagged for [`LAGGING_MAX`], because replicas lag
+    /// after every restart of a broker. `since` has the time from which each topic's replicas have lagged.
+    pub fn disregard_brief_lag(&mut self, since: &mut BTreeMap<String, Duration>, now: Duration) {
+        for TopicDurability { topic, target, .. } in &mut self.topics {
+            let Some(target) = target else { continue };
+            if target.lagging_replicas == 0 {
+                since.remove(topic);
+            } else if now < *since.entry(topic.clone()).or_insert(now) + LAGGING_MAX {
+                target.lagging_replicas = 0;
+            }
+        }
+    }
+
     /// The alarms after the producer cutover. A topic that was not described keeps its `previous` alarm.
     pub fn alarms(&self, accepted: &BTreeMap<String, Replication>, previous: &[Alarm]) -> Vec<Alarm> {
         let mut alarms = Vec::new();
@@ -309,6 +335,26 @@ mod tests {
             let gate = gate(Some(target));
             assert!(gate.verdict == Verdict::Fail && gate.fix.contains(fix), "{gate:?}");
         }
+    }
+
+    #[test]
+    fn lost_tiering_and_a_lasting_lag_raise_the_alarm() {
+        let causes = |target: Durability, since: &mut BTreeMap<String, Duration>, now| {
+            let topics =
+                vec![TopicDurability { topic: "views".into(), source: Some(source()), target: Some(target) }];
+            let mut observed = DurabilityObserved { topics, bootstrap: "modern:9092".into() };
+            observed.disregard_brief_lag(since, now);
+            observed.alarms(&BTreeMap::new(), &[]).into_iter().map(|alarm| alarm.cause).collect::<String>()
+        };
+        let since = &mut BTreeMap::new();
+        assert!(
+            causes(Durability { is_tiered: false, ..source() }, since, Duration::ZERO).contains("tiered")
+        );
+        let lagging = || Durability { lagging_replicas: 2, ..source() };
+        assert_eq!(causes(lagging(), since, Duration::ZERO), "");
+        assert!(causes(lagging(), since, LAGGING_MAX).contains("1 replica in sync"));
+        assert_eq!(causes(source(), since, 2 * LAGGING_MAX), "");
+        assert_eq!(causes(lagging(), since, 3 * LAGGING_MAX), "");
     }
 
     #[test]

@@ -7,8 +7,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use self::GatedCommand::{
-    Cancel, Complete, CompleteGroup, Connectors, Cutover, CutoverProducers, Resume, Rollback,
-    RollbackProducers, TableMove, TableRemove, TableResume,
+    Cancel, Complete, CompleteGroup, Connectors, CopyDirectWrites, Cutover, CutoverProducers, Resume,
+    Rollback, RollbackProducers, TableMove, TableRemove, TableResume,
 };
 use super::{GateName, shell_word};
 
@@ -31,6 +31,7 @@ pub enum Risk {
     Kafkajs,
     Durability,
     Strays,
+    DualWrites,
     NoStop,
     Unplanned,
     Unlisted,
@@ -57,6 +58,7 @@ pub enum GatedCommand {
     Complete,
     Resume,
     Cancel,
+    CopyDirectWrites,
     TableMove,
     TableResume,
     TableRemove,
@@ -115,6 +117,8 @@ pub const RISKS: &[RiskSpec] = &[
         consequence: "the target may lose or delete records that the source would have kept" },
     RiskSpec { risk: Risk::Strays, name: "strays", value: None, gate: None, commands: &[Complete, Cancel],
         consequence: "direct writes remain only on the cluster that received them" },
+    RiskSpec { risk: Risk::DualWrites, name: "dual-writes", value: None, gate: None, commands: &[CutoverProducers, CopyDirectWrites],
+        consequence: "both clusters have the records twice that a producer wrote to both" },
     RiskSpec { risk: Risk::NoStop, name: "no-stop", value: None, gate: None, commands: &[Complete, CompleteGroup],
         consequence: "no deny ACL stops clients on the source" },
     RiskSpec { risk: Risk::Unplanned, name: "unplanned", value: Some("GROUP"), gate: None, commands: &[Complete],
@@ -177,6 +181,7 @@ impl GatedCommand {
             Complete => "complete",
             Resume => "resume",
             Cancel => "cancel",
+            CopyDirectWrites => "strays copy",
             TableMove => "table move",
             TableResume => "table resume",
             TableRemove => "table remove",

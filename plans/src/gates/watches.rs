@@ -23,52 +23,41 @@ impl Watch {
                 OnlyDuringMove
             }
             G::Diff => Watched(&[A::Differences]),
-            G::MirrorLag => PartlyWatched(
-                &[A::MirrorHalted, A::Starvation],
-                "`gates.lag_max`, for which Prometheus has the alert `TowpathMirrorLagging`",
-            ),
+            G::MirrorLag => Watched(&[A::MirrorHalted, A::MirrorBehind, A::Starvation]),
             G::OpenTransactions => Watched(&[A::OpenTransaction]),
             G::Members => PartlyWatched(
-                &[A::UnmirroredTopic, A::JobOnInactiveSide, A::HoldExpired],
-                "a new source topic that only a subscription pattern selects",
+                &[A::UnmirroredTopic, A::SimilarTopic, A::JobOnInactiveSide, A::HoldExpired],
+                "the subscription pattern of a classic consumer, which no cluster reports",
             ),
             G::MembersReady => Watched(&[A::GroupWithoutMembers, A::GroupStopped, A::GroupStalled]),
             G::Permissions => Watched(&[A::MirrorDenied, A::MissingPermission, A::PaddingDenied]),
             G::EvidenceWritable => Watched(&[A::StoreUnavailable]),
-            G::WayBack => {
-                Unwatched("the rollback window, for which Prometheus has the alert `TowpathWayBackShort`")
-            }
+            G::WayBack => Watched(&[A::RollbackWindow]),
             G::Writes | G::Topics => PartlyWatched(
                 &[A::UnmirroredTopic, A::RejectedWrites, A::DirectWrites],
-                "the requests that a Kafka target rejects",
+                "the requests that a Kafka target rejects, which Kafka does not report",
             ),
             G::Streams => Watched(&[A::TargetOnlyChangelog, A::UnmirroredTopic]),
             G::ExactlyOnce => Watched(&[A::HoldExpired, A::ConsumedWhileInactive, A::TransactionalIdExpiry]),
             G::Positions => Watched(&[A::OffsetSync, A::OffsetUntranslatable, A::RecordsSkipped]),
-            G::Settings => PartlyWatched(
-                &[A::RetentionChanged, A::ChangeNotFollowed, A::ShortDeleteRetention],
-                "the source's timestamp type and message format",
-            ),
-            G::Durability => PartlyWatched(
-                &[A::DurabilityReduced, A::RetentionChanged],
-                "lagging replicas and tiered storage",
-            ),
+            G::Settings => Watched(&[
+                A::WriteBackConfig,
+                A::RetentionChanged,
+                A::ChangeNotFollowed,
+                A::ShortDeleteRetention,
+            ]),
+            G::Durability => Watched(&[A::DurabilityReduced, A::RetentionChanged]),
             G::OpenFiles => Watched(&[A::OpenFiles]),
             G::Access => PartlyWatched(
                 &[A::AccessRemoved, A::AccessNotCopied, A::ChangeNotFollowed],
                 "`super.users` and `allow.everyone.if.no.acl.found`, which no cluster reports",
             ),
             G::Schemas => Watched(&[A::SchemasUnresolved, A::SchemaCopy, A::SchemaLate]),
-            G::Reading => {
-                PartlyWatched(&[A::GroupWithoutMembers, A::Starvation], "members that stop committing")
-            }
+            G::Reading => Watched(&[A::GroupWithoutMembers, A::GroupStalled, A::Starvation]),
             G::Forwarding => Watched(&[A::RejectedWrites, A::WritesRetried]),
-            G::DirectWriters => PartlyWatched(
-                &[A::DirectWrites, A::DirectWritesLost],
-                "the ACLs of `--deny-direct`; `complete` checks the ACLs again",
-            ),
+            G::DirectWriters => Watched(&[A::DirectWrites, A::DualWrites, A::DirectWritesLost]),
             G::Readiness => Watched(&[A::ReadinessFailed]),
-            G::Capacity => Unwatched("the producers' rates"),
+            G::Capacity => Watched(&[A::ProducerNearLimit]),
             G::Kafkajs => Watched(&[A::KafkajsProducer]),
         }
     }

@@ -4,8 +4,10 @@
 mod clients;
 mod conventions;
 pub mod defaults;
+pub mod dual_writes;
 pub mod identity;
 mod outputs;
+mod patterns;
 pub mod restart;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ pub use conventions::{
     Companion, CompanionKind, Consumer, companions, holds_state, is_per_cluster, is_state_topic,
 };
 pub use outputs::may_be_output_of;
+pub use patterns::similar_topics;
 
 /// A principal that may use more topics beyond those of its groups has a team's permissions, which say little
 /// about one application.

@@ -22,14 +22,14 @@ use towpath_wire::client::admin::{
 use crate::starvation::{Target, done, ended, partition, raised, with_moved_group};
 use crate::{FAMILY, LIMIT, request};
 
-const TOPIC: &str = "views";
-const RETENTION: &str = "retention.ms";
-const HOUR: &str = "3600000";
+pub(crate) const TOPIC: &str = "views";
+pub(crate) const RETENTION: &str = "retention.ms";
+pub(crate) const HOUR: &str = "3600000";
 const DEFAULT_WEEK: &str = "604800000";
-const MONTH: &str = "2592000000";
-const KINDS: [Target; 2] = [Target::Bundled, Target::Kafka];
+pub(crate) const MONTH: &str = "2592000000";
+pub(crate) const KINDS: [Target; 2] = [Target::Bundled, Target::Kafka];
 
-async fn start(kind: Target) -> Estate {
+pub(crate) async fn start(kind: Target) -> Estate {
     let folder = tempfile::tempdir().unwrap();
     let source = Cluster::start(&folder.path().join("source"), false).await;
     let data = folder.path().join("target");
@@ -44,7 +44,7 @@ async fn start(kind: Target) -> Estate {
 }
 
 /// The topic keeps its records for a month. It has two expired records, and then eight new ones.
-async fn linked(kind: Target) -> Estate {
+pub(crate) async fn linked(kind: Target) -> Estate {
     let estate = start(kind).await;
     create_topic(&estate.source.client, NewTopic::new(TOPIC, 1).with_config(RETENTION, MONTH)).await.unwrap();
     let mut expired = BatchBuilder::new(0);
@@ -64,7 +64,7 @@ fn plan() -> String {
     )
 }
 
-async fn link(estate: &Estate) {
+pub(crate) async fn link(estate: &Estate) {
     done(estate.service.link("plan.yaml", &plan(), &request()).await.unwrap().ended().await);
     done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
@@ -81,19 +81,19 @@ pub(crate) async fn move_producers(estate: &Estate, kind: MoveKind) {
 }
 
 /// Produces to the source, and waits until the records are mirrored and compared.
-async fn append(estate: &Estate, count: usize) {
+pub(crate) async fn append(estate: &Estate, count: usize) {
     let end = produce(&estate.source.client, &partition(TOPIC), count).await.unwrap() + count as i64;
     await_offset(&estate.target, OffsetSpec::Latest, end).await;
     done(estate.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
 
-async fn compare(estate: &Estate) {
+pub(crate) async fn compare(estate: &Estate) {
     estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
 }
 
 /// The target's log start offset once the link has acted. One fetch reports a deletion, a comparison approves it,
 /// and the next append carries it to the bundled broker.
-async fn settled_log_start(estate: &Estate) -> i64 {
+pub(crate) async fn settled_log_start(estate: &Estate) -> i64 {
     append(estate, 1).await;
     compare(estate).await;
     append(estate, 1).await;
@@ -104,7 +104,7 @@ async fn log_start(cluster: &Cluster, topic: &str) -> i64 {
     list_offset(&cluster.client, &partition(topic), OffsetSpec::Earliest).await.unwrap().offset
 }
 
-async fn commit(cluster: &Cluster, topic: &str, offset: i64) {
+pub(crate) async fn commit(cluster: &Cluster, topic: &str, offset: i64) {
     let offsets = [(partition(topic), CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
     let results = offset_commit(&cluster.client, "ranker", &CommitAs::NonMember, &offsets).await.unwrap();
     assert!(results.values().all(Result::is_ok), "{results:?}");
@@ -119,19 +119,19 @@ async fn with_delayed_purge() -> Estate {
     estate
 }
 
-async fn await_offset(cluster: &Cluster, spec: OffsetSpec, offset: i64) {
+pub(crate) async fn await_offset(cluster: &Cluster, spec: OffsetSpec, offset: i64) {
     let reached = wait::until("the offset", LIMIT, async || {
         Ok((list_offset(&cluster.client, &partition(TOPIC), spec).await?.offset == offset).then_some(()))
     });
     reached.await.unwrap();
 }
 
-async fn purge(cluster: &Cluster, before: i64) {
+pub(crate) async fn purge(cluster: &Cluster, before: i64) {
     let outcomes = delete_records(&cluster.client, &[(partition(TOPIC), before)]).await.unwrap();
     assert!(outcomes.values().all(Result::is_ok), "{outcomes:?}");
 }
 
-async fn set_retention(cluster: &Cluster, value: Option<&str>) {
+pub(crate) async fn set_retention(cluster: &Cluster, value: Option<&str>) {
     let change = match value {
         Some(value) => ConfigChange::Set(RETENTION.into(), value.into()),
         None => ConfigChange::Unset(RETENTION.into()),
@@ -139,12 +139,12 @@ async fn set_retention(cluster: &Cluster, value: Option<&str>) {
     alter_configs(&cluster.client, &ConfigResource::Topic(TOPIC.into()), &[change]).await.unwrap();
 }
 
-async fn retention(cluster: &Cluster) -> String {
+pub(crate) async fn retention(cluster: &Cluster) -> String {
     let mut described = describe_topic_configs(&cluster.client, &[TOPIC]).await.unwrap();
     described.remove(TOPIC).unwrap().unwrap()[RETENTION].value.clone().unwrap()
 }
 
-fn is_only_copy(alarm: &Alarm) -> bool {
+pub(crate) fn is_only_copy(alarm: &Alarm) -> bool {
     alarm.kind == AlarmKind::ChangeNotFollowed && alarm.cause.starts_with("only the target has")
 }
 

@@ -106,6 +106,8 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         | UnlinkedClients
         | UnplannedGroups
         | DuplicateProducer
+        | DualWrites
+        | SimilarTopic
         | ForeignMember
         | GroupTopicsMissing
         | UnsupportedGroup
@@ -117,7 +119,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         // Configs and addresses keep their defaults, and the estate is small.
         FillingFailed | OffsetsDiffer | RetentionChanged | ShortDeleteRetention | EarlyNameSwitch
         | ServiceAddress | ClientBootstrap | FamilyNotRunning | OpenFiles | Overload => None,
-        ChangeNotFollowed => None,
+        ChangeNotFollowed | WriteBackConfig | RollbackWindow | ProducerNearLimit => None,
         // Each cluster has one broker.
         DurabilityReduced | KafkajsProducer => None,
         // The plan has no budgets, and requires no domain.

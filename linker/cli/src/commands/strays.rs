@@ -3,7 +3,9 @@
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCandidates;
 use towpath_api::{CommandBody, StraysSeen, exit};
+use towpath_plans::gates::{Acceptance, GatedCommand};
 
+use super::accept::AcceptParser;
 use super::completion;
 use crate::failure::ExitResult;
 use crate::output::Output;
@@ -38,6 +40,9 @@ pub struct CopyArguments {
     /// Family name
     #[arg(add = ArgValueCandidates::new(completion::families))]
     family: String,
+    /// Proceed although this gate blocks the command, and record that in the evidence
+    #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::CopyDirectWrites]))]
+    accept: Vec<Acceptance>,
     #[command(flatten)]
     asked: Asked,
     /// Where the service is.
@@ -52,9 +57,13 @@ pub async fn list(arguments: ListArguments, output: Output) -> ExitResult {
     Ok(exit::DONE)
 }
 
-/// Brings them over, and follows.
+/// Starts the copy, and follows the operation.
 pub async fn copy(arguments: CopyArguments, output: Output) -> ExitResult {
-    let body = CommandBody { request: arguments.asked.request(), ..CommandBody::default() };
+    let body = CommandBody {
+        request: arguments.asked.request(),
+        accept: arguments.accept,
+        ..CommandBody::default()
+    };
     let api = arguments.talk.api()?;
     let begun = api.post(&of_family(&arguments.family, "strays/copy"), &body).await?;
     follow::to_the_end(&api, begun, &output).await

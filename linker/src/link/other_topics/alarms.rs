@@ -20,6 +20,7 @@ use towpath_wire::private::{MIRROR_MAKER_PRODUCER, TimedUse, TopicUse};
 use super::elsewhere::{Creator, creators};
 use super::evidence::{Instances, RECENT_MS, client_of};
 use super::members::{PlannedMembers, fits_best};
+use super::patterns::similar_topic_alarms;
 use super::subscriptions::subscription_alarms;
 use super::survey::{TopicListing, TopicSurvey, records_requests, release_if_unused};
 use super::target_only::target_only_alarm;
@@ -151,6 +152,7 @@ impl OtherTopics {
         raised.claimed.extend(starving.iter().filter_map(|alarm| alarm.subject.topic.clone()));
         raised.own.extend(starving);
         raised.own.extend(Box::pin(self.replication_alarms(link, &listing)).await);
+        raised.own.extend(Box::pin(self.pattern_alarms(link, &listing)).await);
         let is_foreign = |group: &str| plan.group(group).is_none();
         if !records_requests(&link.target) {
             let (appeared, mut may_be_own) = (self.appeared(link, &listing).await?, false);
@@ -242,6 +244,14 @@ impl OtherTopics {
     /// A failed observation ends no alarm.
     fn earlier_subscription_alarms(&self) -> Vec<Alarm> {
         self.requests.lock().own.iter().filter(|alarm| alarm.starvation.is_some()).cloned().collect()
+    }
+
+    /// A failed observation ends no alarm.
+    async fn pattern_alarms(&self, link: &Link, listing: &TopicListing) -> Vec<Alarm> {
+        let mut earlier = self.requests.lock().own.clone();
+        earlier.retain(|alarm| alarm.kind == AlarmKind::SimilarTopic);
+        let reported = earlier.iter().filter_map(|alarm| alarm.subject.topic.clone()).collect();
+        similar_topic_alarms(link, listing, &reported).await.ok().flatten().unwrap_or(earlier)
     }
 
     async fn replication_alarms(&self, link: &Link, listing: &TopicListing) -> Vec<Alarm> {

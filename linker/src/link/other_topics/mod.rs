@@ -6,6 +6,7 @@ mod elsewhere;
 mod evidence;
 mod history;
 mod members;
+mod patterns;
 mod subscriptions;
 mod survey;
 mod target_only;
