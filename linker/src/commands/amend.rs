@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use towpath_api::{Request, exit};
+use towpath_api::outcome::LinkStateOutcome;
+use towpath_api::{Outcome, Request};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::Entry;
@@ -18,12 +19,6 @@ impl Service {
         let operation = self.operations.begin(OperationKind::Link, &plan.family, request);
         let (service, request, progress) = (self.clone(), request.clone(), operation.clone());
         self.runner.run(&operation, async move {
-            if request.dry_run {
-                return dry(
-                    &progress,
-                    "would change only the budgets and measurements of the completed family",
-                );
-            }
             CommandResult::of(Box::pin(service.record_amendment(plan, &request, &progress)).await)
         });
         operation
@@ -38,9 +33,21 @@ impl Service {
         let ledger = self.measuring.measured(&plan.family).await?.ledger;
         let _guard = self.locks.acquire(&plan.family).await;
         let record = self.record_of(&plan.family)?;
-        if record.link.state != LinkState::Completed || !record.linked.plan.is_amended_by(&plan) {
+        if record.link.state != LinkState::Completed || !record.linked.plan.can_be_amended_to(&plan) {
             let problem = format!("another command has changed the plan of {} meanwhile", plan.family);
             return Err(LinkerError::refused(problem, "check `towpath status`, and run the command again"));
+        }
+        let outcome = LinkStateOutcome { family: plan.family.clone(), link: record.link, groups: None };
+        let done = CommandResult::done(Outcome::LinkState(outcome));
+        if plan.hash() == record.linked.plan.hash() {
+            operation.step(None, "nothing to do: the family is already completed with this plan");
+            return Ok(done);
+        }
+        if request.dry_run {
+            return Ok(dry(
+                operation,
+                "would change only the budgets and measurements of the completed family",
+            ));
         }
         // The evidence comes first, so that no budget is ever looser than the evidence says.
         let plan_hash = plan.hash();
@@ -51,6 +58,6 @@ impl Service {
         ledger.record_signed(Some(request.actor.clone()), bodies).await?;
         self.journal.append(Entry::Amended(Box::new(plan))).await?;
         operation.step(None, "the family stays completed, and is measured with the new budgets");
-        Ok(CommandResult { exit_code: exit::DONE, problem: None, overrides: Vec::new(), outcome: None })
+        Ok(done)
     }
 }

@@ -40,7 +40,7 @@ use crate::tables::TableCommand;
 impl Service {
     /// Links a plan: checks it, journals it, creates the mirror topics and begins to mirror. Linking the same
     /// plan again does nothing; a newer version of the plan replaces the active one. For a completed family,
-    /// the plan may change the budgets and the measurements. Nothing is changed by a dry run.
+    /// the plan may change only the budgets and the measurements. Nothing is changed by a dry run.
     ///
     /// # Errors
     /// The plan is rejected (see [`Service::check`]), or a cluster does not respond; nothing has changed.

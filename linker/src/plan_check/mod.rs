@@ -1,8 +1,8 @@
 //! Checks a plan against the service configuration, the other plans and both clusters, before anything is
 //! changed.
 
-mod amendment;
 mod capacity;
+pub(crate) mod completed;
 mod group_ids;
 mod listings;
 mod planned_groups;
@@ -173,8 +173,9 @@ impl PlanChecker {
         let listings = listings::for_plan(plan, &source, &target, &self.surveys.topics).boxed().await?;
         let (on_source, on_target) = (&listings.source.metadata, &listings.target.metadata);
         let topics = self.check_topics(&file, &source, on_source).await?;
-        self.check_other_plans(&file, &beside, on_source)?;
         let listed = ListedClusters { source: &source, on_source, target: &target, on_target };
+        all(self.journal.with(|recorded| completed::completed_parts(recorded, &file, &topics, listed)))?;
+        self.check_other_plans(&file, &beside, on_source)?;
         let replication_warnings =
             self.check_mirror_makers(&file, &beside, listed, &listings).boxed().await?;
         all(self.journal.with(|recorded| {

@@ -21,6 +21,7 @@ use crate::family::Running;
 use crate::family::capacity::Resources;
 use crate::moves::Reservation;
 use crate::plan_check::Checked;
+use crate::plan_check::completed::already_completed;
 use crate::plan_check::start::check_same_start;
 
 /// A plan that the service can activate now.
@@ -53,6 +54,7 @@ impl Supervisor {
             earlier_migrations: 0,
             plan: checked.file.plan.clone(),
         };
+        self.check_not_completed(&linked)?;
         self.check_replaced(&linked)?;
         let mut resources = None;
         if !self.families.contains(&linked.plan.family) {
@@ -210,6 +212,7 @@ impl Supervisor {
         operation: &Operation,
     ) -> Result<bool, LinkerError> {
         let family = linked.plan.family.clone();
+        self.check_not_completed(&linked)?;
         // Another command may have linked or cancelled the family here since the plan was checked.
         let current =
             self.families.record_of(&family).ok().map(|record| (record.linked.tenure, record.is_over()));
@@ -302,6 +305,17 @@ impl Supervisor {
         }
     }
 
+    /// The family may have been completed since its plan was checked.
+    fn check_not_completed(&self, linked: &Linked) -> Result<(), LinkerError> {
+        let Ok(record) = self.families.record_of(&linked.plan.family) else { return Ok(()) };
+        let is_same_migration = record.linked.source_cluster_id == linked.source_cluster_id
+            && record.linked.target_cluster_id == linked.target_cluster_id;
+        if record.is_completed() && is_same_migration {
+            return Err(already_completed(&record.linked));
+        }
+        Ok(())
+    }
+
     /// Rejects a newer version of the plan while a group moves, when it drops a group that is not at rest on
     /// the source, and when it drops a group whose route at the target cannot be dropped now.
     fn check_replaced(&self, linked: &Linked) -> Result<(), LinkerError> {
@@ -317,6 +331,12 @@ impl Supervisor {
             return Ok(());
         }
         for (name, group) in &record.groups {
+            if group.state == GroupState::Completed && plan.group(name).is_none() {
+                return Err(LinkerError::refused(
+                    format!("group {name} is completed, but the plan lacks it"),
+                    format!("keep {name} under `groups:`; the link no longer acts on it"),
+                ));
+            }
             let at_rest_on_source = matches!(group.state, GroupState::OnSource | GroupState::Cancelled);
             let at_rest = group.state.is_at_rest();
             if !at_rest || (plan.group(name).is_none() && !at_rest_on_source) {

@@ -11,7 +11,9 @@ use towpath_linker_groups::route::{TargetGroup, check_none_forwarded, held};
 use towpath_plans::Side;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::transition::{LinkEvent, LinkRecord, ProducersMove, ProducersState, link_transition};
+use towpath_plans::transition::{
+    GroupMove, GroupState, LinkEvent, LinkRecord, ProducersMove, ProducersState, link_transition,
+};
 
 use super::{Supervisor, watch};
 use crate::producers::forget;
@@ -41,6 +43,52 @@ impl Supervisor {
         ledger
             .record_signed(actor, vec![watch::changed(before, &after, &event), Body::Noted { sentence }])
             .await
+    }
+
+    /// Journals that the groups and `topics` of a stopped family are completed, wherever they are.
+    /// [`Supervisor::resume_completion`] does the rest.
+    ///
+    /// # Errors
+    /// The journal or the store fails.
+    pub(crate) async fn force_completion(
+        &self,
+        record: &FamilyRecord,
+        topics: Vec<String>,
+        ledger: &Ledger,
+        actor: &Actor,
+        because: &str,
+    ) -> Result<(), LinkerError> {
+        let (family, since_ms) = (record.linked.plan.family.as_str(), self.env.now_ms());
+        let (mut entries, mut changes) = (Vec::new(), Vec::new());
+        for name in record.linked.plan.groups.iter().map(|group| group.name.as_str()) {
+            let new = GroupMove::new(family, name, since_ms);
+            let before = record.groups.get(name).unwrap_or(&new).clone();
+            if before.state != GroupState::Completed {
+                let after = GroupMove {
+                    state: GroupState::Completed,
+                    attempt: before.attempt,
+                    last: before.last.clone(),
+                    actor: actor.name.clone(),
+                    because: because.into(),
+                    ..new
+                };
+                changes.extend(Body::of_change(&before, &after));
+                entries.push(Entry::Group(Box::new(after)));
+            }
+        }
+        entries.push(Entry::Producers(Box::new(ProducersMove {
+            state: ProducersState::Ending,
+            since_ms,
+            because: because.into(),
+            actor: actor.name.clone(),
+            topics,
+            ..record.producers.clone().unwrap_or_else(|| ProducersMove::new(family))
+        })));
+        self.journal.append(Entry::Together(entries)).await?;
+        if !changes.is_empty() {
+            ledger.record_signed(Some(actor.clone()), changes).await?;
+        }
+        Ok(())
     }
 
     /// Finishes a completion that is journaled but was interrupted. Returns `false` if there is none.

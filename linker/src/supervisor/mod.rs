@@ -10,6 +10,7 @@ mod imports;
 pub(crate) mod outages;
 pub(crate) mod overload;
 pub(crate) mod pins;
+mod reopened;
 mod sheets;
 mod short_outages;
 mod start;

@@ -87,7 +87,7 @@ impl Supervisor {
             if record.is_over() || stop.is_cancelled() {
                 return;
             }
-            let started = match self.resume_completion(&record).await {
+            let started = match Box::pin(self.end_if_completed(&record)).await {
                 Ok(true) => {
                     self.families.remove(name);
                     self.keep_releasing_subjects(&record.linked.plan);

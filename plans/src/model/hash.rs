@@ -35,8 +35,8 @@ impl Plan {
         PlanHash(*hasher.finalize().as_bytes())
     }
 
-    /// Whether `other` changes something, and only what still applies after the completion.
-    pub fn is_amended_by(&self, other: &Plan) -> bool {
+    /// Whether `other` differs at most in what still applies after the completion.
+    pub fn can_be_amended_to(&self, other: &Plan) -> bool {
         let mut amended =
             Plan { freshness: other.freshness.clone(), readiness: other.readiness.clone(), ..self.clone() };
         for (group, new) in amended.groups.iter_mut().zip(&other.groups) {
@@ -45,7 +45,7 @@ impl Plan {
             group.feature_store.clone_from(&new.feature_store);
             group.ranker.clone_from(&new.ranker);
         }
-        self.hash() != other.hash() && amended.hash() == other.hash()
+        amended.hash() == other.hash()
     }
 }
 

@@ -151,7 +151,12 @@ pub fn link_transition(
     let mut next = record.clone();
     if record.state.is_over() {
         let problem = format!("link {} is {}", record.family, record.state);
-        return Err(LinkRefused { problem, fix: "link the family again" });
+        let fix = if record.state == LinkState::Completed {
+            "no action is needed"
+        } else {
+            "link the family again"
+        };
+        return Err(LinkRefused { problem, fix });
     }
     let paused = matches!(record.state, LinkState::Paused { .. });
     match event {

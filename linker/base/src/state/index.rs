@@ -37,6 +37,9 @@ impl Recorded {
             let mut plans = PlanIndex::default();
             for (name, record) in &self.families {
                 plans.add(name, &record.linked.plan);
+                for completed in &record.earlier_completions {
+                    plans.add(name, &completed.plan);
+                }
             }
             plans
         })

@@ -3,6 +3,7 @@
 
 mod armed;
 pub mod cache;
+mod completions;
 pub mod copies;
 mod incidents;
 mod index;
@@ -22,6 +23,7 @@ mod topics;
 pub mod undelivered;
 
 pub use armed::Armed;
+pub use completions::CompletedLink;
 pub use incidents::ReportedGap;
 pub use migration::{Migration, Part};
 pub use recorded::{Entry, FamilyRecord, Linked, Recorded};

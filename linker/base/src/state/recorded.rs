@@ -17,7 +17,7 @@ use towpath_wire::private::FamilyTenure;
 use super::incidents::{GroupIncidents, ReportedGap};
 use super::index::Index;
 use super::tables::{TableChange, TableRecord};
-use super::{Armed, Migration, Part};
+use super::{Armed, CompletedLink, Migration, Part};
 
 /// One decision. It is written before it takes effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -169,6 +169,9 @@ pub struct FamilyRecord {
     /// The tenures of the family's earlier links, whose claims a crash or an outage may have left behind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_tenures: Vec<FamilyTenure>,
+    /// What the family's earlier links have completed, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_completions: Vec<CompletedLink>,
 }
 
 impl FamilyRecord {
@@ -201,6 +204,7 @@ impl FamilyRecord {
     /// numbers, because the target's coordinator rejects lower numbers.
     fn relink(&mut self, linked: &Linked) {
         if self.is_over() {
+            self.earlier_completions.extend(self.completion());
             if self.linked.tenure != linked.tenure {
                 self.ended_tenures.push(self.linked.tenure);
             }
@@ -337,6 +341,7 @@ impl Recorded {
                             producers,
                             connectors,
                             ended_tenures: Vec::new(),
+                            earlier_completions: Vec::new(),
                         };
                         self.families.insert(name, record);
                     }

@@ -13,10 +13,9 @@ use towpath_api::Request;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
-use towpath_linker_base::state::{Entry, FamilyRecord};
+use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{Risk, quoted};
-use towpath_plans::transition::{GroupMove, GroupState, ProducersMove, ProducersState};
 use towpath_plans::{OperationKind, Side};
 use towpath_wire::client::admin::open_producers;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
@@ -226,41 +225,11 @@ impl SourceLost<'_> {
         let record = service.record_of(family)?;
         // A move may have begun since the first check.
         self.check_accepted(&record)?;
-        let (ledger, since_ms, actor) =
-            (service.evidence.ledger_of(&record.linked).await?, service.env.now_ms(), &request.actor.name);
+        let ledger = service.evidence.ledger_of(&record.linked).await?;
         let mut evidence = vec![requested(OperationKind::Complete, None, request, record.linked.plan_hash)];
         evidence.extend(notes.into_iter().map(|sentence| Body::Noted { sentence }));
         ledger.record_signed(Some(request.actor.clone()), evidence).await?;
-        let (mut entries, mut changes) = (Vec::new(), Vec::new());
-        for name in record.linked.plan.groups.iter().map(|group| group.name.as_str()) {
-            let new = GroupMove::new(family, name, since_ms);
-            let before = record.groups.get(name).unwrap_or(&new).clone();
-            if before.state != GroupState::Completed {
-                let (attempt, last) = (before.attempt, before.last.clone());
-                let after = GroupMove {
-                    state: GroupState::Completed,
-                    attempt,
-                    last,
-                    actor: actor.clone(),
-                    because: BECAUSE.into(),
-                    ..new
-                };
-                changes.extend(Body::of_change(&before, &after));
-                entries.push(Entry::Group(Box::new(after)));
-            }
-        }
-        entries.push(Entry::Producers(Box::new(ProducersMove {
-            state: ProducersState::Ending,
-            since_ms,
-            because: BECAUSE.into(),
-            actor: actor.clone(),
-            topics,
-            ..record.producers.clone().unwrap_or_else(|| ProducersMove::new(family))
-        })));
-        service.journal.append(Entry::Together(entries)).await?;
-        if !changes.is_empty() {
-            ledger.record_signed(Some(request.actor.clone()), changes).await?;
-        }
+        service.supervisor.force_completion(&record, topics, &ledger, &request.actor, BECAUSE).await?;
         service.supervisor.resume_completion(&service.record_of(family)?).await.map(drop)
     }
 }

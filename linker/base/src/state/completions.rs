@@ -1,0 +1,69 @@
+//! What a family has moved for good. A new link between the same clusters would hold those groups on the target,
+//! and overwrite their committed offsets with the source's outdated ones.
+//!
+//! The family's next migration replaces its record, so the record keeps the completions of earlier links.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use towpath_plans::Plan;
+use towpath_plans::topics::identity::LinkedTopic;
+use towpath_plans::transition::{GroupState, LinkState, ProducersState};
+
+use super::{FamilyRecord, Linked};
+
+/// The completed parts of a link that has ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CompletedLink {
+    pub plan: Plan,
+    pub source_cluster_id: String,
+    pub target_cluster_id: String,
+    /// Journals of version 0.4 and earlier lack the topics' IDs.
+    pub topics: BTreeMap<String, LinkedTopic>,
+    /// False if the link was cancelled after another service had taken it over.
+    pub has_moved_topics: bool,
+    pub groups: Vec<String>,
+}
+
+impl FamilyRecord {
+    /// Whether the completion is journaled. Its last steps may be in progress.
+    pub fn is_completed(&self) -> bool {
+        self.link.state == LinkState::Completed
+            || self.producers.as_ref().is_some_and(|it| it.state == ProducersState::Ending)
+    }
+
+    /// The completions from the cluster `source_id` to `target_id`, except those whose target the family has
+    /// left again by a later completion.
+    pub fn completions_between(&self, source_id: &str, target_id: &str) -> Vec<CompletedLink> {
+        let mut found = Vec::new();
+        for completed in self.earlier_completions.iter().cloned().chain(self.completion()) {
+            if completed.source_cluster_id == source_id && completed.target_cluster_id == target_id {
+                found.push(completed);
+            } else if completed.source_cluster_id == target_id && completed.has_moved_topics {
+                found.clear();
+            }
+        }
+        found
+    }
+
+    pub(super) fn completion(&self) -> Option<CompletedLink> {
+        let has_moved_topics = self.is_completed();
+        if !has_moved_topics && !self.is_over() {
+            return None;
+        }
+        let completed = self.groups.values().filter(|group| group.state == GroupState::Completed);
+        let groups = Vec::from_iter(completed.map(|group| group.group.clone()));
+        if !has_moved_topics && groups.is_empty() {
+            return None;
+        }
+        let Linked { plan, source_cluster_id, target_cluster_id, .. } = &self.linked;
+        Some(CompletedLink {
+            plan: plan.clone(),
+            source_cluster_id: source_cluster_id.clone(),
+            target_cluster_id: target_cluster_id.clone(),
+            topics: self.topics.clone(),
+            has_moved_topics,
+            groups,
+        })
+    }
+}
