@@ -17,7 +17,7 @@ mod topic_check;
 mod transfer;
 mod watch;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,9 +43,6 @@ use crate::replicator::{HaltKind, Replicator};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::job::Handler;
 
-/// The bundled broker forwards with producer IDs from this value on. If such a request timed out, its
-/// producer has retried it.
-pub(crate) const FORWARDED_PRODUCER_IDS: i64 = (1 << 62) + (1 << 42);
 /// The maximum number of ranges that are listed for one partition.
 const RANGES_MAX: usize = 100;
 /// Partitions that one process copies at the same time.
@@ -64,8 +61,6 @@ pub struct DirectWrites {
     copied_records: AtomicU64,
     /// See [`Mirror::shorten_job_timeouts`].
     commands: Awaited,
-    /// The offsets of direct writes that were deleted before they were copied.
-    pub lost: Mutex<BTreeMap<(TopicPartition, Side), Range<i64>>>,
 }
 
 /// The last known direct write of a partition.
@@ -160,6 +155,27 @@ impl Mirror {
             .into_iter()
             .filter_map(|one| one.uncopied().map(|offsets| (one.id, one.side, offsets)))
             .collect()
+    }
+
+    /// See [`OffsetMapping::deleted_writes`].
+    pub fn deleted_direct_writes(&self) -> Vec<(TopicPartition, Side, Range<i64>)> {
+        let mut deleted = Vec::new();
+        for log in self.logs_with(|mapping, side| mapping.deleted_writes(side).is_some()) {
+            let offsets = log.mapping.lock().deleted_writes(log.side);
+            deleted.extend(offsets.map(|offsets| (log.id, log.side, offsets)));
+        }
+        deleted
+    }
+
+    /// Ends the alarms `direct_writes_lost` of a topic.
+    pub fn acknowledge_lost_writes(&self, topic: &str) {
+        let logs = self.logs_with(|mapping, side| {
+            mapping.deleted_writes(side).is_some() || mapping.abandoned_copy(side).is_some()
+        });
+        for log in logs.iter().filter(|log| log.id.topic == topic) {
+            log.mapping.lock().acknowledge_lost_writes(log.side);
+        }
+        self.maps.request_save();
     }
 
     /// An alarm for each [`OffsetMapping::abandoned_copy`]. The mirror skips the copier's batches, so
@@ -316,8 +332,8 @@ impl<'a> DirectWriteLog<'a> {
             {
                 Some(mirrored) => mirrored.replicator.note_purge(self.side, first),
                 None => {
-                    let lost = &self.mirror.direct_writes.lost;
-                    lost.lock().insert((self.id.clone(), self.side), requested.start..first);
+                    self.mapping.lock().note_deleted_writes(self.side, requested.start..first);
+                    self.mirror.maps.request_save();
                 }
             }
         }

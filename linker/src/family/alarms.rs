@@ -63,6 +63,14 @@ impl Running {
     pub(crate) fn has_unacknowledged_alarms(&self) -> bool {
         let mut alarms = self.movers.values().flat_map(|mover| mover.alarms());
         alarms.any(|alarm| alarm.kind.spec().ending == Ending::Acknowledged)
+            || !self.lost_write_alarms().is_empty()
+    }
+
+    fn lost_write_alarms(&self) -> Vec<Alarm> {
+        let mut alarms = self.producers.alarms();
+        alarms.extend(self.link.mirror.rival_alarms());
+        alarms.retain(|alarm| alarm.kind == AlarmKind::DirectWritesLost);
+        alarms
     }
 
     /// Ends the alarms about past events, and returns a sentence for each of them.
@@ -74,6 +82,10 @@ impl Running {
                 let cause = self.without_hosts(alarm).cause;
                 sentences.push(format!("{actor} acknowledged an alarm of {group}: {cause}"));
             }
+        }
+        for alarm in self.lost_write_alarms() {
+            self.link.mirror.acknowledge_lost_writes(alarm.subject.topic.as_deref().unwrap_or_default());
+            sentences.push(format!("{actor} acknowledged an alarm: {}", alarm.cause));
         }
         sentences
     }

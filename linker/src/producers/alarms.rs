@@ -28,14 +28,14 @@ impl Producers {
     pub(super) fn direct_write_alarms(&self) -> Vec<Alarm> {
         let mirror = &self.link.mirror;
         let mut alarms = Vec::new();
-        for ((id, side), offsets) in mirror.direct_writes.lost.lock().iter() {
+        for (id, side, offsets) in mirror.deleted_direct_writes() {
             let (from, to) = (offsets.start, offsets.end - 1);
             let cause = format!(
                 "{id}: the {side} deleted offsets {from} to {to} before these direct writes were copied"
             );
             let alarm = Alarm::new(AlarmKind::DirectWritesLost, cause, "produce these records again");
             // A later loss in the partition needs its own entry in the evidence.
-            alarms.push(self.of_log(alarm, id, *side).named(format!("{from} to {to}")));
+            alarms.push(self.of_log(alarm, &id, side).named(format!("{from} to {to}")));
         }
         for (id, side, offsets) in mirror.strays_waiting() {
             let (from, to) = (offsets.start, offsets.end - 1);

@@ -24,6 +24,8 @@ const UNWRITTEN_MAX: usize = 1_000;
 /// has returned.
 pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
     let (link, history) = (&running.link, Mutex::new(AlarmHistory::default()));
+    // An open alarm that does not return needs an end in the evidence, or every later service would inherit it.
+    history.lock().observe(link.ledger.with_open_alarms(|open| open.all().to_vec()), link.env.now_ms());
     let has_unwritten = Notify::new();
     let poll = async {
         while stop.run_until_cancelled(next_poll(link, &history)).await.is_some() {

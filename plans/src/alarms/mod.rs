@@ -2,6 +2,7 @@
 
 mod arrange;
 mod fix;
+mod inherited;
 mod kinds;
 mod start_times;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use utoipa::ToSchema;
 
 pub use self::arrange::arrange;
 pub use self::fix::{Fix, FixAction, FixCommand};
+pub use self::inherited::{GroupActivity, InheritedAlarms, OpenAlarms, PartitionActivity};
 pub use self::kinds::{AlarmKind, Ending, KindSpec, Severity, Stops};
 pub use self::start_times::{ENDED_AFTER_MS, StartTimes};
 use crate::model::{format_count, format_rounded};

@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use towpath_env::Env;
 use towpath_plans::PlanHash;
+use towpath_plans::alarms::OpenAlarms;
 use towpath_plans::evidence::{
     Actor, Body, Chain, ChainError, ClusterIdentity, Line, PseudonymKind, Pseudonyms, Signer, export,
     header_line,
@@ -174,6 +175,15 @@ impl Ledger {
     pub fn evicted(&self, group: &str) -> Vec<String> {
         let tail = self.inner.tail.read();
         tail.evicted(group).iter().map(|member| member.client_id.clone()).collect()
+    }
+
+    /// Whether the group's last cutover held or evicted a member on the source.
+    pub fn has_stopped_members(&self, group: &str) -> bool {
+        self.inner.tail.read().stopped_groups.contains(group)
+    }
+
+    pub fn with_open_alarms<T>(&self, read: impl FnOnce(&OpenAlarms) -> T) -> T {
+        read(&self.inner.tail.read().open_alarms)
     }
 
     /// The active plan according to the evidence, and when it was adopted, in ms since the epoch. After a

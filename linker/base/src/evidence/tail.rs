@@ -1,10 +1,11 @@
 //! The state of a chain at its end, from replaying the stored lines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use towpath_plans::PlanHash;
+use towpath_plans::alarms::OpenAlarms;
 use towpath_plans::evidence::{Body, Chain, ChainError, ChainHead, EntryHash, Line, MemberTrace, PublicKey};
 use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::{GroupState, LinkState};
@@ -28,6 +29,11 @@ pub(super) struct Tail {
     groups: BTreeMap<String, GroupState>,
     /// By group: the members that its last cutover evicted.
     evicted: BTreeMap<String, Vec<MemberTrace>>,
+    /// The groups whose last cutover held or evicted a member.
+    #[serde(default)]
+    pub stopped_groups: BTreeSet<String>,
+    #[serde(default)]
+    pub open_alarms: OpenAlarms,
     plan: Option<(PlanHash, i64)>,
     pub measurements: Measurements,
 }
@@ -43,6 +49,8 @@ impl Tail {
             in_doubt: Vec::new(),
             groups: BTreeMap::new(),
             evicted: BTreeMap::new(),
+            stopped_groups: BTreeSet::new(),
+            open_alarms: OpenAlarms::default(),
             plan: None,
             measurements: Measurements::default(),
         }
@@ -115,13 +123,31 @@ impl Tail {
             // The checkpoint's own line is unsigned, but does not count because it records no event.
             Body::Checkpoint { .. } => self.unsigned = 0,
             Body::GroupChanged { group, to, .. } => {
+                if matches!(to, GroupState::Recorded | GroupState::SourceOnly) || to.is_over() {
+                    self.open_alarms.end_group(&group);
+                }
                 self.groups.insert(group, to);
             }
-            Body::Fenced { group, evicted, .. } => {
+            Body::Fenced { group, evicted, held, .. } => {
+                if evicted.is_empty() && held.is_empty() {
+                    self.stopped_groups.remove(&group);
+                } else {
+                    self.stopped_groups.insert(group.clone());
+                }
                 self.evicted.insert(group, evicted);
             }
-            Body::PlanAdopted { plan_hash, .. } => self.plan = Some((plan_hash, at_ms)),
-            Body::LinkChanged { to: LinkState::Cancelled | LinkState::Completed, .. } => self.plan = None,
+            Body::Alarm { alarm: Some(alarm), until_ms: None, .. } if self.plan.is_some() => {
+                self.open_alarms.begin(*alarm);
+            }
+            Body::Alarm { alarm: Some(alarm), until_ms: Some(_), .. } => self.open_alarms.end(&alarm),
+            Body::PlanAdopted { plan_hash, .. } => {
+                self.plan = Some((plan_hash, at_ms));
+                self.open_alarms.end_stalls();
+            }
+            Body::LinkChanged { to: LinkState::Cancelled | LinkState::Completed, .. } => {
+                self.plan = None;
+                self.open_alarms = OpenAlarms::default();
+            }
             _ => {}
         }
         Ok(())

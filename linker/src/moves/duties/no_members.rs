@@ -28,6 +28,20 @@ pub struct MemberCounts {
 }
 
 impl NoMembers {
+    /// For a service that has started after the move, and may never see a member.
+    pub fn after_move_with_members(record: &GroupMove) -> NoMembers {
+        NoMembers {
+            member_seen_ms: Some(record.since_ms),
+            moved_ms: Some(record.since_ms),
+            empty_since_ms: None,
+        }
+    }
+
+    /// Whether no poll has been recorded.
+    pub fn is_new(&self) -> bool {
+        self.member_seen_ms.is_none() && self.empty_since_ms.is_none()
+    }
+
     /// Records a poll. Returns for how long the group has had no member, if that is a possible effect of a
     /// move.
     pub fn observe(&mut self, record: &GroupMove, members: MemberCounts, now_ms: i64) -> Option<u64> {

@@ -10,9 +10,9 @@ use towpath_linker_base::error::Side;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::{forwarded, held, positions_of};
-use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::alarms::{Alarm, AlarmKind, GroupActivity, InheritedAlarms, PartitionActivity};
 use towpath_plans::model::format_duration;
-use towpath_plans::transition::{GroupMove, GroupState, Route};
+use towpath_plans::transition::{FenceHold, GroupMove, GroupState, HoldKind, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupMember, LinkGroupState};
 
@@ -65,6 +65,7 @@ pub struct StatusPoller<'a> {
     published: &'a watch::Sender<Published>,
     since_move: SinceMove,
     no_members: NoMembers,
+    inherited: InheritedAlarms,
     /// When the latest poll was requested, on the monotonic clock; `None` if it has failed or found an alarm.
     healthy_at: Option<Duration>,
     /// As `healthy_at`, but ignores the alarm that the group has stopped until its move.
@@ -90,6 +91,7 @@ impl<'a> StatusPoller<'a> {
             published,
             since_move: SinceMove::default(),
             no_members: NoMembers::default(),
+            inherited: group.link.ledger.with_open_alarms(|open| open.of_group(group.name())),
             healthy_at: None,
             movable_at: None,
         }
@@ -185,7 +187,7 @@ impl<'a> StatusPoller<'a> {
         // record.
         let is_caught_up =
             !positions.is_empty() && positions.iter().all(|at| at.lag_messages.is_some_and(|lag| lag <= 1));
-        let no_members = match self.no_members_alarm(&record, members) {
+        let no_members = match self.no_members_alarm(&record, &state, members) {
             Some(alarm) if !are_waiting && !is_caught_up => Some(alarm),
             _ => self.group.rollout.vanished_alarm(&record),
         };
@@ -201,6 +203,7 @@ impl<'a> StatusPoller<'a> {
         alarms.extend(self.group.rollout.foreign_member_alarm(&record));
         alarms.extend(state.outdated_member.as_deref().map(outdated_client_alarm));
         alarms.extend(self.group.redeploy_alarms(&seen, &state, &positions));
+        alarms.extend(self.inherited_alarms(&record, members, &positions, &alarms));
         self.group.findings.set_polled(alarms);
         let redeploy = self.group.redeploy(&seen, &state);
         let polled = Arc::new(PolledMembers {
@@ -308,8 +311,59 @@ impl<'a> StatusPoller<'a> {
         }
     }
 
-    fn no_members_alarm(&mut self, record: &GroupMove, members: MemberCounts) -> Option<Alarm> {
+    /// The alarms of an earlier service that still apply. `polled` are the other alarms of this poll.
+    fn inherited_alarms(
+        &mut self,
+        record: &GroupMove,
+        members: MemberCounts,
+        positions: &[PositionSeen],
+        polled: &[Alarm],
+    ) -> Vec<Alarm> {
+        if self.inherited.is_empty() {
+            return Vec::new();
+        }
+        let side = consuming_side(record);
+        let partitions = positions.iter().map(|at| {
+            let is_on_target = side == Some(Side::Target) && record.is_of_target(at.partition);
+            PartitionActivity {
+                topic: &at.topic,
+                partition: at.partition,
+                committed: if is_on_target { at.target } else { at.source },
+                // A transaction marker may follow the last record.
+                has_lag: at.lag_messages.map(|lag| lag > 1),
+            }
+        });
+        let activity = GroupActivity {
+            side,
+            has_members: members.source + members.target > 0,
+            is_fenced: record.fence.as_ref().is_some_and(|hold| !hold.admits_members()),
+            partitions: partitions.collect(),
+        };
+        let mut raised = polled.to_vec();
+        raised.extend(self.group.rollout.stopped_alarm().or_else(|| self.group.rollout.stalled_alarm()));
+        self.inherited.observe(&activity, &raised)
+    }
+
+    /// Whether the evidence or the clusters show that the group had members at its cutover or since. A consumer that
+    /// uses `assign()` commits too, but its group has a watch in place of the holder.
+    fn has_had_members(&self, record: &GroupMove, state: &LinkGroupState) -> bool {
+        let is_held =
+            matches!(record.fence.as_ref().map(FenceHold::kind), Some(HoldKind::Holder | HoldKind::Seats));
+        record.state == GroupState::OnTarget
+            && (self.group.link.ledger.has_stopped_members(self.group.name())
+                || (is_held && has_committed_on_target(record, state)))
+    }
+
+    fn no_members_alarm(
+        &mut self,
+        record: &GroupMove,
+        state: &LinkGroupState,
+        members: MemberCounts,
+    ) -> Option<Alarm> {
         let (link, limit_ms) = (&self.group.link, self.group.group.freshness_max_ms);
+        if self.no_members.is_new() && self.has_had_members(record, state) {
+            self.no_members = NoMembers::after_move_with_members(record);
+        }
         self.no_members.observe(record, members, link.env.now_ms()).filter(|for_ms| *for_ms >= limit_ms)?;
         let (cluster, verb) = match record.state {
             GroupState::OnTarget => (&link.target, "cutover"),

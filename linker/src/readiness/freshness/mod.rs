@@ -31,6 +31,7 @@ use towpath_plans::{Plan, Side};
 pub(crate) use self::clients::SharedPolls;
 pub(crate) use self::metrics::FreshnessMetrics;
 pub(crate) use self::report::Findings;
+use self::silence::Silence;
 use self::state::State;
 use super::MeasuredFamily;
 use super::probes::{Fields, Probe};
@@ -106,13 +107,19 @@ impl Freshness {
             Some((name.clone(), Arc::new(Probe::new(name, family.config.probes.get(name)?, fields.clone())?)))
         };
         let probes = names.filter_map(probe).collect();
+        let mut state = State::new(&family.plan, family.origin());
+        family.ledger.with_measurements(|recorded| {
+            for group in &mut state.groups {
+                group.silence = Silence::resume(recorded, &group.plan.name, family.env().now_ms());
+            }
+        });
         Arc::new(Freshness {
             budget_ms_min: family.plan.burst_budget_ms(),
             fields,
             probes,
             metrics,
             shared_polls,
-            state: Mutex::new(State::new(&family.plan, family.origin())),
+            state: Mutex::new(state),
             progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
             withheld: Mutex::new(None),
             is_dormant: AtomicBool::new(false),

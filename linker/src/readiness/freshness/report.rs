@@ -370,7 +370,7 @@ impl Freshness {
             let records = format_count(reported.records - scored.records, "record");
             measurement.details.push(format!("not counted: {records} that a drill delayed"));
         }
-        Some(measurement)
+        Some(self.with_longest_wait(measurement))
     }
 }
 

@@ -26,6 +26,16 @@ pub(super) struct CopyNotes {
     order: KeyOrder,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) attempts: Vec<CopyAttempt>,
+    /// The latest direct writes that were deleted before they were copied. No cluster shows them any more, so the
+    /// save that skips them must also keep them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<Range<i64>>,
+    /// A person has acknowledged the deletions before this offset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acknowledged_to: Option<i64>,
+    /// See [`OffsetMapping::abandoned_copy`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    abandoned_from: Option<i64>,
 }
 
 /// A batch that was sent with the copier's next sequence number. A repetition differs if the log cleaner has removed
@@ -53,8 +63,6 @@ pub(super) struct CopyState {
     counted_since: u64,
     /// Whether no earlier service can have sent a batch with the copier's next sequence number.
     owns_sequence: bool,
-    /// See [`OffsetMapping::abandoned_copy`].
-    abandoned_from: Option<i64>,
 }
 
 /// The keys whose records have different orders on the two sides. A key counts once in each check that finds
@@ -227,13 +235,41 @@ impl OffsetMapping {
     fn note_abandoned_copy(&mut self, side: Side) {
         let first = self.strays(side).map_or(self.end()[side], |waiting| waiting.start);
         let lands_from = self.earliest_copy(side, first);
-        self.copy_state[side].abandoned_from.get_or_insert(lands_from);
+        if self.abandoned_copy(side).is_none() {
+            self.notes.sides[side].copies.abandoned_from = Some(lands_from);
+            self.revision += 1;
+        }
     }
 
     /// The lowest offset at which the other side may get a copy that the map will never have. A broker accepts the
     /// old epoch until it has appended a batch of the new one.
     pub fn abandoned_copy(&self, side: Side) -> Option<i64> {
-        self.copy_state[side].abandoned_from
+        self.notes.sides[side].copies.abandoned_from
+    }
+
+    /// Every read finds the deletion again until a copy has passed it, even after its acknowledgement.
+    pub fn note_deleted_writes(&mut self, side: Side, offsets: Range<i64>) {
+        let copies = &mut self.notes.sides[side].copies;
+        let new = offsets.start.max(copies.acknowledged_to.unwrap_or(0))..offsets.end;
+        if !new.is_empty() && copies.deleted.as_ref() != Some(&new) {
+            copies.deleted = Some(new);
+            self.revision += 1;
+        }
+    }
+
+    /// The offsets of direct writes that were deleted before they were copied, until they are acknowledged.
+    pub fn deleted_writes(&self, side: Side) -> Option<Range<i64>> {
+        self.notes.sides[side].copies.deleted.clone()
+    }
+
+    /// Ends [`OffsetMapping::deleted_writes`] and [`OffsetMapping::abandoned_copy`].
+    pub fn acknowledge_lost_writes(&mut self, side: Side) {
+        let copies = &mut self.notes.sides[side].copies;
+        if let Some(deleted) = copies.deleted.take() {
+            copies.acknowledged_to = Some(deleted.end);
+        }
+        copies.abandoned_from = None;
+        self.revision += 1;
     }
 
     /// A lower bound for the offset of a waiting direct write's copy, whichever service has sent the copy.
