@@ -122,8 +122,8 @@ pub struct BrokerConfig {
     /// Rejects a replication factor above the number of brokers, as Kafka does. It is disabled by default
     /// because the object store provides the redundancy, and many applications request 3 replicas.
     pub strict_replication_factor: bool,
-    /// Allocates producer IDs from 0, as Kafka does, instead of from 2^62. Use it only for a broker that acts
-    /// as the source in a demo or test: such a broker cannot be a target afterwards.
+    /// Allocates producer IDs from 0, as Kafka does, instead of above 2^62. Use it only for a broker that acts
+    /// as the source in a demo or test: such a broker rejects the mirrored batches of Kafka's producers.
     pub producer_ids_from_zero: bool,
     /// Limits and timeouts of the group coordinator.
     pub groups: GroupConfig,

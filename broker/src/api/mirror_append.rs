@@ -12,14 +12,15 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 use kafka_protocol::ResponseError;
 use tokio::time::timeout;
+use towpath_wire::batch::views;
 use towpath_wire::private::{
     MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest, MirrorAppendResponse,
-    MirrorAppendTopicResponse,
+    MirrorAppendTopicResponse, code,
 };
 
 use super::dispatch::Call;
 use super::topics::partition_by_name;
-use crate::metadata::Image;
+use crate::metadata::{Image, PRODUCER_ID_FIRST};
 use crate::partition::mirror::{MirrorBatches, MirrorIdentity, Mirrored};
 use crate::partition::{Partition, Refusal};
 use crate::server::{Answer, CloseReason, Response, head};
@@ -82,6 +83,10 @@ async fn append(
         };
         Failure::new(error.code(), message)
     })?;
+    if broker.config.producer_ids_from_zero && has_producer_of_kafka(&asked.records) {
+        let message = "the target has `producer_ids_from_zero`, and allocates the source's producer IDs too";
+        return Err(Failure::new(code::PRODUCER_ID_RESERVED, message.to_owned()));
+    }
     let batches = MirrorBatches {
         from_offset: asked.from_offset,
         source_leader_epoch: asked.source_leader_epoch,
@@ -96,6 +101,10 @@ async fn append(
             Err(Failure { error_code: error.code(), message: error.to_string(), log_end })
         }
     }
+}
+
+fn has_producer_of_kafka(records: &[u8]) -> bool {
+    views(records).map_while(Result::ok).any(|batch| (0..PRODUCER_ID_FIRST).contains(&batch.producer_id()))
 }
 
 async fn await_all(call: Call, topics: Vec<(String, Vec<(i32, Appended)>)>, limit: Duration) -> Answer {

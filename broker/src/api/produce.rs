@@ -388,12 +388,12 @@ fn append_to_linked(
                 // Written before its producers moved, or mirrored meanwhile: the source would not know it any
                 // more.
                 let repeated = partition.repeated(&records);
-                let producer_id = alias::at_source(&records, &image.cluster_id, mirror.returns);
+                let producer_id = alias::at_source(&records, &image, mirror.returns);
                 let forwarded_as = ForwardedAs { producer_id, transaction: None, starts_at_zero: false };
                 let tracked = partition.begin_forwarding(&records, forwarded_as)?;
                 let admission = Admission::Gate { _passing: passing };
                 partition.shift_for_source(&mut records, None);
-                alias::to_source(&mut records, &image.cluster_id, mirror.returns);
+                alias::to_source(&mut records, &image, mirror.returns);
                 let topic = name.topic.to_string();
                 let records = Records { topic, partition: name.index, batches: records.freeze() };
                 return Ok(match repeated {
@@ -557,6 +557,17 @@ async fn await_durable(
         }
         Err(failure) => return failed(failure),
     };
+    if let Some(retry) = &appended.unconfirmed_retry {
+        match timeout(limit, Box::pin(partition.confirm_retry(retry, appended.base_offset))).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return failed(error.into()),
+            Err(_) => {
+                let message =
+                    format!("{}: cannot read the original of a retry in {limit:?}", partition.name());
+                return failed(Failure::new(ResponseError::RequestTimedOut, message));
+            }
+        }
+    }
     match timeout(limit, appended.durable).await {
         Ok(Ok(())) => response
             .with_base_offset(appended.base_offset)

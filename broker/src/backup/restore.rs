@@ -67,7 +67,7 @@ pub async fn restore(
     }
     // An older broker would ignore the state that no broker has claimed yet.
     let raised =
-        FormatRaised { format: Format::LATEST, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
+        FormatRaised { format: Format::STANDARD, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
     image.apply(&Entry::FormatRaised(raised)).map_err(|rejection| rejection.problem())?;
     image.store_id = store.env.uuid();
     // These backups keep erased records until an operator deletes them, and `erasure check` must know that.

@@ -4,16 +4,16 @@
 //! producer that writes to its source through this broker, then to this broker, and then to the source again
 //! would have such a gap. So it gets a new id on the source each time, and the mirror restores the original
 //! id in its batches. The id also includes this cluster, because several Towpath clusters may forward to one
-//! source, and all allocate the same first ids.
+//! source, and their ids can have the same low bits.
 //!
 //! ```text
-//! bit 62   20 bits: this cluster   10 bits: number of producer rollbacks   32 bits: the id's unique part on this cluster
+//! bit 62   20 bits: this cluster   10 bits: number of producer rollbacks   the low 32 bits of the id
 //! ```
 
-use towpath_wire::batch::{Batch, patch_producer_id, views};
-use towpath_wire::private::{CLUSTER_BITS, cluster_bits, is_forwarded_by};
+use towpath_wire::batch::{patch_producer_id, views};
+use towpath_wire::private::{cluster_bits, is_forwarded_by};
 
-use crate::metadata::PRODUCER_ID_FIRST;
+use crate::metadata::{Image, PRODUCER_ID_FIRST};
 
 const RETURNS_AT: u32 = 32;
 const RETURNS_MASK: i64 = (1 << 10) - 1;
@@ -21,20 +21,21 @@ const OWN_MASK: i64 = (1 << RETURNS_AT) - 1;
 
 /// Gives a forwarded batch the id that its producer has at the source, whose producers have returned so
 /// often. Plain batches stay.
-pub fn to_source(batches: &mut [u8], cluster_id: &str, returns: u32) {
-    let alias = at_source(batches, cluster_id, returns);
+pub fn to_source(batches: &mut [u8], image: &Image, returns: u32) {
+    let alias = at_source(batches, image, returns);
     if alias != producer_id(batches) {
         patch_producer_id(batches, alias);
     }
 }
 
 /// The producer id that [`to_source`] leaves in these batches.
-pub fn at_source(batches: &[u8], cluster_id: &str, returns: u32) -> i64 {
+pub fn at_source(batches: &[u8], image: &Image, returns: u32) -> i64 {
     let id = producer_id(batches);
-    if !(PRODUCER_ID_FIRST..=PRODUCER_ID_FIRST | OWN_MASK).contains(&id) {
+    if !is_own(id, image) {
         return id;
     }
-    id | cluster_bits(cluster_id) | (i64::from(returns) & RETURNS_MASK) << RETURNS_AT
+    let returns = (i64::from(returns) & RETURNS_MASK) << RETURNS_AT;
+    PRODUCER_ID_FIRST | cluster_bits(&image.cluster_id) | returns | (id & OWN_MASK)
 }
 
 fn producer_id(batches: &[u8]) -> i64 {
@@ -43,44 +44,65 @@ fn producer_id(batches: &[u8]) -> i64 {
 
 /// The producer's own id, of a batch that comes back from the source; `None`: it was not forwarded by this
 /// cluster.
-pub fn from_source<B: AsRef<[u8]>>(batch: &Batch<B>, cluster_id: &str) -> Option<i64> {
-    let id = batch.producer_id();
-    is_forwarded_by(id, cluster_id).then_some(PRODUCER_ID_FIRST | id & OWN_MASK)
+pub fn from_source(id: i64, image: &Image) -> Option<i64> {
+    let start = image.producer_id_range().start;
+    is_forwarded_by(id, &image.cluster_id).then(|| start + ((id - start) & OWN_MASK))
 }
 
-/// Whether a producer id is of this cluster's own numbers, as it gives them out.
-pub fn is_own(id: i64) -> bool {
-    id >= PRODUCER_ID_FIRST && id & CLUSTER_BITS == 0
+/// Whether a producer id is one of this cluster's that have an alias.
+pub fn is_own(id: i64, image: &Image) -> bool {
+    let start = image.producer_id_range().start;
+    (start..=start + OWN_MASK).contains(&id)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::partition::tests::idempotent;
+    use towpath_env::Env;
+    use towpath_wire::batch::Batch;
 
-    #[test]
-    fn a_producer_has_another_id_at_the_source_each_time_and_its_own_here() {
-        let own = PRODUCER_ID_FIRST + 1_234;
-        let (mut seen, cluster) = (vec![own], "AHRoLWthZmthLUxRTlp6dA");
-        for (from, returns) in [(cluster, 0), (cluster, 1), ("CVVWz2X0T-u6byEOqKNAEA", 0)] {
-            let mut batch = idempotent(own, 0, 5, &["a"]);
-            to_source(&mut batch, from, returns);
-            let batch = Batch::new(batch.freeze()).unwrap();
-            batch.check_crc().unwrap();
-            assert!(!seen.contains(&batch.producer_id()) && batch.producer_id() > 0);
-            assert_eq!(from_source(&batch, cluster), (from == cluster).then_some(own));
-            seen.push(batch.producer_id());
+    use super::*;
+    use crate::partition::tests::{NOW_MS, idempotent};
+
+    fn cluster(cluster_id: &str) -> Image {
+        let mut image = Image::default();
+        cluster_id.clone_into(&mut image.cluster_id);
+        image
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_producer_has_another_id_at_the_source_each_time_and_its_own_here() {
+        let (original, other) = (cluster("AHRoLWthZmthLUxRTlp6dA"), cluster("CVVWz2X0T-u6byEOqKNAEA"));
+        let mut restored = original.clone();
+        restored.become_new_cluster(&Env::seeded(1, NOW_MS));
+        let producers = [
+            (&original, PRODUCER_ID_FIRST + 1_234),
+            (&original, original.first_producer_id()),
+            (&restored, restored.first_producer_id() + OWN_MASK),
+        ];
+        for (image, own) in producers {
+            let mut seen = vec![own];
+            for returns in [0, 1] {
+                let mut batch = idempotent(own, 0, 5, &["a"]);
+                to_source(&mut batch, image, returns);
+                let batch = Batch::new(batch.freeze()).unwrap();
+                batch.check_crc().unwrap();
+                assert!(!seen.contains(&batch.producer_id()) && batch.producer_id() > 0);
+                assert_eq!(from_source(batch.producer_id(), image), Some(own));
+                assert_eq!(from_source(batch.producer_id(), &other), None);
+                seen.push(batch.producer_id());
+            }
         }
     }
 
     #[test]
     fn batches_of_nobody_and_of_the_sources_own_producers_stay_as_they_are() {
+        let image = cluster("AHRoLWthZmthLUxRTlp6dA");
         for id in [-1, 7] {
             let mut batch = idempotent(id, 0, 5, &["a"]);
             let before = batch.clone();
-            to_source(&mut batch, "AHRoLWthZmthLUxRTlp6dA", 3);
+            to_source(&mut batch, &image, 3);
             assert_eq!(batch, before);
-            assert_eq!(from_source(&Batch::new(batch.freeze()).unwrap(), "AHRoLWthZmthLUxRTlp6dA"), None);
+            assert_eq!(from_source(id, &image), None);
         }
     }
 }

@@ -217,12 +217,14 @@ impl Partition {
         let config = &self.shared.config;
         let oldest_ms = now_ms.saturating_sub(config.producer_expiry.as_millis() as i64);
         let is_linked = self.view().is_some_and(|view| view.topic.active_link().is_some());
+        let image = self.shared.metadata.image();
         let mut order = self.coordinator_order.lock();
         let mut state = self.state.lock();
         let log = &mut state.log;
         let transactions = &log.transactions;
         // The complement of a forwarded producer's ID has its sequence base.
-        let keep = |id: i64| transactions.open_since(id).is_some() || (is_linked && alias::is_own(!id));
+        let keep =
+            |id: i64| transactions.open_since(id).is_some() || (is_linked && alias::is_own(!id, &image));
         log.producers.expire(oldest_ms, config.producers_per_partition_max, keep);
         order.retain(|id, _| log.producers.0.contains_key(id));
     }

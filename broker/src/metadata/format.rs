@@ -12,7 +12,12 @@ impl Format {
     pub const V1: Format = Format(1);
     /// Adds index objects, the accounting of dead bytes, and incremental snapshots of the producer state.
     pub const V2: Format = Format(2);
-    pub const LATEST: Format = Format::V2;
+    /// Adds translated producer IDs in mirror topics. Only a store that needs them gets this format.
+    pub const V3: Format = Format(3);
+    /// The format of a new, restored or upgraded store.
+    pub const STANDARD: Format = Format::V2;
+    /// The latest format that this version reads.
+    pub const LATEST: Format = Format::V3;
 }
 
 impl Default for Format {

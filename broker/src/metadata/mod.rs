@@ -18,6 +18,7 @@ mod index_page;
 mod links;
 mod objects;
 pub(crate) mod portable;
+mod producer_id_range;
 #[cfg(test)]
 mod scale;
 mod segments;
@@ -45,10 +46,7 @@ pub use image::{
 pub use index_page::{IndexObject, IndexPage, SealedRange};
 pub use links::{LinkProgress, ProducerHold, SourceProducer};
 pub use objects::{Contents, ObjectId, ObjectImage, Objects, SealedObject, Totals};
+pub use producer_id_range::PRODUCER_ID_FIRST;
 pub use segments::{PartitionSegments, SegmentRange, Span};
 pub use service::{Metadata, OpenError, ProposeError};
 pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};
-
-/// The first producer id that this cluster assigns. Ids mirrored from a source start at zero, so the two
-/// never collide.
-pub const PRODUCER_ID_FIRST: i64 = 1 << 62;

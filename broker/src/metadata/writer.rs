@@ -89,7 +89,7 @@ impl Writer {
             let cluster_id = URL_SAFE_NO_PAD.encode(writer.env.uuid().as_bytes());
             let created = ClusterCreated { cluster_id, store_id: writer.env.uuid() };
             let raised =
-                FormatRaised { format: super::Format::LATEST, readers: Vec::new(), upgraded_ms: None };
+                FormatRaised { format: super::Format::STANDARD, readers: Vec::new(), upgraded_ms: None };
             let slot = encode_slot(&[encode_group(&[created.into(), Entry::FormatRaised(raised)])]);
             writer.log.append_at(writer.image.version, slot).await?;
             writer.catch_up().await?;

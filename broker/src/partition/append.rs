@@ -95,7 +95,7 @@ impl Partition {
             && let Some(original) = check_producer(&mut state, &batch, origin)?
             && Safeguard::Deduplication.is_on()
         {
-            return Ok(duplicate(&mut state, original, log_append_time_ms));
+            return Ok(duplicate(&mut state, original, log_append_time_ms, self.unconfirmed_retry(&batch)));
         }
         let base_offset = state.log.log_end;
         let mut next_offset = base_offset;
@@ -127,6 +127,7 @@ impl Partition {
             log_append_time_ms,
             log_start,
             duplicate: false,
+            unconfirmed_retry: None,
             durable,
         })
     }
@@ -137,7 +138,7 @@ impl Partition {
         let batch = first_batch(records).ok()??;
         let mut state = self.state.lock();
         let original = state.log.producers.check(&batch).ok()??;
-        Some(duplicate(&mut state, original, None))
+        Some(duplicate(&mut state, original, None, self.unconfirmed_retry(&batch)))
     }
 
     /// Adds a batch at its final offset to the state and queues it for the WAL.
@@ -217,7 +218,12 @@ fn first_batch(records: &[u8]) -> Result<Option<Batch<&[u8]>>, Refusal> {
 }
 
 /// The answer to a duplicate: that of its original, once it is durable.
-fn duplicate(state: &mut State, original: Written, log_append_time_ms: Option<i64>) -> Appended {
+fn duplicate(
+    state: &mut State,
+    original: Written,
+    log_append_time_ms: Option<i64>,
+    unconfirmed_retry: Option<Box<Batch>>,
+) -> Appended {
     let durable = state.durable(original.last_offset + 1);
     Appended {
         base_offset: original.base_offset,
@@ -225,6 +231,7 @@ fn duplicate(state: &mut State, original: Written, log_append_time_ms: Option<i6
         log_append_time_ms,
         log_start: state.log.log_start,
         duplicate: true,
+        unconfirmed_retry,
         durable,
     }
 }

@@ -158,12 +158,9 @@ pub enum Refusal {
         /// Why.
         reason: String,
     },
-    /// A mirrored producer id in the range that this broker gives out itself (2^62 and above).
-    #[error("mirrored producer id {producer_id} is reserved for the target")]
-    ProducerIdReserved {
-        /// The id.
-        producer_id: i64,
-    },
+    /// A mirrored producer ID needs a translation, which a running broker of the cluster does not know.
+    #[error("broker {node_id} has an older version, which confuses the producer IDs of two bundled clusters")]
+    OlderBroker { node_id: i32 },
     /// The requested offset is outside of the log.
     #[error("offset {offset} is outside of {log_start}..={high_watermark}")]
     OffsetOutOfRange {
@@ -288,7 +285,7 @@ impl AppendError {
             Refusal::OffsetBackward { .. } => code::MIRROR_OFFSET_BACKWARD,
             Refusal::Mismatch { .. } => code::MIRROR_MISMATCH,
             Refusal::Halted { .. } => code::MIRROR_HALTED,
-            Refusal::ProducerIdReserved { .. } => code::PRODUCER_ID_RESERVED,
+            Refusal::OlderBroker { .. } => code::PRODUCER_ID_RESERVED,
             Refusal::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange.code(),
             // Every client retries on this one without looking for another leader first.
             Refusal::Throttled { .. } | Refusal::EarlierBatchMissing { .. } => {

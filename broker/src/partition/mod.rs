@@ -26,6 +26,7 @@ pub(crate) mod producers;
 pub(crate) mod read;
 mod registry;
 mod replay;
+mod retries;
 mod shared;
 pub(crate) mod snapshot;
 mod state;

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use towpath_wire::batch::Batch;
 
 use crate::storage::{FilePages, WalError, size_bytes};
 
@@ -37,6 +38,8 @@ pub struct Appended {
     pub log_start: i64,
     /// An idempotent producer sent a batch that is already there.
     pub duplicate: bool,
+    /// The duplicate, if it must pass `Partition::confirm_retry` before it is acknowledged.
+    pub unconfirmed_retry: Option<Box<Batch>>,
     /// Resolves once the records are durable and below the high watermark.
     pub durable: Durable,
 }

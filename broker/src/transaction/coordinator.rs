@@ -28,7 +28,7 @@ use crate::forward::Forwarding;
 use crate::group::Groups;
 use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
-use crate::metadata::{self, Metadata, PRODUCER_ID_FIRST};
+use crate::metadata::{self, Metadata};
 use crate::partition::{Partition, Partitions};
 use crate::storage::Urgency;
 
@@ -57,7 +57,6 @@ pub(super) struct Inner {
     pub forwarding: Arc<Forwarding>,
     pub link_warnings: RateLimit,
     producer_ids: ProducerIds,
-    producer_ids_from_zero: bool,
     pub cluster: Option<Arc<Cluster>>,
     pub completion: Box<dyn Completion>,
     pub me: Weak<Inner>,
@@ -95,8 +94,7 @@ impl Transactions {
             handover,
             forwarding,
             link_warnings: RateLimit::every(LIMIT_WARNING_INTERVAL),
-            producer_ids: ProducerIds::default(),
-            producer_ids_from_zero: config.producer_ids_from_zero,
+            producer_ids: ProducerIds::new(config.producer_ids_from_zero),
             completion: completion::select(cluster.clone()),
             cluster,
             me: me.clone(),
@@ -147,7 +145,6 @@ impl Inner {
 
     async fn next_producer_id(&self) -> Result<i64, ResponseError> {
         match self.producer_ids.next(&self.metadata).await {
-            Ok(id) if self.producer_ids_from_zero => Ok(id - PRODUCER_ID_FIRST),
             Ok(id) => Ok(id),
             Err(error) => {
                 tracing::warn!(%error, "cannot allocate a producer id");
@@ -245,6 +242,13 @@ impl Inner {
     /// locked, because that may take a request to the store.
     pub async fn spare_id(&self, entry: &Mutex<Entry>) -> Result<Option<i64>, ResponseError> {
         let is_needed = entry.lock().state.as_ref().is_none_or(Transaction::may_need_producer_id);
+        if is_needed { self.next_producer_id().await.map(Some) } else { Ok(None) }
+    }
+
+    /// A producer ID for InitProducerId, if the entry's own is outdated.
+    pub async fn replacement_id(&self, entry: &Mutex<Entry>) -> Result<Option<i64>, ResponseError> {
+        let current = entry.lock().state.as_ref().map(|state| state.producer.id);
+        let is_needed = current.is_some_and(|id| self.producer_ids.is_outdated(id, &self.metadata.image()));
         if is_needed { self.next_producer_id().await.map(Some) } else { Ok(None) }
     }
 

@@ -75,12 +75,16 @@ impl Transactions {
         loop {
             inner.await_completion(&entry).await;
             let context = inner.context(inner.spare_id(&entry).await?);
+            let replacement_id = inner.replacement_id(&entry).await?;
             let at_source = inner.fence_at_source(&shard, &entry, current).await?;
             let initialized = inner.change(&shard, &entry, |entry| {
-                let states = match &entry.state {
+                let mut states = match &entry.state {
                     Some(state) => state.init(current, timeout_ms, context)?,
                     None => Transaction::first(current, timeout_ms, context)?,
                 };
+                if let (Some(id), Some(empty)) = (replacement_id, states.last_mut()) {
+                    empty.producer = ProducerEpoch { id, epoch: 0 };
+                }
                 let (is_retry, aborts) = (states.is_empty(), states.len() > 1);
                 inner.apply(&shard, entry, states)?;
                 if !is_retry {

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::alarms::Fix;
+use towpath_plans::alarms::{Fix, FixAction};
 use towpath_wire::client::{ClientError, Connection, PendingRaw, To, TopicPartition};
 use towpath_wire::private::{
     MIRROR_APPEND, MirrorAppendPartition, MirrorAppendPartitionResponse, MirrorAppendRequest,
@@ -377,9 +377,14 @@ fn halt_of(mirror: &Mirror, id: &TopicPartition, error_code: i16) -> (HaltKind, 
             (HaltKind::Other, fix.into())
         }
         code::PRODUCER_ID_RESERVED => {
-            let fix = "the source uses producer ids of 2^62 and above, which Apache Kafka never does; if the source is a \
-                       Towpath broker in a test, start it with empty data and `producer_ids_from_zero: true`";
-            (HaltKind::Other, fix.into())
+            // Version 0.6 returns this code for the producers of another bundled cluster.
+            let fix = Fix::with(FixAction::Resume.of(&mirror.link), |command| {
+                format!(
+                    "upgrade every broker of the target to the service's version, and remove `producer_ids_from_zero` \
+                     from its configuration if it is set; then run {command}"
+                )
+            });
+            (HaltKind::Resumable, fix)
         }
         _ => (HaltKind::Truncated, mirror.fix_in_status()),
     }

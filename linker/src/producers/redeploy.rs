@@ -12,7 +12,7 @@ use towpath_wire::client::admin::{describe_producers, list_transactions};
 use towpath_wire::client::{Connection, TopicPartition};
 use towpath_wire::private::{
     FORWARDED_ID_INFIX, Forwarded, LINK_TOPICS, LinkTopicState, LinkTopicsRequest, LinkTopicsResponse,
-    TopicsOp,
+    TopicsOp, is_forwarded_by,
 };
 
 use super::{Producers, ends_of};
@@ -22,8 +22,6 @@ use crate::throttling::forwarded_producers;
 /// A write counts for this long, in milliseconds.
 const WINDOW_MS: i64 = 60_000;
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// On the source, forwarded idempotent producers have IDs from here on (`broker/src/forward/alias.rs`).
-const FORWARDED_ID_FIRST: i64 = 1 << 62;
 
 impl Producers {
     /// The result of the latest poll.
@@ -178,7 +176,7 @@ async fn direct_producers(link: &Link, partitions: &[TopicPartition], since_ms: 
     let (mut named, mut transactional) = (BTreeMap::new(), BTreeSet::new());
     for (_, producers) in describe_producers(source, partitions).await.unwrap_or_default() {
         for one in producers.unwrap_or_default() {
-            if one.producer_id < FORWARDED_ID_FIRST && one.last_timestamp_ms > since_ms {
+            if !is_forwarded_by(one.producer_id, &link.target.id) && one.last_timestamp_ms > since_ms {
                 named.insert(one.producer_id, format!("producer ID {}", one.producer_id));
                 transactional.extend(one.is_transactional.then_some(one.producer_id));
             }

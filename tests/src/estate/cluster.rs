@@ -187,7 +187,11 @@ impl Cluster {
 
     /// No rules apply to this cluster.
     pub async fn without_proxy(data: &Path, config: BrokerConfig) -> Cluster {
-        let broker = broker(data, config).await;
+        Cluster::of(broker(data, config).await).await
+    }
+
+    /// No rules apply to a broker that the test has started itself.
+    pub async fn of(broker: Broker) -> Cluster {
         let client = connect(&broker.address().to_string()).await.unwrap();
         Cluster { address: broker.address(), client, rules: Arc::default(), broker, proxy: None }
     }

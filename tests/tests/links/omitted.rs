@@ -9,11 +9,10 @@ use towpath_tests::mirroring::produce;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::NewTopic;
 use towpath_wire::client::{Records, To};
+use towpath_wire::private::cluster_bits;
 
 use super::own_writes::{first_partition, forwarding};
 use super::{FAMILY, LIMIT, request};
-
-const FORWARDED_PRODUCER_ID: i64 = (1 << 62) + (1 << 42);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_request_that_arrives_after_the_producer_cutover_is_omitted_on_purpose() {
@@ -23,7 +22,8 @@ async fn a_forwarded_request_that_arrives_after_the_producer_cutover_is_omitted_
     let moved = moved.unwrap().ended().await;
     assert_eq!(moved.exit_code, Some(exit::DONE), "{moved:#?}");
 
-    let mut late = BatchBuilder::new(0).producer(FORWARDED_PRODUCER_ID, 0, 0);
+    let alias = (1 << 62) | cluster_bits(&target.cluster_id());
+    let mut late = BatchBuilder::new(0).producer(alias, 0, 0);
     late.append(Env::real().now_ms(), None, Some(b"late"), &[]);
     let records = Records { topic: "views".into(), partition: 0, batches: late.build().unwrap().freeze() };
     let connection = source.connection(To::Leader("views".into(), 0)).await.unwrap();

@@ -7,6 +7,7 @@ use towpath_wire::batch::Codec;
 use super::*;
 use crate::broker::tests::request_frame;
 use crate::metadata::PRODUCER_ID_FIRST;
+use crate::partition::tests::idempotent;
 
 #[tokio::test]
 async fn every_version_appends_and_returns_the_base_offset() {
@@ -153,13 +154,13 @@ async fn acks_0_gets_no_response_and_an_error_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn producer_ids_start_at_2_to_the_62_and_are_unique() {
+async fn producer_ids_begin_in_the_clusters_own_range_and_are_unique() {
     let (broker, mut client, _directory) = broker_with_orders().await;
     let request = InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(1);
     for expected in 0..3 {
         let response = client.call(4, &request).await.unwrap();
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
-        assert_eq!(response.producer_id.0, PRODUCER_ID_FIRST + expected);
+        assert_eq!(response.producer_id.0, broker.shared.metadata.image().first_producer_id() + expected);
     }
     broker.stop().await;
 }
@@ -173,5 +174,20 @@ async fn a_found_coordinator_has_kafkas_message() {
     let request = FindCoordinatorRequest::default().with_coordinator_keys(Vec::from([group]));
     let found = client.call(4, &request).await.unwrap().coordinators.remove(0);
     assert_eq!((found.error_code, found.error_message.as_deref()), (0, Some("")));
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn a_batch_under_an_id_of_version_0_6_is_a_duplicate_only_if_the_log_has_its_records() {
+    let (broker, mut client, _directory) = broker_with_orders().await;
+    let mut send = async |epoch, value| {
+        let batch = idempotent(PRODUCER_ID_FIRST, epoch, 0, &[value]);
+        let response = produce(&mut client, 0, batch).await;
+        (response.error_code, response.base_offset)
+    };
+    assert_eq!(send(0, "of the source's producer").await, (0, 0));
+    assert_eq!(send(0, "of the source's producer").await, (0, 0));
+    assert_eq!(send(0, "of the target's").await, (ResponseError::OutOfOrderSequenceNumber.code(), -1));
+    assert_eq!(send(1, "of the target's").await, (0, 1));
     broker.stop().await;
 }

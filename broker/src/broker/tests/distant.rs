@@ -118,7 +118,7 @@ async fn an_upgraded_store_costs_at_most_65_dollars_a_month_with_uploads_and_lea
     let dollars = broker.dollars_per_month();
     assert!((52.0..=65.0).contains(&dollars), "${dollars} for {} puts", broker.wal_puts());
     let restarted = bucket.start("").await.shared;
-    assert_eq!(restarted.metadata.image().format, crate::metadata::Format::LATEST);
+    assert_eq!(restarted.metadata.image().format, crate::metadata::Format::STANDARD);
     assert_eq!(restarted.wal_status().unwrap().budget.unwrap().dollars_per_month_max, 60);
 }
 

@@ -1,4 +1,4 @@
-//! Raises the store's format once every broker can read the latest one.
+//! Raises the store's format once every broker can read the standard one.
 //!
 //! Each broker checks this, and not only the controller. An older controller's checkpoint omits the formats
 //! of the brokers, but the broker that was upgraded first has seen all later registrations in the log.
@@ -26,25 +26,25 @@ impl Upgrade {
             let entry = FormatRaised { upgraded_ms: Some(shared.env.now_ms()), ..entry };
             shared.metadata.propose(Entry::FormatRaised(entry)).await?;
             tracing::info!(
-                format = Format::LATEST.0,
+                format = Format::STANDARD.0,
                 "raised the store's format; older versions can no longer open it"
             );
         }
         let is_overdue = shared.env.elapsed() > ABSENCE_MAX && self.only_readers_since.is_none();
-        if is_overdue && shared.metadata.image().format < Format::LATEST {
+        if is_overdue && shared.metadata.image().format < Format::STANDARD {
             return Err(JobError::PreviousFormat);
         }
         Ok(())
     }
 
     fn plan(&mut self, image: &Image, own: Incarnation, now: Duration) -> Option<FormatRaised> {
-        if image.format == Format::LATEST {
+        if image.format >= Format::STANDARD {
             return None;
         }
         let mut readers = vec![own];
         let mut wait = Duration::ZERO;
         for (node_id, member) in image.members().filter(|(node_id, _)| *node_id != own.node_id) {
-            if member.format >= Format::LATEST {
+            if member.format >= Format::STANDARD {
                 readers.push(image.incarnation(node_id));
             } else if member.state.is_live() {
                 self.only_readers_since = None;
@@ -54,7 +54,7 @@ impl Upgrade {
             }
         }
         let since = *self.only_readers_since.get_or_insert(now);
-        (now >= since + wait).then_some(FormatRaised { format: Format::LATEST, readers, upgraded_ms: None })
+        (now >= since + wait).then_some(FormatRaised { format: Format::STANDARD, readers, upgraded_ms: None })
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn the_format_waits_for_an_older_broker_and_for_a_day_after_that_broker_has_stopped() {
         let (mut image, mut upgrade) = (Image::default(), Upgrade::default());
-        join(&mut image, 1, Format::LATEST);
+        join(&mut image, 1, Format::STANDARD);
         join(&mut image, 2, Format::V1);
         let own = image.incarnation(1);
         assert_eq!(upgrade.plan(&image, own, Duration::ZERO), None);
@@ -87,14 +87,14 @@ mod tests {
         image.apply(&Entry::BrokerStateChanged(stopped)).unwrap();
         assert_eq!(upgrade.plan(&image, own, 3 * ABSENCE_MAX), None);
         image.apply(&Entry::FormatRaised(upgrade.plan(&image, own, 4 * ABSENCE_MAX).unwrap())).unwrap();
-        assert_eq!(image.format, Format::LATEST);
+        assert_eq!(image.format, Format::STANDARD);
     }
 
     #[test]
     fn a_broker_that_returns_with_an_older_version_voids_the_entry() {
         let mut image = Image::default();
-        join(&mut image, 1, Format::LATEST);
-        join(&mut image, 2, Format::LATEST);
+        join(&mut image, 1, Format::STANDARD);
+        join(&mut image, 2, Format::STANDARD);
         let raised = Upgrade::default().plan(&image, image.incarnation(1), Duration::ZERO).unwrap();
         join(&mut image, 2, Format::V1);
         image.apply(&Entry::FormatRaised(raised)).unwrap_err();

@@ -27,18 +27,7 @@ impl Partition {
     async fn mirror(&self, identity: &MirrorIdentity, asked: MirrorBatches) -> Result<Mirrored, Refusal> {
         let view = self.view().ok_or(Refusal::Deleted)?;
         check_identity(view.mirror(), identity)?;
-        let image = self.shared.metadata.image();
-        let check =
-            |next_producer_id| check_batches(asked.records.clone(), &image.cluster_id, next_producer_id);
-        let batches = match check(image.next_producer_id) {
-            // This error halts the mirror, and another broker of a cluster may have allocated the ID a moment
-            // ago.
-            Err(Refusal::ProducerIdReserved { .. }) => {
-                let latest = self.shared.metadata.refresh().await;
-                check(latest.map_err(|error| Refusal::Store(error.to_string()))?.next_producer_id)?
-            }
-            checked => checked?,
-        };
+        let batches = check_batches(asked.records.clone())?;
         let _one_at_a_time = self.mirror_gate.lock().await;
         let log_end = {
             let mut state = self.state.lock();
@@ -59,6 +48,7 @@ impl Partition {
         // A bundled broker as the source removes the records below its log start from a batch.
         let log_start = log_start.max(asked.source_log_start.min(log_end));
         self.shared.admit(asked.records.len())?;
+        let batches = self.with_local_producer_ids(batches, log_end).await?;
         let fresh = self
             .new_batches(batches, log_start..log_end, asked.from_offset, view.settings.cleanup.compact)
             .await?;

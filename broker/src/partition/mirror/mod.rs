@@ -13,6 +13,7 @@ mod acknowledgements;
 mod append;
 mod awaited;
 mod forwarded;
+mod producer_ids;
 mod progress;
 mod rules;
 mod sequence_base;

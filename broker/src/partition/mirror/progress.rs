@@ -209,11 +209,12 @@ impl Partition {
         forwarded_as: ForwardedAs,
     ) -> Result<(), Refusal> {
         let ForwardedAs { producer_id, transaction, starts_at_zero } = forwarded_as;
+        let mirrored_id = self.shared.metadata.image().mirrored_producer_id(producer_id);
         let (mut state, sequence) = (self.state.lock(), batch.base_sequence());
         let producers = &state.log.producers;
         if self.linked.has_forwarded_as(producer_id)
             || (transaction.is_some()
-                && producers.0.get(&producer_id).is_some_and(|known| known.last_sequence().is_some()))
+                && producers.0.get(&mirrored_id).is_some_and(|known| known.last_sequence().is_some()))
         {
             return Ok(());
         }

@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
-use towpath_wire::batch::{Batch, RecordView, patch_producer_id, split};
+use bytes::Bytes;
+use towpath_wire::batch::{Batch, RecordView, split};
 
 use super::{MirrorBatches, MirrorIdentity};
-use crate::forward::alias;
-use crate::metadata::MirrorState;
+use crate::metadata::{MirrorState, PRODUCER_ID_FIRST};
 use crate::partition::{DECOMPRESSED_BYTES_MAX, Refusal, refuse};
 
 /// Compares the link with the topic's mirror state.
@@ -30,14 +29,8 @@ pub(super) fn check_identity(mirror: Option<&MirrorState>, identity: &MirrorIden
     Ok(())
 }
 
-/// Splits and checks the batches of a call: complete, uncorrupted, and in order. Those of producers that were
-/// forwarded to the source get their own producer ids back. This cluster has given out all of its ids below
-/// `next_producer_id`.
-pub(super) fn check_batches(
-    records: Bytes,
-    cluster_id: &str,
-    next_producer_id: i64,
-) -> Result<Vec<Batch>, Refusal> {
+/// Splits and checks the batches of a call: complete, uncorrupted, and in order.
+pub(super) fn check_batches(records: Bytes) -> Result<Vec<Batch>, Refusal> {
     let mut batches: Vec<Batch> = Vec::new();
     for batch in split(records) {
         let batch = batch.map_err(refuse)?;
@@ -47,22 +40,9 @@ pub(super) fn check_batches(
         if base_offset <= before || batch.last_offset_delta() < 0 || last_offset == i64::MAX {
             return Err(Refusal::OffsetBackward { base_offset, last_offset, log_end: before + 1 });
         }
-        let batch = match alias::from_source(&batch, cluster_id) {
-            Some(own) => with_producer_id(&batch, own)?,
-            None => batch,
-        };
-        if alias::is_own(batch.producer_id()) && batch.producer_id() >= next_producer_id {
-            return Err(Refusal::ProducerIdReserved { producer_id: batch.producer_id() });
-        }
         batches.push(batch);
     }
     Ok(batches)
-}
-
-fn with_producer_id(batch: &Batch, producer_id: i64) -> Result<Batch, Refusal> {
-    let mut bytes = BytesMut::from(&batch.bytes()[..]);
-    patch_producer_id(&mut bytes, producer_id);
-    Batch::new(bytes.freeze()).map_err(refuse)
 }
 
 /// The log's start and end before the append. Usually they stay; if the source has deleted everything up to
@@ -180,9 +160,14 @@ fn same_records(
     }
 }
 
-/// The producer's part of a batch, which a rewrite by the cleaner keeps.
+/// The producer's part of a batch, which a rewrite by the cleaner keeps. Version 0.6 did not translate the IDs
+/// of bundled clusters, so only the bits that a translation keeps are compared.
 fn writer(batch: &Batch) -> (i64, i16, bool, bool) {
-    (batch.producer_id(), batch.producer_epoch(), batch.is_transactional(), batch.is_control())
+    let mut id = batch.producer_id();
+    if id >= PRODUCER_ID_FIRST {
+        id &= PRODUCER_ID_FIRST | i64::from(u32::MAX);
+    }
+    (id, batch.producer_epoch(), batch.is_transactional(), batch.is_control())
 }
 
 /// Checks a batch that begins before our end and ends after it, against the batches held at its offsets.

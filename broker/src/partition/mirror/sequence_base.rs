@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use towpath_wire::batch::{Batch, shift_sequence, views};
 
 use crate::forward::alias;
+use crate::metadata::PRODUCER_ID_FIRST;
 use crate::partition::producers::{Producers, Written};
 use crate::partition::{Partition, ProducerEpoch, State, WalEntry};
 
@@ -46,8 +47,10 @@ impl Partition {
         if state.usable().is_err() {
             return false;
         }
+        let image = self.shared.metadata.image();
         let producers = &state.log.producers;
-        let changed = producers.0.iter().filter(|(id, _)| alias::is_own(**id)).filter_map(|(&id, known)| {
+        let aliased = producers.0.iter().filter(|(id, _)| alias::is_own(**id, &image));
+        let changed = aliased.filter_map(|(&id, known)| {
             let (own, base) = (ProducerEpoch { id, epoch: known.epoch }, following(known.last_sequence()?));
             (producers.base(own, ALIAS) != Some(base)).then_some((own, base))
         });
@@ -132,7 +135,7 @@ impl Partition {
             .0
             .keys()
             .map(|id| !id)
-            .filter(|id| *id >= 0 && !alias::is_own(*id))
+            .filter(|id| (0..PRODUCER_ID_FIRST).contains(id))
             .collect()
     }
 

@@ -11,10 +11,11 @@ use towpath_wire::private::{MirrorAppendPartition, code};
 use uuid::Uuid;
 
 use super::{ForwardedAs, MirrorBatches, MirrorIdentity, Mirrored};
-use crate::metadata::PRODUCER_ID_FIRST;
 use crate::partition::handoff::FIRST_BATCH_WITHIN;
 use crate::partition::tests::{ALL, NOW_MS, World, batch, contents, read_all};
 use crate::partition::{AbortedTransaction, AppendError, Isolation, Offsets, Origin, Refusal};
+
+mod producer_ids;
 
 const SOURCE_TOPIC: Uuid = Uuid::from_u128(99);
 
@@ -311,7 +312,7 @@ async fn a_link_without_the_source_topics_id_may_write_its_mirror() {
 }
 
 #[tokio::test]
-async fn other_links_other_sources_and_the_targets_own_producers_are_refused() {
+async fn other_links_other_sources_and_corrupt_batches_are_refused() {
     let world = world(&[]).await;
     let mut other = identity();
     other.link = "m".to_owned();
@@ -324,9 +325,6 @@ async fn other_links_other_sources_and_the_targets_own_producers_are_refused() {
     assert_eq!(refused(other, at(0, &["a"])).await, code::MIRROR_IDENTITY_CHANGED);
     let other = MirrorIdentity { source_topic_id: Uuid::from_u128(1), ..identity() };
     assert_eq!(refused(other, at(0, &["a"])).await, code::MIRROR_IDENTITY_CHANGED);
-    let mut own = BatchBuilder::new(0).producer(PRODUCER_ID_FIRST, 0, 0);
-    own.append(NOW_MS, None, Some(b"x"), &[]);
-    assert_eq!(refused(identity(), own.build().unwrap().freeze()).await, code::PRODUCER_ID_RESERVED);
     let mut corrupt = at(0, &["a"]).to_vec();
     *corrupt.last_mut().unwrap() ^= 1;
     assert_eq!(refused(identity(), corrupt.into()).await, ResponseError::CorruptMessage.code());

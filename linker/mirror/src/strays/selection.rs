@@ -8,8 +8,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use towpath_wire::batch::{BatchError, views};
 use towpath_wire::client::admin::ReadBatches;
+use towpath_wire::private::is_forwarded_by;
 
-use super::FORWARDED_PRODUCER_IDS;
 use crate::maps::Author;
 use crate::outgoing_batches::{Gaps, Merging, OutgoingBatch, SizeLimit};
 
@@ -30,7 +30,8 @@ pub(super) struct Selection {
     pub mirror: Option<Author>,
     /// A late batch of an earlier epoch is harmless in a repartition topic, where a purge has ended that epoch.
     pub ignores_earlier_epochs: bool,
-    pub skips_forwarded: bool,
+    /// The ID of a target that forwards producers. If such a request timed out, its producer has retried it.
+    pub forwarder: Option<String>,
     pub keeps_offsets: bool,
     pub purpose: ReadPurpose,
 }
@@ -164,7 +165,10 @@ impl Selection {
         };
         let mut outgoing_batches = Vec::new();
         for batch in read.into_committed().take_while(|batch| batch.base_offset() < self.offsets.end) {
-            let is_forwarded = self.skips_forwarded && batch.producer_id() >= FORWARDED_PRODUCER_IDS;
+            let is_forwarded = self
+                .forwarder
+                .as_ref()
+                .is_some_and(|cluster_id| is_forwarded_by(batch.producer_id(), cluster_id));
             if !is_forwarded && !self.own_producers.contains(&batch.producer_id()) {
                 outgoing_batches.extend(OutgoingBatch::of(&batch, limit, gaps, is_direct_write)?);
             }
@@ -176,6 +180,7 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use towpath_wire::batch::BatchBuilder;
+    use towpath_wire::private::cluster_bits;
 
     use super::*;
 
@@ -184,7 +189,8 @@ mod tests {
     /// Each batch has two records.
     fn fetched(from: i64) -> Option<ReadBatches> {
         let mut records = Vec::new();
-        for (index, producer_id) in [1, 2, OWN, 1, FORWARDED_PRODUCER_IDS, 1, 1].into_iter().enumerate() {
+        let forwarded = (1 << 62) | cluster_bits("target");
+        for (index, producer_id) in [1, 2, OWN, 1, forwarded, 1, 1].into_iter().enumerate() {
             let mut batch = BatchBuilder::new(2 * index as i64).producer(producer_id, 0, 0);
             batch.append(1, None, Some(b"a"), &[]);
             batch.append(1, None, Some(b"b"), &[]);
@@ -200,7 +206,7 @@ mod tests {
             own_producers: vec![OWN],
             mirror: None,
             ignores_earlier_epochs: false,
-            skips_forwarded: true,
+            forwarder: Some("target".to_owned()),
             keeps_offsets: false,
             purpose: ReadPurpose::Copy(SizeLimit::default()),
         }

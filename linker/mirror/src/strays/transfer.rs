@@ -110,7 +110,7 @@ impl DirectWriteLog<'_> {
             own_producers: mapping.own_producers(self.side).collect(),
             mirror: mapping.author(self.side),
             ignores_earlier_epochs: self.mirror.is_repartition_topic(&self.id.topic),
-            skips_forwarded: self.mirror.features.forwards_producers,
+            forwarder: self.mirror.features.forwards_producers.then(|| self.mirror.target.cluster_id()),
             keeps_offsets: mapping.keeps_offsets(),
             purpose,
         }

@@ -5,9 +5,9 @@ const FIRST_ID: i64 = 1 << 62;
 const CLUSTER_AT: u32 = 42;
 const CLUSTER_MASK: i64 = (1 << 20) - 1;
 /// The bits that name the cluster.
-pub const CLUSTER_BITS: i64 = CLUSTER_MASK << CLUSTER_AT;
+const CLUSTER_BITS: i64 = CLUSTER_MASK << CLUSTER_AT;
 
-/// The value of [`CLUSTER_BITS`] for this cluster. It is never 0, as it is in the IDs that producers see.
+/// The bits that name this cluster. They are never 0, as they are in translated IDs.
 pub fn cluster_bits(cluster_id: &str) -> i64 {
     // FNV-1a: the same in every version.
     let hash = cluster_id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -17,7 +17,7 @@ pub use describe_brokers::{
     BrokerState, BrokerStatus, BrokersStatus, DamagedOffsets, DescribeBrokersResponse, FailingJob,
     PartitionOnBroker, PutBudgetStatus, RecordBytes, StoreStatus, TransferStatus, WalStatus,
 };
-pub use forwarded_id::{CLUSTER_BITS, cluster_bits, is_forwarded_by};
+pub use forwarded_id::{cluster_bits, is_forwarded_by};
 pub use group_forwarding::{ForwardingProblem, ForwardingProblemKind, ForwardingState, GroupForwarding};
 pub use inspect_store::{
     DISK_WAL_PREFIX, InspectStoreRequest, InspectStoreResponse, KeySearch, StoreCounters, StoreDescription,
@@ -91,7 +91,7 @@ pub mod code {
     pub const ROUTE_CONFLICT: i16 = 1006;
     /// The group or topic belongs to another link.
     pub const LINK_CONFLICT: i16 = 1007;
-    /// The source uses a producer id of the target's own range (2^62 and above).
+    /// The target cannot keep a producer ID of the source apart from its own.
     pub const PRODUCER_ID_RESERVED: i16 = 1008;
     /// An earlier offset range never arrived: the batches would leave a gap after the mirror's end.
     pub const MIRROR_GAP: i16 = 1009;

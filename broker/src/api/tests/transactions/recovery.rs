@@ -195,3 +195,36 @@ async fn the_internal_topics_are_compacted_and_keep_their_partition_count() {
         client.call(3, &CreatePartitionsRequest::default().with_topics(vec![topic])).await.unwrap();
     assert_eq!(response.results[0].error_code, ResponseError::InvalidTopicException.code());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_id_from_before_the_clusters_range_is_replaced_when_its_producer_initializes() {
+    for is_v2 in PROTOCOLS {
+        let mut cluster = Cluster::start().await;
+        let own_range = cluster.yaml.clone();
+        cluster.yaml = format!("{own_range}\nproducer_ids_from_zero: true");
+        cluster.crash_and_restart().await;
+        let mut old = cluster.producer("payments", is_v2).await;
+        let mut running = cluster.producer("refunds", is_v2).await;
+        old.send(&[0], "aborted").await.unwrap();
+        cluster.yaml = own_range;
+        cluster.crash_and_restart().await;
+        let first = cluster.shared.metadata.image().first_producer_id();
+        assert!(old.current.id < first);
+
+        let mut new = cluster.producer("payments", is_v2).await;
+        assert_eq!((new.current.id, new.current.epoch), (first, 0));
+        old.reconnect(&cluster.shared);
+        assert!(old.commit().await.is_err());
+        assert_eq!(old.init().await, Err(ResponseError::ProducerFenced));
+        new.send(&[0], "committed").await.unwrap();
+        new.commit().await.unwrap();
+        assert_eq!(cluster.committed(0).await, ["committed"]);
+        assert_eq!(cluster.producer("payments", is_v2).await.current.id, first);
+
+        running.reconnect(&cluster.shared);
+        let mut retrying = running.clone();
+        running.init().await.unwrap();
+        retrying.init().await.unwrap();
+        assert!(running.current.id > first && retrying.current == running.current);
+    }
+}

@@ -11,6 +11,7 @@ use towpath_plans::diff::{
 use towpath_wire::batch::split;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, read_batches};
+use towpath_wire::private::is_forwarded_by;
 
 use super::super::comparison::{ComparisonLimits, ComparisonSpec, Contents, Found};
 use super::super::inspector::SideError;
@@ -21,7 +22,6 @@ use super::super::session::{ReadEvent, ReadOptions, Session};
 use super::super::topics::TopicSettings;
 use super::span::Fingerprint;
 use super::unpaired::{LatestByKey, Mismatch};
-use crate::strays::FORWARDED_PRODUCER_IDS;
 
 pub(super) struct Logs<'a> {
     pub(super) spec: &'a ComparisonSpec,
@@ -146,7 +146,7 @@ impl Logs<'_> {
             let Some(read) = read.map_err(|error| (Side::Source, failed(error).into()))? else { continue };
             for batch in split(read.records).map_while(Result::ok) {
                 read_to = batch.next_offset();
-                if batch.producer_id() >= FORWARDED_PRODUCER_IDS {
+                if is_forwarded_by(batch.producer_id(), &self.spec.target.id) {
                     forwarded.push(batch.base_offset()..read_to);
                 }
             }
