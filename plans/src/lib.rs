@@ -36,6 +36,7 @@
 pub mod acls;
 pub mod alarms;
 pub mod changes;
+pub mod commit_metadata;
 pub mod cost;
 pub mod diff;
 pub mod discovery;

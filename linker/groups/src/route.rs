@@ -357,7 +357,7 @@ pub fn target_offsets(finals: &[FinalPosition]) -> Vec<GroupOffset> {
         partition: position.partition,
         offset: position.target_offset,
         leader_epoch: -1,
-        metadata: position.metadata.clone(),
+        metadata: position.metadata_on(Side::Target),
     };
     finals.iter().map(offset).collect()
 }

@@ -123,6 +123,28 @@ impl Translator {
         self.mapped(id, |mapping, _| mapping.repeated(side, offset))?
     }
 
+    /// Whether the records from `offset` on that a group may have read on `side` have the same offsets on the
+    /// other side. `read_to` is an upper bound of those offsets, if one is known.
+    pub fn is_identical_from(
+        &self,
+        side: Side,
+        id: &TopicPartition,
+        offset: i64,
+        read_to: Option<i64>,
+    ) -> bool {
+        let Some(placed) = self.mirror.partition(id) else { return false };
+        let Some(mapping) = placed.replicator.mapping() else { return true };
+        let mapping = mapping.lock();
+        let origin = self.mirror.origin();
+        // The map lacks an open transaction, which a `read_uncommitted` consumer has read, and whose end can
+        // still shift its records.
+        let is_decided = side != origin
+            || !self.mirror.produces()
+            || mapping.pads_every_gap(origin.other())
+            || read_to.is_some_and(|read_to| read_to <= mapping.end()[side]);
+        is_decided && mapping.is_identical_from(offset)
+    }
+
     /// Translates end offsets of the target to the source.
     pub fn source_ends(&self, mut ends: BTreeMap<TopicPartition, i64>) -> BTreeMap<TopicPartition, i64> {
         for (id, end) in &mut ends {

@@ -307,7 +307,7 @@ impl Connectors {
             fetched.map_err(LinkerError::cluster(from, format!("read the offsets of group {old}")))?
         {
             let offset = self.counterpart(left, from, &id, committed.offset).await?;
-            let offsets = [(id, CommittedOffset { offset, leader_epoch: -1, ..committed })].into();
+            let offsets = [(id, CommittedOffset { offset, leader_epoch: -1, metadata: None })].into();
             let results = offset_commit(mirror.client(to), &new, &CommitAs::NonMember, &offsets).await;
             results
                 .and_then(|results| results.into_values().collect::<Result<(), _>>())

@@ -10,6 +10,7 @@ use towpath_linker_groups::lost_marker::without_marker;
 use towpath_linker_groups::members::PLACEHOLDER;
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::seats::is_seat_member;
+use towpath_plans::commit_metadata::MetadataKind;
 use towpath_plans::discovery::{GroupFacts, InventorySection, MemberFacts};
 use towpath_plans::gates::{Resource, UnsupportedGroup};
 use towpath_plans::topics::is_state_topic;
@@ -234,6 +235,8 @@ impl Group {
         self.facts.lag = lags.sum::<Option<u64>>().filter(|_| !committed.is_empty());
         self.facts.topics = Some(names.into_iter().cloned().collect());
         self.committed = committed.iter().map(|(id, at)| (id.clone(), at.offset)).collect();
+        self.facts.has_unknown_metadata =
+            committed.values().any(|at| MetadataKind::of(at.metadata.as_deref()) == MetadataKind::Unknown);
         self.has_stream_time = to_positions(committed).iter().any(has_stream_time);
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::config::ServiceConfig;
-use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_groups::fence::SESSION_MAX;
+use towpath_plans::commit_metadata::MetadataKind;
 use towpath_plans::discovery::printable;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::ClientConfig;
@@ -81,7 +82,11 @@ fn positions_left(verb: MoveKind, finals: &[FinalPosition], unmoved: &[Position]
     match verb {
         MoveKind::Cutover => finals.iter().map(FinalPosition::at_source).collect(),
         MoveKind::Rollback => {
-            let moved = finals.iter().map(|at| Position { offset: at.target_offset, ..at.at_source() });
+            let moved = finals.iter().map(|at| Position {
+                offset: at.target_offset,
+                metadata: at.metadata_on(Side::Target),
+                ..at.at_source()
+            });
             // The sheet starts a new group, which could skip records of a partition without an offset.
             moved.chain(unmoved.iter().cloned()).collect()
         }
@@ -137,6 +142,9 @@ impl Sheet<'_> {
                 MoveKind::Cutover => "The offsets are older than stated below by the lag of the write-back. Restart instances whose\nproducers were fenced or have expired. Restore a Flink job from the savepoint of its cutover.\n",
                 MoveKind::Rollback => "It does not apply to Kafka Streams: another application.id has none of the internal topics.\n",
             });
+        }
+        if self.positions.iter().any(|at| MetadataKind::of(at.metadata.as_deref()) == MetadataKind::Unknown) {
+            text.push_str("\nThe group commits metadata, which it may lack afterwards. Records that the metadata lists as finished\nare then redelivered too.\n");
         }
         for place in [here, there] {
             if let Some(properties) = place.properties() {
@@ -336,6 +344,7 @@ mod tests {
             origin: towpath_plans::transition::Origin::Committed,
             metadata: None,
             repeated_offsets: None,
+            metadata_only_on: None,
         }];
         let positions = positions_left(verb, &finals, &[]);
         let (session, sync) = (Duration::from_secs(1_800), Duration::from_secs(5));

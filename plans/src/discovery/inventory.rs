@@ -300,6 +300,9 @@ pub struct GroupFacts {
     /// Whether a member subscribes by a regular expression that the coordinator resolves (KIP-848).
     #[serde(default)]
     pub has_regex: bool,
+    /// Whether a committed offset has metadata of an unknown format, which may refer to other offsets.
+    #[serde(default)]
+    pub has_unknown_metadata: bool,
     /// Present for a Kafka Streams application.
     pub streams: Option<StreamsFacts>,
     /// The topics that the application's producer IDs have written to, except its internal topics.

@@ -20,14 +20,26 @@ pub(super) fn findings(
         return Vec::new();
     }
     let topics: Vec<&TopicFacts> = family.topics.iter().filter_map(|topic| inventory.topic(topic)).collect();
+    let with_metadata = groups_with_metadata(inventory, family);
+    let mut metadata_note = String::new();
+    if !with_metadata.is_empty() {
+        metadata_note = format!(
+            "; with different offsets, a move drops the commit metadata of {}, and records that it lists as finished \
+             are redelivered",
+            listed(&with_metadata)
+        );
+    }
     let different = |subjects: Vec<String>, remedy: String| FamilyFinding {
         kind: FindingKind::DifferentOffsets,
         severity: FindingSeverity::Warning,
-        message: format!("offsets can differ on the target, so {AFFECTED}: {}", listed(&subjects)),
+        message: format!(
+            "offsets can differ on the target, so {AFFECTED}: {}{metadata_note}",
+            listed(&subjects)
+        ),
         subjects,
         remedy,
     };
-    let cost = match cheap_filling(inventory, target, &topics) {
+    let cost = match cheap_filling(inventory, target, &topics, !with_metadata.is_empty()) {
         Ok(cost) => cost,
         Err(reason) => {
             let remedy = format!(
@@ -40,11 +52,20 @@ pub(super) fn findings(
         kind: FindingKind::IdenticalOffsets,
         severity: FindingSeverity::Note,
         subjects: family.topics.clone(),
-        message: format!("the plan keeps the source's offsets on the target; {cost}"),
-        remedy: "remove `offsets: identical` if no application stores offsets outside Kafka; otherwise consider the \
+        message: format!("the plan keeps the source's offsets on the target; {cost}{metadata_note}"),
+        remedy: "remove `offsets: identical` if no application stores offsets outside Kafka or in commit metadata; otherwise consider the \
                  permission for exact padding that `towpath plan permissions` prints"
             .into(),
     }]
+}
+
+/// The groups that consume the family's topics, and whose commit metadata may refer to offsets. A shared group
+/// counts too, although it has a plan of its own.
+fn groups_with_metadata(inventory: &Inventory, family: &ProposedFamily) -> Vec<String> {
+    let groups = inventory.groups.iter().filter(|group| {
+        group.has_unknown_metadata && group.consumed().iter().any(|topic| family.topics.contains(topic))
+    });
+    groups.map(|group| group.name.clone()).collect()
 }
 
 /// The cost of the filling, or why identical offsets are slow or harmful.
@@ -52,6 +73,7 @@ fn cheap_filling(
     inventory: &Inventory,
     target: &TargetFacts,
     topics: &[&TopicFacts],
+    has_commit_metadata: bool,
 ) -> Result<String, String> {
     if !target.can_pad {
         return Err("the target cannot pad offsets exactly".into());
@@ -66,8 +88,6 @@ fn cheap_filling(
     if time_ms > CHEAP_MS_MAX {
         return Err(cost);
     }
-    let transactional: BTreeSet<&String> =
-        inventory.transactions.iter().flatten().flat_map(|one| &one.topics).collect();
     if let Some(topic) = kept().find(|topic| is_compacted(topic)) {
         return Err(format!(
             "the compacted topic {} may have too many gaps, and some old clients return their padding as records (with the key, \
@@ -75,21 +95,26 @@ fn cheap_filling(
             topic.name
         ));
     }
-    if let Some(topic) = kept().find(|topic| transactional.contains(&topic.name)) {
-        return Err(format!(
+    let cost = if offsets == 0 { "no topic needs filling".to_owned() } else { cost };
+    let transactional: BTreeSet<&String> =
+        inventory.transactions.iter().flatten().flat_map(|one| &one.topics).collect();
+    let drawback = if let Some(topic) = kept().find(|topic| transactional.contains(&topic.name)) {
+        format!(
             "padding the transactions of {} would make searches by timestamp return earlier offsets",
             topic.name
-        ));
-    }
-    if inventory.transactions.is_none()
+        )
+    } else if inventory.transactions.is_none()
         && let Some(topic) = kept().find(|topic| topic.producers.is_none())
     {
-        return Err(format!(
+        format!(
             "{} may have transactions, whose padding would make searches by timestamp return earlier offsets",
             topic.name
-        ));
-    }
-    Ok(if offsets == 0 { "no topic needs filling".to_owned() } else { cost })
+        )
+    } else {
+        return Ok(cost);
+    };
+    // The metadata has been observed, whereas nothing shows that an application searches by timestamp.
+    if has_commit_metadata { Ok(format!("{cost}, but {drawback}")) } else { Err(drawback) }
 }
 
 fn is_compacted(topic: &TopicFacts) -> bool {

@@ -614,8 +614,11 @@ fn identical_offsets_are_proposed_for_a_kafka_target_where_they_are_cheap() {
     expect(&inventory, false, "views may have transactions");
     inventory.transactions = Some(vec![TransactionFacts { topics: words("views"), ..Default::default() }]);
     expect(&inventory, false, "transactions of views would make searches by timestamp return earlier");
+    inventory.groups[0].has_unknown_metadata = true;
+    expect(&inventory, true, "a move drops the commit metadata of ranker");
     inventory.topics[0].configs = Some(TopicConfigFacts { is_compacted: true, ..Default::default() });
     expect(&inventory, false, "the compacted topic views");
+    expect(&inventory, false, "a move drops the commit metadata of ranker");
     expect(&inventory, false, "(Spark, Flink, some sinks) would skip or repeat records: views");
 }
 

@@ -21,6 +21,10 @@ pub struct Redelivery {
     /// that does not commit when its partitions are revoked has consumed any of these records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed_lag: Option<u64>,
+    /// Whether the move has dropped commit metadata that may list finished records. `records_max` then includes
+    /// the lag of those partitions, even if the members committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_dropped_metadata: bool,
 }
 
 /// How the members of a group stopped on the cluster that it left.
@@ -57,6 +61,9 @@ impl fmt::Display for Redelivery {
             _ if self.records_max == 0 => write!(f, "no record redelivered"),
             RedeliveryBasis::Removed => {
                 write!(f, "at most {records} redelivered; removed members could not commit")
+            }
+            _ if self.has_dropped_metadata => {
+                write!(f, "at most {records} redelivered; the commit metadata was not copied")
             }
             _ => write!(
                 f,

@@ -329,6 +329,7 @@ fn a_recorded_move_leaves_its_final_offsets_in_evidence() {
         origin: Origin::Committed,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
     };
     let after = transition(&before, &Event::FinalsRead { finals: vec![position] }, 5).unwrap().record;
     let bodies = Body::of_change(&before, &after);

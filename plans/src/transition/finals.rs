@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::record::{FinalPosition, GroupMove, MoveKind, Origin, Position};
+use crate::commit_metadata::may_copy;
 use crate::model::Uncommitted;
 
 /// The offset range of one partition on the side that the group leaves. It is read **before** the fence, so
@@ -61,6 +62,7 @@ impl PartitionBounds {
 
 /// Computes the final offset of each partition in `bounds`. `committed` and `bounds` describe the side that
 /// the group leaves. `translate` returns the offset on the other side, or the reason why there is none.
+/// `is_identical_from` returns whether the records from an offset on have the same offsets on both sides.
 ///
 /// A partition without a committed offset (absent, or -1) follows `uncommitted`. If it is empty, it resumes
 /// at its end offset, unless the rule is `none`. Partitions that get no offset are omitted. Commits outside
@@ -74,6 +76,7 @@ pub fn final_positions(
     bounds: &[PartitionBounds],
     committed: &[Position],
     translate: impl Fn(&str, i32, i64) -> Result<i64, String>,
+    is_identical_from: impl Fn(&str, i32, i64) -> bool,
 ) -> Result<Vec<FinalPosition>, Vec<Untranslated>> {
     let mut finals = Vec::with_capacity(bounds.len());
     let mut failed = Vec::new();
@@ -94,6 +97,9 @@ pub fn final_positions(
                     MoveKind::Cutover => (offset, there),
                     MoveKind::Rollback => (there, offset),
                 };
+                let is_identical = || there == offset && is_identical_from(&topic, partition, offset);
+                let metadata_only_on =
+                    if may_copy(metadata.as_deref(), is_identical) { None } else { Some(verb.leaving()) };
                 finals.push(FinalPosition {
                     topic,
                     partition,
@@ -102,6 +108,7 @@ pub fn final_positions(
                     origin,
                     metadata,
                     repeated_offsets: None,
+                    metadata_only_on,
                 });
             }
             Err(reason) => failed.push(Untranslated { topic, partition, offset, reason }),
@@ -181,6 +188,7 @@ pub fn returning_offsets(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Side;
 
     fn bounds(partition: i32) -> PartitionBounds {
         PartitionBounds { topic: "views".into(), partition, log_start: 10, high_watermark: 90 }
@@ -194,11 +202,15 @@ mod tests {
         Ok(offset + 1_000)
     }
 
+    fn identical(_: &str, _: i32, _: i64) -> bool {
+        true
+    }
+
     type Found = Vec<(i32, i64, i64, Origin)>;
 
     fn found(verb: MoveKind, uncommitted: Uncommitted, bounds: &[PartitionBounds]) -> Found {
         let committed = [position(0, 42), position(1, -1), position(7, 5)];
-        let finals = final_positions(verb, uncommitted, bounds, &committed, add_thousand).unwrap();
+        let finals = final_positions(verb, uncommitted, bounds, &committed, add_thousand, identical).unwrap();
         finals.iter().map(|f| (f.partition, f.source_offset, f.target_offset, f.origin)).collect()
     }
 
@@ -240,7 +252,14 @@ mod tests {
     fn the_source_gets_the_offsets_of_empty_and_of_added_partitions() {
         let bounds = [bounds(0), PartitionBounds { log_start: 90, ..bounds(1) }, bounds(2)];
         let returning = |rule| {
-            let finals = final_positions(MoveKind::Cutover, rule, &bounds, &[position(0, 42)], add_thousand);
+            let finals = final_positions(
+                MoveKind::Cutover,
+                rule,
+                &bounds,
+                &[position(0, 42)],
+                add_thousand,
+                identical,
+            );
             let record = GroupMove { finals: finals.unwrap(), ..GroupMove::new("views", "ranker", 0) };
             let committed = record.finals.iter().map(|at| position(at.partition, at.target_offset)).collect();
             let found =
@@ -254,10 +273,29 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_position_keeps_its_metadata() {
-        let at = [position(0, 42)];
-        let finals = final_positions(MoveKind::Cutover, Uncommitted::Ask, &[bounds(0)], &at, add_thousand);
-        assert_eq!(finals.unwrap()[0].metadata.as_deref(), Some("m"));
+    fn unknown_metadata_moves_only_if_the_committed_offset_and_the_following_ones_are_identical() {
+        for verb in [MoveKind::Cutover, MoveKind::Rollback] {
+            for (shift, follows_identically, is_copied) in
+                [(0, true, true), (0, false, false), (7, true, false)]
+            {
+                let translate = |_: &str, _, offset| Ok(offset + shift);
+                let is_identical_from = |_: &str, _, _| follows_identically;
+                let committed = [position(0, 42)];
+                let finals = final_positions(
+                    verb,
+                    Uncommitted::Ask,
+                    &[bounds(0)],
+                    &committed,
+                    translate,
+                    is_identical_from,
+                );
+                let at = finals.unwrap().remove(0);
+                assert_eq!(at.metadata_on(verb.leaving()).as_deref(), Some("m"));
+                assert_eq!(at.metadata_on(verb.leaving().other()).is_some(), is_copied);
+                assert_eq!(at.at_source().metadata, at.metadata_on(Side::Source));
+                assert_eq!(at.loses_metadata(), !is_copied);
+            }
+        }
     }
 
     #[test]
@@ -268,7 +306,7 @@ mod tests {
         };
         let bounds = [bounds(0), bounds(1), bounds(2)];
         let (rule, at) = (Uncommitted::Earliest, [position(2, 3)]);
-        let failed = final_positions(MoveKind::Cutover, rule, &bounds, &at, none);
+        let failed = final_positions(MoveKind::Cutover, rule, &bounds, &at, none, identical);
         let failed: Vec<String> = failed.unwrap_err().iter().map(ToString::to_string).collect();
         assert_eq!(
             failed,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::commit_metadata::MetadataKind;
 use crate::{PlanHash, Side};
 
 /// The direction of a move.
@@ -318,6 +319,10 @@ pub struct FinalPosition {
     /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeated_offsets: Option<u64>,
+    /// The only cluster on which `metadata` is valid, because it may refer to offsets that differ on the other
+    /// cluster. Omitted if both clusters get the metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata_only_on: Option<Side>,
 }
 
 impl FinalPosition {
@@ -329,13 +334,23 @@ impl FinalPosition {
         }
     }
 
+    /// The metadata to commit on this side.
+    pub fn metadata_on(&self, side: Side) -> Option<String> {
+        if self.metadata_only_on == Some(side.other()) { None } else { self.metadata.clone() }
+    }
+
+    /// Whether the group resumes without metadata that may list records that it has finished.
+    pub fn loses_metadata(&self) -> bool {
+        self.metadata_only_on.is_some() && MetadataKind::of(self.metadata.as_deref()) == MetadataKind::Unknown
+    }
+
     /// The offset to commit on the source.
     pub fn at_source(&self) -> Position {
         Position {
             topic: self.topic.clone(),
             partition: self.partition,
             offset: self.source_offset,
-            metadata: self.metadata.clone(),
+            metadata: self.metadata_on(Side::Source),
         }
     }
 }

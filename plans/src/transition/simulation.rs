@@ -228,6 +228,7 @@ impl Linker<'_> {
                 origin: Origin::Committed,
                 metadata: None,
                 repeated_offsets: None,
+                metadata_only_on: None,
             }
         };
         PARTITIONS.into_iter().filter(|partition| record.moves(*partition)).map(position).collect()

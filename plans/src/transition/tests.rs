@@ -263,6 +263,7 @@ fn a_cutover_whose_fence_lapsed_after_the_record_takes_up_the_positions_of_now()
         origin: Origin::Committed,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
     };
     let moved = Event::FenceLapsed { hold: hold(), moved: Some(vec![now.clone()]) };
     let next = transition(&record(GroupState::Recorded, Some(MoveKind::Cutover)), &moved, 0).unwrap();
@@ -281,6 +282,7 @@ fn what_a_cutover_gave_is_known_through_a_rollback_that_is_undone() {
         origin,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
     };
     let mut moved = record(GroupState::OnTarget, None);
     moved.finals = vec![at(0, Origin::Committed), at(1, Origin::Earliest), at(2, Origin::Latest)];
@@ -312,6 +314,7 @@ fn final_at(partition: i32) -> FinalPosition {
         origin: Origin::Committed,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
     }
 }
 
@@ -419,6 +422,7 @@ fn a_group_that_leaves_a_lost_target_reads_on_where_it_is_known_to_stand_at_the_
         origin: Origin::Latest,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
     };
     let after = |state, verb| {
         let before = GroupMove { finals: vec![at.clone()], ..record(state, verb) };
@@ -517,6 +521,7 @@ fn after_blocked_rollbacks_a_lost_target_still_returns_the_group_to_its_source_o
         target_offset: 90,
         metadata: None,
         repeated_offsets: None,
+        metadata_only_on: None,
         origin: Origin::Earliest,
     };
     let text = || "because".to_string();

@@ -29,6 +29,7 @@ mod mirror_under_changes;
 mod mirror_without_ids;
 mod oauth;
 mod pair;
+mod parallel_consumer;
 mod printed_permissions;
 mod quotas;
 mod raw_client;

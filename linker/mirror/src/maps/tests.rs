@@ -278,6 +278,9 @@ proptest! {
                     prop_assert!(record.is_none_or(|record| unread.remove(&record)) || named.contains(&at));
                 }
                 prop_assert!(unread.is_empty(), "{side} {offset} misses {unread:?}");
+                if mapping.is_identical_from(offset as i64) {
+                    prop_assert_eq!(logs.source.get(offset..), logs.target.get(offset..));
+                }
             }
         }
     }

@@ -9,6 +9,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::diff::Diff;
 use towpath_linker_mirror::translate::Untranslatable;
+use towpath_plans::commit_metadata::may_copy;
 use towpath_plans::model::{GroupPlan, Uncommitted};
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{
@@ -158,10 +159,13 @@ impl Topics {
         self.written_back().filter(is_shifted).map(|placed| placed.replicator.id.topic.clone()).collect()
     }
 
-    /// For each partition that is written back without a shift: the offset that both clusters have reached.
+    /// For each partition that is written back: the offset that both clusters have reached without a shift.
+    ///
+    /// A shift yields -1, which withdraws the earlier offsets too: their commit metadata may list later records.
     pub fn identical_ends(&self) -> Ends {
         let end = |placed: MirroredPartition| {
-            Some((placed.replicator.id.clone(), placed.replicator.mapping()?.lock().identical_end()?))
+            let end = placed.replicator.mapping()?.lock().identical_end();
+            Some((placed.replicator.id.clone(), end.unwrap_or(-1)))
         };
         self.written_back().filter_map(end).collect()
     }
@@ -261,7 +265,24 @@ impl Topics {
         owning_link.as_ref().unwrap_or(&self.link).translator.resumes_by_now(side, id, offset)
     }
 
-    /// The group's final offsets for the partitions in `bounds`; see [`final_positions`].
+    /// The metadata for the copy of an offset that a consuming group has committed on `side`. `there` is the
+    /// translation of that offset.
+    ///
+    /// A copy is used after the loss of `side`. If the mirror reads that side, the metadata may list records that
+    /// were never mirrored, and whose offsets other records then take.
+    pub fn metadata_for_sync(&self, side: Side, committed: &Position, there: i64) -> Option<String> {
+        let is_identical = || {
+            let id = TopicPartition::new(committed.topic.as_str(), committed.partition);
+            let Some((OwningLink { link, .. }, _)) = self.owning_link_of(&id) else { return false };
+            there == committed.offset
+                && link.mirror.origin() != side
+                && link.translator.is_identical_from(side, &id, committed.offset, None)
+        };
+        if may_copy(committed.metadata.as_deref(), is_identical) { committed.metadata.clone() } else { None }
+    }
+
+    /// The group's final offsets for the partitions in `bounds`; see [`final_positions`]. `ends_at_stop` has the
+    /// high watermarks after the members had stopped, if they are known.
     ///
     /// # Errors
     /// Lists the offsets that cannot be translated, with the reasons.
@@ -271,6 +292,7 @@ impl Topics {
         verb: MoveKind,
         bounds: &[PartitionBounds],
         committed: &[Position],
+        ends_at_stop: Option<&Ends>,
     ) -> Result<Vec<FinalPosition>, String> {
         let (side, rule) = match verb {
             MoveKind::Cutover => (Side::Source, group.uncommitted),
@@ -279,6 +301,13 @@ impl Topics {
         let translate = |topic: &str, partition: i32, offset: i64| {
             let id = TopicPartition::new(topic, partition);
             self.translate(side, &id, offset).map_err(|error| error.reason)
+        };
+        let is_identical_from = |topic: &str, partition: i32, offset: i64| {
+            let id = TopicPartition::new(topic, partition);
+            let read_to = ends_at_stop.and_then(|ends| ends.get(&id).copied());
+            self.owning_link_of(&id).is_some_and(|(owning_link, _)| {
+                owning_link.link.translator.is_identical_from(side, &id, offset, read_to)
+            })
         };
         // These are read first, because a later offset map can show fewer repeats than the translation has.
         let mut repeated_ends = BTreeMap::new();
@@ -290,7 +319,8 @@ impl Topics {
                 repeated_ends.insert(id, repeated.end);
             }
         }
-        let mut finals = final_positions(verb, rule, bounds, committed, translate).map_err(|failed| {
+        let finals = final_positions(verb, rule, bounds, committed, translate, is_identical_from);
+        let mut finals = finals.map_err(|failed| {
             let failed: Vec<String> = failed.iter().map(ToString::to_string).collect();
             format!("cannot translate these committed offsets: {}", failed.join("; "))
         })?;

@@ -1,10 +1,9 @@
 //! Recognises a Kafka Streams application on the source, running or stopped, and finds its internal topics.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::{committed, to_positions};
+use towpath_plans::commit_metadata;
 use towpath_plans::gates::{StreamsObserved, is_changelog_topic, is_internal_topic};
 use towpath_plans::transition::Position;
 use towpath_wire::client::admin::list_groups;
@@ -90,32 +89,13 @@ pub(crate) fn is_own(
     !applications.iter().any(|other| other.len() > application_id.len() && is_internal_topic(other, topic))
 }
 
-/// Kafka Streams commits, in Base64, a version byte and the partition's stream time, which is -1 if unknown
-/// (`TopicPartitionMetadata`).
 pub(crate) fn has_stream_time(at: &Position) -> bool {
-    let decoded =
-        at.metadata.as_ref().and_then(|metadata| STANDARD.decode(metadata).ok()).unwrap_or_default();
-    let [1 | 2, rest @ ..] = decoded.as_slice() else { return false };
-    rest.first_chunk().is_some_and(|time| (-1..1 << 48).contains(&i64::from_be_bytes(*time)))
+    at.metadata.as_deref().is_some_and(commit_metadata::has_stream_time)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_commit_metadata_of_kafka_streams_is_recognised() {
-        let recognised = |metadata: &str| {
-            has_stream_time(&Position {
-                topic: "views".into(),
-                partition: 0,
-                offset: 1,
-                metadata: Some(metadata.into()),
-            })
-        };
-        assert_eq!(["AQAAAXTQsRgA", "AgAAAZtbAAAA", "Av//////////"].map(recognised), [true; 3]);
-        assert_eq!(["", "host-1", "AgAA", "AwAAAZtbAAAA", "AkFCQ0RFRkdI"].map(recognised), [false; 5]);
-    }
 
     #[test]
     fn a_similar_name_does_not_make_a_topic_the_applications_own() {

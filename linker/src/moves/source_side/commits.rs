@@ -242,8 +242,10 @@ impl SourceSide {
             let mirrored = self.topics.placed(&id).is_some();
             let there = mirrored.then(|| self.topics.translate_for_sync(Side::Target, &id, at.offset));
             let there = there.and_then(|there| self.findings.counterpart(&id, there));
-            at.offset = there.unwrap_or(-1);
-            there.is_some()
+            let Some(there) = there else { return false };
+            at.metadata = self.topics.metadata_for_sync(Side::Target, at, there);
+            at.offset = there;
+            true
         });
         positions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Ok(positions)

@@ -7,6 +7,7 @@ use towpath_linker_groups::lost_marker::has_marker;
 use towpath_linker_groups::members::names;
 use towpath_linker_groups::positions::{committed_bounds, ends};
 use towpath_linker_groups::route::positions_of;
+use towpath_plans::commit_metadata::MetadataKind;
 use towpath_plans::evidence::Body;
 use towpath_plans::model::{FenceMode, format_count};
 use towpath_plans::transition::{
@@ -166,7 +167,7 @@ impl SourceSide {
             return Ok(None);
         }
         let bounds: Vec<PartitionBounds> = now.iter().filter(mirrored).map(committed_bounds).collect();
-        let finals = self.topics.finals(&self.group, MoveKind::Cutover, &bounds, now);
+        let finals = self.topics.finals(&self.group, MoveKind::Cutover, &bounds, now, None);
         let mut finals = finals.map_err(|problem| LinkerError::Answer {
             side: Side::Source,
             problem,
@@ -224,7 +225,12 @@ impl SourceSide {
             let translated = match &committed_on_target {
                 Some(offsets) => {
                     let Some(there) = offsets.iter().find(|other| same(other)) else { continue };
-                    self.topics.translate(Side::Target, &id, there.offset).ok()
+                    // The metadata may list finished records after the committed offset.
+                    if MetadataKind::of(there.metadata.as_deref()) == MetadataKind::Unknown {
+                        None
+                    } else {
+                        self.topics.translate(Side::Target, &id, there.offset).ok()
+                    }
                 }
                 None => None,
             };

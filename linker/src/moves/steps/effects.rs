@@ -183,6 +183,7 @@ impl Executor<'_> {
                     record,
                     results.preflight.topics(),
                     &results.bounds,
+                    results.ends_at_stop.as_ref(),
                     results.preflight.is_exactly_once(&group.group),
                 );
                 let FinalsRead { event, unmoved } = group.until(interrupted, read).await??;

@@ -15,7 +15,7 @@ use towpath_plans::transition::{
 use towpath_wire::client::TopicPartition;
 
 use super::NO_POSITION;
-use super::redelivery::direct_write_alarm;
+use super::redelivery::{HighWatermarks, direct_write_alarm, dropped_metadata_alarm};
 use super::transactions::Transactions;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
@@ -41,6 +41,7 @@ impl LinkedGroup {
         record: &GroupMove,
         topics: &[String],
         bounds: &[PartitionBounds],
+        ends_at_stop: Option<&HighWatermarks>,
         is_exactly_once: bool,
     ) -> Result<FinalsRead, LinkerError> {
         let verb = record.verb.unwrap_or(MoveKind::Cutover);
@@ -81,7 +82,7 @@ impl LinkedGroup {
             let uncommitted = self.added_without_commit(record, topics, &bounds);
             bounds.extend(uncommitted);
         }
-        let event = match self.topics.finals(&self.group, verb, &bounds, &committed) {
+        let event = match self.topics.finals(&self.group, verb, &bounds, &committed, ends_at_stop) {
             Ok(mut finals) => {
                 if verb == MoveKind::Cutover {
                     self.check_after_start(&finals)?;
@@ -99,6 +100,12 @@ impl LinkedGroup {
                             "the application has state or transactions, and stopped at an offset without an exact translation: {first}"
                         ),
                         "repeat the command when all producers of its input write to one cluster and it has no lag, or pass --accept exactly-once",
+                    ));
+                }
+                if is_exactly_once && let Some(dropped) = dropped_metadata_alarm(&finals) {
+                    return Err(LinkerError::refused(
+                        format!("the application has state or transactions, and {dropped}"),
+                        "repeat the command when the application commits no metadata, or pass --accept exactly-once",
                     ));
                 }
                 run.add_alarms(self.checkpoint_warning(verb, &finals));
@@ -209,6 +216,7 @@ impl LinkedGroup {
             origin: Origin::Earliest,
             metadata: None,
             repeated_offsets: None,
+            metadata_only_on: None,
         };
         Ok(unread.iter().filter(stands).map(none).collect())
     }

@@ -10,7 +10,7 @@ use towpath_linker_groups::holder::opaque_assignor;
 use towpath_linker_groups::members::{Members, is_kafka_go};
 use towpath_linker_groups::positions::ends;
 use towpath_plans::evidence::{Redelivery, RedeliveryBasis};
-use towpath_plans::model::GroupPlan;
+use towpath_plans::model::{GroupPlan, format_count};
 use towpath_plans::transition::{FinalPosition, GroupMove, MoveKind, Origin};
 use towpath_wire::client::TopicPartition;
 
@@ -54,7 +54,12 @@ impl<'a> RedeliveryCounter<'a> {
         known: HighWatermarks,
     ) -> Option<Redelivery> {
         if basis == RedeliveryBasis::Adopted || Safeguard::RedeliveryCounted.is_off() {
-            return Some(Redelivery { records_max: 0, basis, committed_lag: None });
+            return Some(Redelivery {
+                records_max: 0,
+                basis,
+                committed_lag: None,
+                has_dropped_metadata: false,
+            });
         }
         let mut uncommitted = self.uncommitted(record, leaving(record), known).await?;
         // Forwarded members fetch from the target, which is ahead of the source once the producers have
@@ -63,6 +68,12 @@ impl<'a> RedeliveryCounter<'a> {
             for (id, on_target) in self.uncommitted(record, Side::Target, HighWatermarks::new()).await? {
                 uncommitted.entry(id).and_modify(|count| *count = on_target.max(*count));
             }
+        }
+        // A commit on revocation does not help here, because its list of finished records has not moved.
+        let mut without_metadata = 0;
+        for at in committed_finals(record).filter(|at| at.loses_metadata()) {
+            let id = TopicPartition::new(at.topic.as_str(), at.partition);
+            without_metadata += uncommitted.remove(&id).unwrap_or(0);
         }
         let mut committed_lag = None;
         if basis == RedeliveryBasis::InOrder {
@@ -73,8 +84,9 @@ impl<'a> RedeliveryCounter<'a> {
             }
         }
         let repeated: u64 = committed_finals(record).filter_map(|at| at.repeated_offsets).sum();
-        let records_max = uncommitted.values().sum::<u64>() + repeated;
-        Some(Redelivery { records_max, basis, committed_lag })
+        let records_max = uncommitted.values().sum::<u64>() + repeated + without_metadata;
+        let has_dropped_metadata = committed_finals(record).any(FinalPosition::loses_metadata);
+        Some(Redelivery { records_max, basis, committed_lag, has_dropped_metadata })
     }
 
     /// The number of offsets after the final offset of each moving partition, on one side.
@@ -165,6 +177,21 @@ pub(super) fn direct_write_alarm(kind: MoveKind, at: &FinalPosition) -> Option<S
         "{}-{}: records at offsets {first} to {last} of the {side} may be redelivered, so that no direct write \
          is skipped",
         at.topic, at.partition
+    ))
+}
+
+/// Names the partitions in which the group resumes without its commit metadata.
+pub(super) fn dropped_metadata_alarm<'a>(
+    finals: impl IntoIterator<Item = &'a FinalPosition>,
+) -> Option<String> {
+    let dropped: Vec<&FinalPosition> = finals.into_iter().filter(|at| at.loses_metadata()).collect();
+    let first = dropped.first()?;
+    Some(format!(
+        "the commit metadata of {} is not copied, first {}-{}, because it may refer to offsets that differ between \
+         the clusters; records that it lists as finished are redelivered",
+        format_count(dropped.len(), "partition"),
+        first.topic,
+        first.partition
     ))
 }
 

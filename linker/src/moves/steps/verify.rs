@@ -14,7 +14,9 @@ use towpath_wire::private::LinkGroupMember;
 
 use super::commit_back::CommitBack;
 use super::preflight::Preflight;
-use super::redelivery::{HighWatermarks, RedeliveryCounter, basis_of, direct_write_alarm};
+use super::redelivery::{
+    HighWatermarks, RedeliveryCounter, basis_of, direct_write_alarm, dropped_metadata_alarm,
+};
 use super::switch::StoppedAtTarget;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
@@ -39,12 +41,12 @@ impl LinkedGroup {
         stopped: &StoppedAtTarget,
         ends_at_stop: Option<HighWatermarks>,
     ) -> Result<Option<Redelivery>, StepError> {
-        for at in record.finals.iter().filter(|at| record.moves(at.partition)) {
-            let alarm = record.verb.and_then(|kind| direct_write_alarm(kind, at));
-            // This step is repeated after an error.
-            let new_alarm = alarm.filter(|alarm| !run.alarms().contains(alarm));
-            run.add_alarms(new_alarm);
-        }
+        let moved = || record.finals.iter().filter(|at| record.moves(at.partition));
+        let mut alarms: Vec<String> = moved().filter_map(|at| direct_write_alarm(record.verb?, at)).collect();
+        alarms.extend(dropped_metadata_alarm(moved()));
+        // This step is repeated after an error.
+        alarms.retain(|alarm| !run.alarms().contains(alarm));
+        run.add_alarms(alarms);
         let stopped_at_target = &stopped.members[..];
         let basis =
             if ends_at_stop.is_some() { basis_of(run, stopped) } else { RedeliveryBasis::NotObserved };

@@ -1,6 +1,7 @@
 //! Links to a target that numbers records itself, as a Kafka cluster does. No JVM runs.
 
 mod batches;
+mod cluster_values;
 mod configs;
 mod congestion;
 mod creation;

@@ -26,9 +26,9 @@ use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with,
 
 const UPSTREAM: &str = "upstream";
 const UPSTREAM_TOPIC: Uuid = Uuid::from_u128(7);
-const PRODUCER: i64 = 9;
+pub(super) const PRODUCER: i64 = 9;
 
-async fn append(estate: &Estate, batch: BatchBuilder) {
+pub(super) async fn append(estate: &Estate, batch: BatchBuilder) {
     let batch = Batch::new(batch.build().unwrap().freeze()).unwrap();
     let partition = MirrorAppendPartition {
         index: 0,
@@ -54,25 +54,30 @@ async fn append(estate: &Estate, batch: BatchBuilder) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-fn five_records(offset: i64, sequence: i32) -> BatchBuilder {
+pub(super) fn five_records(offset: i64, sequence: i32) -> BatchBuilder {
     let mut batch = BatchBuilder::new(offset).producer(PRODUCER, 0, sequence).transactional();
     (0..5).for_each(|_| batch.append(Env::real().now_ms(), None, Some(b"value"), &[]));
     batch
 }
 
-fn commit_marker(offset: i64) -> BatchBuilder {
+pub(super) fn commit_marker(offset: i64) -> BatchBuilder {
     BatchBuilder::end_transaction(offset, ControlKind::Commit, PRODUCER, 0, 0, Env::real().now_ms())
 }
 
-/// Offsets 0 to 5 are a committed transaction with its marker, and 6 to 10 an open transaction.
-async fn estate_with_open_transaction() -> Estate {
-    let estate = Estate::start(&[
+/// The source's topic is empty, and accepts [`append`].
+pub(super) async fn with_chosen_offsets() -> Estate {
+    Estate::start(&[
         (MIRROR_LINK, UPSTREAM),
         (MIRROR_SOURCE_CLUSTER, UPSTREAM),
         (MIRROR_SOURCE_TOPIC, &UPSTREAM_TOPIC.to_string()),
         (MIRROR_STATE, MIRRORING),
     ])
-    .await;
+    .await
+}
+
+/// Offsets 0 to 5 are a committed transaction with its marker, and 6 to 10 an open transaction.
+async fn estate_with_open_transaction() -> Estate {
+    let estate = with_chosen_offsets().await;
     append(&estate, five_records(0, 0)).await;
     append(&estate, commit_marker(5)).await;
     estate.commit(0).await;

@@ -102,6 +102,24 @@ impl OffsetMapping {
             && parted.is_none_or(|parted| offset <= parted.start || offset >= parted.end)
     }
 
+    /// Whether each known record from `offset` on has the same offset on both sides.
+    pub fn is_identical_from(&self, offset: i64) -> bool {
+        let is_before = |offsets: &Both<Range<i64>>| offsets.source.end.max(offsets.target.end) <= offset;
+        for side in [Side::Source, Side::Target] {
+            if self.strays(side).is_some() || self.copying(side).is_some() {
+                return false;
+            }
+        }
+        if self.keeps_offsets() {
+            return self.parted().is_none_or(is_before);
+        }
+        let latest_runs = self.map.runs().iter().rev().map(offsets_of);
+        self.end().source == self.end().target
+            && [Side::Source, Side::Target].iter().all(|side| self.notes.sides[*side].skipped.is_empty())
+            && self.copied().all(|crossing| is_before(&crossing.offsets))
+            && latest_runs.take_while(|run| !is_before(run)).all(|run| run.source == run.target)
+    }
+
     /// Whether each record for `side` waits for the padding before it.
     pub fn pads_every_gap(&self, side: Side) -> bool {
         self.keeps_offsets() && self.next_to_mirror(side.other()) - self.end()[side] <= PADDING_MAX
