@@ -240,15 +240,16 @@ impl<'a> Rounds<'a> {
             self.synced.remove(&id);
         }
         let mut offsets = Vec::new();
-        for (id, at) in read {
+        for at in to_positions(&read) {
+            let id = TopicPartition::new(at.topic.as_str(), at.partition);
             let there = group.topics.translate_for_sync(Side::Source, &id, at.offset);
             let Some(offset) = group.findings.counterpart(&id, there) else { continue };
-            let value = (offset, at.metadata.clone());
+            let metadata = group.topics.metadata_for_sync(Side::Source, &at, offset);
+            let value = (offset, metadata.clone());
             if self.synced.get(&id) != Some(&value) {
                 // If the request fails, the target may have either offset.
                 self.synced.remove(&id);
                 let (topic, partition) = (id.topic, id.partition);
-                let metadata = at.metadata;
                 offsets.push(GroupOffset { topic, partition, offset, leader_epoch: -1, metadata });
             }
         }
