@@ -2,7 +2,7 @@ claim: A migration is typed from its first link to its end; then the topics are 
 tier: full
 timeout_s: 240
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "4.4.0" } }
   target: { broker: { config: { sources: { legacy: { bootstrap: "${legacy.bootstrap}" } } } } }
   service: { serve: { target: target } }
 steps:

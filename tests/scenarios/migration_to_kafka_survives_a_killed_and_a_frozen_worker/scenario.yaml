@@ -2,7 +2,7 @@ claim: Workers copy a family from Apache Kafka to another Kafka cluster and back
 tier: full
 timeout_s: 600
 nodes:
-  legacy: { kafka: { version: "3.9.1" } }
+  legacy: { kafka: { version: "4.4.0" } }
   target: { kafka: { version: "4.1.1" } }
   service: { serve: { target: target, workers: 3 } }
 steps:
