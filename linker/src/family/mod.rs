@@ -25,7 +25,6 @@ use towpath_linker_groups::survey::GroupSurvey;
 use towpath_linker_mirror::diff::Diff;
 use towpath_plans::alarms::StartTimes;
 use towpath_plans::model::near_miss;
-use towpath_plans::readiness::FailedChecks;
 use towpath_plans::transition::{GroupMove, LinkRecord};
 
 use crate::connectors::Connectors;
@@ -63,7 +62,6 @@ pub struct Running {
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
     pub(crate) starvation: Arc<StarvationWatch>,
     pub(crate) alarm_starts: parking_lot::Mutex<StartTimes>,
-    pub(crate) failed_checks: parking_lot::Mutex<FailedChecks>,
     pub(crate) reachability: Arc<Reachability>,
     /// The family's share of the limits on open files and connections.
     pub(crate) _resources: Arc<capacity::Resources>,

@@ -47,17 +47,22 @@ impl ReadinessSteps {
 }
 
 impl Running {
-    /// `None` if the plan neither measures freshness nor requires a domain.
+    fn has_scorecard(&self) -> bool {
+        self.link.plan.measures_freshness() || !self.link.plan.readiness.require.is_empty()
+    }
+
     fn planned_scorecard(&self) -> Option<Scorecard> {
         let (link, plan) = (&self.link, &self.link.plan);
-        if !plan.measures_freshness() && plan.readiness.require.is_empty() {
+        if !self.has_scorecard() {
             return None;
         }
         Some(link.ledger.with_measurements(|recorded| recorded.scorecard(plan, link.env.now_ms())))
     }
 
     pub(super) fn scorecard_alarms(&self) -> Vec<Alarm> {
-        let Some(scorecard) = self.planned_scorecard() else { return Vec::new() };
+        if !self.has_scorecard() {
+            return Vec::new();
+        }
         let on_target: BTreeSet<String> = self.link.journal.with(|recorded| {
             let family = recorded.families.get(self.link.family());
             let groups = family.into_iter().flat_map(|family| family.groups.values());
@@ -69,7 +74,8 @@ impl Running {
             moved.map(|group| group.group.clone()).collect()
         });
         let side_of = |group: &str| if on_target.contains(group) { Side::Target } else { Side::Source };
-        self.failed_checks.lock().alarms(&scorecard, side_of)
+        let link = &self.link;
+        link.ledger.with_measurements(|recorded| recorded.alarms(&link.plan, link.env.now_ms(), side_of))
     }
 
     pub(super) fn readiness_steps(&self, alarms: &[Alarm]) -> ReadinessSteps {

@@ -178,7 +178,6 @@ impl Supervisor {
         let running = Arc::new(Running {
             starvation: Arc::new(starvation),
             alarm_starts: parking_lot::Mutex::default(),
-            failed_checks: parking_lot::Mutex::default(),
             blockers: parking_lot::Mutex::default(),
             survey: self.surveys.of(&link.source.name),
             unplanned_on_target: parking_lot::Mutex::default(),

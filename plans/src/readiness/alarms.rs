@@ -1,39 +1,33 @@
 //! The alarms that follow from a scorecard, and whether its drills are due.
 
-use std::collections::BTreeSet;
-
 use super::scorecard::UNDECIDED;
-use super::{Check, CheckScore, Readiness, Scorecard};
+use super::{Check, CheckScore, Measurements, Readiness, Scorecard};
 use crate::alarms::{Alarm, AlarmKind};
 use crate::gates::shell_word;
 use crate::{Plan, Side};
 
-/// The checks that have failed and have not passed since. A check that can no longer be observed keeps its
-/// alarm.
-#[derive(Debug, Default)]
-pub struct FailedChecks(BTreeSet<(Check, String, Option<Side>)>);
-
-impl FailedChecks {
+impl Measurements {
     /// One alarm for each group that exceeds its budget on the side where it consumes, and one for each required
-    /// domain that fails for another reason.
-    pub fn alarms(&mut self, scorecard: &Scorecard, side_of: impl Fn(&str) -> Side) -> Vec<Alarm> {
-        let earlier = std::mem::take(&mut self.0);
+    /// domain that fails for another reason. A check that can no longer be observed keeps its alarm.
+    pub fn alarms(&self, plan: &Plan, now_ms: i64, side_of: impl Fn(&str) -> Side) -> Vec<Alarm> {
+        let scorecard = self.scorecard(plan, now_ms);
         let family = shell_word(&scorecard.family);
         let mut alarms = Vec::new();
         for domain in scorecard.domains.iter().filter(|domain| domain.attestation.is_none()) {
             let mut of_domain = Vec::new();
             for check in &domain.checks {
-                let key = (check.check, check.subject.clone(), check.side);
+                let recorded = self.get(check.check, &check.subject, check.side);
                 let has_failed = match check.result {
                     Readiness::Pass => false,
                     // Without a budget, no later pass could end the alarm.
-                    Readiness::Unknown => earlier.contains(&key) && check.budget != UNDECIDED,
+                    Readiness::Unknown => {
+                        recorded.is_some_and(|it| it.follows_failure) && check.budget != UNDECIDED
+                    }
                     Readiness::Fail => true,
                 };
                 if !has_failed {
                     continue;
                 }
-                self.0.insert(key);
                 if check.check == Check::Freshness && check.side == Some(side_of(&check.subject)) {
                     let alarm = Alarm::new(AlarmKind::FreshnessExceeded, cause(check), check.fix.as_str());
                     alarms.push(alarm.of_group(&check.subject));
@@ -87,7 +81,7 @@ impl Scorecard {
 mod tests {
     use super::*;
     use crate::evidence::{Body, Chain};
-    use crate::readiness::{Measurement, Measurements, Shortfall};
+    use crate::readiness::{Measurement, Shortfall};
 
     fn plan(require: &str) -> Plan {
         let yaml = format!(
@@ -97,13 +91,22 @@ mod tests {
         Plan::from_yaml("plan", &yaml).unwrap()
     }
 
-    fn scorecard(plan: &Plan, measured: &[Measurement], now_ms: i64) -> Scorecard {
+    fn adopted(plan: &Plan) -> Body {
+        Body::PlanAdopted { plan_hash: plan.hash(), plan: plan.canonical() }
+    }
+
+    /// What a service knows after it has replayed the evidence.
+    fn replayed(plan: &Plan, measured: &[Measurement]) -> Measurements {
         let (mut chain, mut measurements) = (Chain::new("views", "test"), Measurements::default());
-        for measurement in measured {
-            let line = chain.append(0, None, Body::Measured(Box::new(measurement.clone())));
-            measurements.follow(&line.entry().unwrap());
+        let measured = measured.iter().map(|measurement| Body::Measured(Box::new(measurement.clone())));
+        for body in [adopted(plan)].into_iter().chain(measured) {
+            measurements.follow(&chain.append(0, None, body).entry().unwrap());
         }
-        measurements.scorecard(plan, now_ms)
+        measurements
+    }
+
+    fn scorecard(plan: &Plan, measured: &[Measurement], now_ms: i64) -> Scorecard {
+        replayed(plan, measured).scorecard(plan, now_ms)
     }
 
     fn on_target(check: Check) -> Measurement {
@@ -112,10 +115,11 @@ mod tests {
 
     #[test]
     fn a_group_over_its_budget_has_an_alarm_until_it_passes_or_leaves_that_side() {
-        let (plan, mut failed) = (plan(""), FailedChecks::default());
+        let (plan, mut measured) = (plan(""), Vec::new());
         let freshness = || on_target(Check::Freshness).about("ranker");
         let mut raised = |measurement: Measurement, side: Side| {
-            let alarms = failed.alarms(&scorecard(&plan, &[measurement], 0), |_| side);
+            measured.push(measurement);
+            let alarms = replayed(&plan, &measured).alarms(&plan, 0, |_| side);
             assert!(!alarms.iter().any(Alarm::stops_migration));
             Vec::from_iter(alarms.iter().map(|alarm| alarm.kind))
         };
@@ -123,25 +127,26 @@ mod tests {
         assert!(raised(unobserved(), Side::Target).is_empty());
         assert_eq!(raised(freshness().with_value(5_870), Side::Target), [AlarmKind::FreshnessExceeded]);
         assert_eq!(raised(unobserved(), Side::Target), [AlarmKind::FreshnessExceeded]);
+        assert_eq!(raised(unobserved(), Side::Target), [AlarmKind::FreshnessExceeded]);
         assert!(raised(freshness().with_value(5_870), Side::Source).is_empty());
         assert!(raised(freshness().with_value(300), Side::Target).is_empty());
+        assert!(raised(unobserved(), Side::Target).is_empty());
     }
 
     #[test]
     fn the_alarm_ends_when_the_budget_becomes_undecided() {
-        let (mut plan, mut failed) = (plan(""), FailedChecks::default());
-        let late = [on_target(Check::Freshness).about("ranker").with_value(5_870)];
-        assert_eq!(failed.alarms(&scorecard(&plan, &late, 0), |_| Side::Target).len(), 1);
+        let mut plan = plan("");
+        let late = replayed(&plan, &[on_target(Check::Freshness).about("ranker").with_value(5_870)]);
+        assert_eq!(late.alarms(&plan, 0, |_| Side::Target).len(), 1);
         plan.groups[0].is_budget_undecided = true;
-        assert!(failed.alarms(&scorecard(&plan, &late, 0), |_| Side::Target).is_empty());
+        assert!(late.alarms(&plan, 0, |_| Side::Target).is_empty());
     }
 
     #[test]
     fn another_domain_has_an_alarm_only_if_it_is_required() {
         let slow = [on_target(Check::Replay).with_value(u64::MAX)];
-        let raised = |require: &str| {
-            FailedChecks::default().alarms(&scorecard(&plan(require), &slow, 0), |_| Side::Source)
-        };
+        let raised =
+            |require: &str| replayed(&plan(require), &slow).alarms(&plan(require), 0, |_| Side::Source);
         assert!(raised("cost").is_empty());
         let alarms = raised("replay");
         assert_eq!(alarms.len(), 1);

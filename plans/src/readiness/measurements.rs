@@ -21,6 +21,9 @@ pub struct RecordedMeasurement {
     /// Of a recovery drill on the source: a later drill on the target has taken its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_superseded: bool,
+    /// Whether the check has failed under the current plan, and no measurement has passed since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) follows_failure: bool,
 }
 
 /// What the scorecard is computed from.
@@ -68,6 +71,7 @@ impl Measurements {
                 {
                     source.is_superseded = true;
                 }
+                let follows_failure = self.is_failing(measurement);
                 // Any number of keys may be checked; the evidence keeps them all.
                 self.latest.retain(|(check, subject, _), _| {
                     *check != Check::Erasure
@@ -80,6 +84,7 @@ impl Measurements {
                     at_ms: entry.at_ms().unwrap_or_default(),
                     actor: entry.actor.clone(),
                     is_superseded: false,
+                    follows_failure: follows_failure && self.result_of(measurement) != Some(Readiness::Pass),
                 };
                 self.latest
                     .insert((measurement.check, measurement.subject.clone(), measurement.side), recorded);
@@ -114,6 +119,9 @@ impl Measurements {
                     ));
                     self.latest.entry(key).or_insert(failure);
                 }
+                for recorded in self.latest.values_mut() {
+                    recorded.follows_failure = false;
+                }
                 (self.plan, self.is_completed) = (plan, is_amendment);
             }
             Body::LinkChanged { to: LinkState::Cancelled, .. } => {
@@ -123,6 +131,17 @@ impl Measurements {
             Body::LinkChanged { to: LinkState::Completed, .. } => self.is_completed = true,
             _ => {}
         }
+    }
+
+    /// Whether the last conclusive result of the check that `later` repeats is a failure.
+    fn is_failing(&self, later: &Measurement) -> bool {
+        self.get(later.check, &later.subject, later.side).is_some_and(|earlier| {
+            earlier.follows_failure || self.result_of(&earlier.measurement) == Some(Readiness::Fail)
+        })
+    }
+
+    fn result_of(&self, measurement: &Measurement) -> Option<Readiness> {
+        Some(CheckScore::of(self.plan.as_ref()?, measurement).result)
     }
 
     /// The earlier failure that still counts after `later`.

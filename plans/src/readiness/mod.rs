@@ -16,7 +16,6 @@ mod rerun;
 mod scorecard;
 mod strength;
 
-pub use alarms::FailedChecks;
 pub use capacity::{Capacity, CapacityEstimator, Demand, PartitionOffsets, ProbedSample};
 pub use freshness::{FreshnessStage, GroupFreshness, Percentiles, StageFreshness};
 pub use inputs::{LIVE_RATE_FIGURE, RETENTION_FIGURES};

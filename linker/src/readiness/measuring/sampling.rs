@@ -8,7 +8,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, StartTimes};
-use towpath_plans::readiness::FailedChecks;
 use towpath_plans::transition::LinkState;
 
 use super::Measuring;
@@ -22,8 +21,7 @@ const CLEAN_EVERY: Duration = Duration::from_secs(30);
 pub(super) struct Sampler {
     pub family: MeasuredFamily,
     pub freshness: Arc<Freshness>,
-    /// These two are for the alarms after the completion, which no running family collects.
-    failed_checks: FailedChecks,
+    /// For the alarms after the completion, which no running family collects.
     alarm_starts: StartTimes,
     _stop: DropGuard,
 }
@@ -78,7 +76,6 @@ impl Measuring {
         let sampler = Sampler {
             family: family.clone(),
             freshness: freshness.clone(),
-            failed_checks: FailedChecks::default(),
             alarm_starts: StartTimes::default(),
             _stop: stop.clone().drop_guard(),
         };
@@ -100,10 +97,11 @@ impl Measuring {
         let Some((family, freshness)) = sampled else { return Vec::new() };
         let silent = freshness.silent_groups();
         let now_ms = self.env.now_ms();
-        let scorecard = family.ledger.with_measurements(|recorded| recorded.scorecard(&family.plan, now_ms));
+        let mut alarms = family
+            .ledger
+            .with_measurements(|recorded| recorded.alarms(&family.plan, now_ms, |_| Side::Target));
         let mut samplers = self.samplers.lock();
         let Some(sampler) = samplers.get_mut(name) else { return Vec::new() };
-        let mut alarms = sampler.failed_checks.alarms(&scorecard, |_| Side::Target);
         alarms.retain(|alarm| alarm.kind == AlarmKind::FreshnessExceeded);
         alarms.extend(silent);
         sampler.alarm_starts.stamp(&mut alarms, now_ms);
