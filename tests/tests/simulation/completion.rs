@@ -9,6 +9,7 @@ use towpath_plans::gates::Risk;
 use crate::commands::{describe_alarms, run_fix, status};
 use crate::estate::{ESTATE, FAMILY, Target, cluster_name};
 use crate::operator::{Operator, cut_over_the_rest};
+use crate::restarts::{self, Moment};
 use crate::world::{self, Host, NEVER, now, sleep};
 use crate::{checker, daemons, faults};
 
@@ -49,6 +50,9 @@ pub async fn check_outages() {
         matches!(&latest, Some(Body::Alarm { alarm: Some(alarm), until_ms: None, .. }) if is_outage(alarm)),
         "{latest:?}"
     );
+    if Moment::of_run() != Moment::NoRestart {
+        restarts::assert_return(&status().await.alarm_details).await;
+    }
     world::restart(Host::Target, 0);
     await_alarms("no alarm", <[Alarm]>::is_empty).await;
     if ESTATE.target == Target::Bundled {

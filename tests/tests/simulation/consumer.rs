@@ -137,7 +137,9 @@ impl Consumer {
             self.commit_at = now() + COMMIT_MS;
             self.commit().await?;
         }
-        self.consume().await?;
+        if !crate::lasting_causes::do_consumers_hang() {
+            self.consume().await?;
+        }
         sleep((300 + noise(900)).min(self.heartbeat_at.saturating_sub(now()))).await;
         Ok(())
     }

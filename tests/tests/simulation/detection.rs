@@ -5,7 +5,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use towpath_linker::service;
 use towpath_plans::Side;
-use towpath_plans::alarms::AlarmKind;
+use towpath_plans::alarms::{AlarmKind, Ending};
 use towpath_wire::client::admin::{
     ConfigChange, ConfigResource, NewTopic, alter_configs, create_topic, delete_groups, delete_topics,
 };
@@ -14,7 +14,7 @@ use crate::estate::{ESTATE, Target};
 use crate::history::note;
 use crate::runner::Runner;
 use crate::world::{Host, now, sleep};
-use crate::{daemons, faults, idle, seed, storage};
+use crate::{daemons, faults, idle, restarts, seed, storage};
 
 /// Each change is made in several families, at these times within the interval of the polls.
 const PHASES_MS: [u64; 3] = [100, 1_800, 3_500];
@@ -130,6 +130,17 @@ pub async fn run() {
         assert_raised(name, kind, within_ms + delay_ms).await;
     });
     join_all(detections).await;
+    if !is_large {
+        // Nothing has removed a cause. The incidents reach the journal within a poll.
+        sleep(POLL_MS).await;
+        let mut alarms = restarts::alarms().await.unwrap();
+        alarms.retain(|alarm| !matches!(alarm.kind.spec().ending, Ending::After(_)));
+        if ESTATE.target == Target::Kafka {
+            // These members never rejoin, as a consumer does when the new holder starts a rebalance.
+            alarms.retain(|alarm| !matches!(alarm.kind, AlarmKind::GroupStopped | AlarmKind::ForeignMember));
+        }
+        restarts::assert_return(&alarms).await;
+    }
     storage::deny(Host::ServiceA, OUTAGE_MS);
     assert_raised(idle::name_of(1), AlarmKind::StoreUnavailable, OUTAGE_FOUND_WITHIN_MS).await;
     sleep(2 * OUTAGE_MS).await;

@@ -227,6 +227,7 @@ impl Choices {
         }
         crate::freshness::extend_plan(&mut plan);
         crate::access::extend_plan(&mut plan);
+        crate::lasting_causes::extend_plan(&mut plan);
         plan
     }
 }

@@ -17,7 +17,7 @@ use crate::ledger::{LEDGER, RecordId};
 use crate::operator::{RECOVERY_MS, has_finished, has_moved, record_of, until_in};
 use crate::producer::produce_for;
 use crate::world::{now, sleep};
-use crate::{faults, topics, workers};
+use crate::{faults, restarts, topics, workers};
 
 /// The coverage of an applied fix. The kind of its alarm follows.
 pub const FIX_OF: &str = "fix of ";
@@ -328,6 +328,10 @@ impl Attempt {
             let only_waits =
                 model == Model::AwaitCluster || (model == Model::Nothing && alarm.fix.command.is_none());
             if !only_waits {
+                restarts::before_fix(alarm).await;
+                if self.has_met_fault() {
+                    return;
+                }
                 return self.apply(deployments, alarm, model, status).await;
             }
         }

@@ -25,7 +25,7 @@ use crate::producer::Producer;
 use crate::runner::Runner;
 use crate::seed::{self, noise};
 use crate::world::{self, Host, now, sleep};
-use crate::{checker, completion};
+use crate::{checker, completion, restarts};
 
 /// The consumers commit at their first poll after two seconds, which can take until 3.2 s.
 const BUDGET_MS: u64 = 4_000;
@@ -319,6 +319,7 @@ async fn check_hold() {
 async fn raise_budget_after_completion() {
     let is_late = |alarms: &[Alarm]| alarms.iter().any(|alarm| alarm.kind == AlarmKind::FreshnessExceeded);
     completion::await_alarms("an exceeded budget", is_late).await;
+    restarts::assert_return(&status().await.alarm_details).await;
     let plan =
         ESTATE.plan(FAMILY).replace(&format!("freshness_budget: {BUDGET_MS}ms"), "freshness_budget: 2m");
     let linked = daemons::call(|service| {

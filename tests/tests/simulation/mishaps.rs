@@ -11,11 +11,12 @@ use towpath_wire::client::{Client, ClientConfig};
 use crate::alarm_watch::{self, REPORTED_AS};
 use crate::commands::{Command, producers_side, status};
 use crate::deployments::Deployments;
-use crate::estate::{ESTATE, Group, INPUT, Kind, Target};
+use crate::estate::{ESTATE, Group, INPUT, Kind, Services, Target};
 use crate::faults::{self, Fault};
 use crate::fixes::FIX_OF;
 use crate::history::{cover, note};
 use crate::operator::{COMPLETED, Operator, RECOVERY_MS, cut_over_the_rest, has_moved, record_of, until};
+use crate::restarts::{self, Moment, RETURN_OF};
 use crate::runner::Runner;
 use crate::world::{self, Host, now, sleep};
 use crate::{checker, network, producer, seed};
@@ -53,8 +54,8 @@ impl Mishap {
     }
 
     /// The value of [`seed::ONLY`] for this mishap alone.
-    pub fn choices(self, target: Target) -> String {
-        format!("{self:?},{target:?},Single,Idempotent,Held,Eager,Nothing")
+    pub fn choices(self, target: Target, restart: Moment) -> String {
+        format!("{self:?},{target:?},{restart:?},Single,Idempotent,Held,Eager,Nothing")
     }
 
     pub fn choose(status: &FamilyStatus) -> Option<Mishap> {
@@ -107,14 +108,45 @@ impl Mishap {
         cover(format_args!("{self:?} ({:?} {:?})", ESTATE.target, group.kind));
         faults::mark_struck();
         let reports_before = alarm_watch::reports();
-        let mut deadline = now() + RECOVERY_MS;
-        let deployments = &mut operator.deployments;
+        if self == Mishap::RecreatedTopic {
+            // The applications are stopped meanwhile and have consumed everything, so they lose no record.
+            operator.deployments.stop_producer().await;
+            checker::await_deliveries().await;
+        }
+        let begin = self.begin(&mut operator.deployments);
+        // A pause needs the service, and a partition affects only the active one.
+        if Moment::of_run() == Moment::DownAtCause && !matches!(self, Mishap::CutOff | Mishap::PausedMirror) {
+            restarts::with_service_down(begin).await;
+        } else {
+            begin.await;
+        }
+        if self == Mishap::RecreatedTopic {
+            until("no alarm reports the new topic", |status| {
+                status.alarm_details.iter().any(|alarm| alarm.kind == AlarmKind::MirrorHalted)
+            })
+            .await;
+            return;
+        }
+        let deadline = if self == Mishap::CutOff { faults::last_end() } else { now() + RECOVERY_MS };
+        producer::keep_busy();
+        // The watch fails the run before the deadline if a group starves without an alarm.
+        while alarm_watch::reports() == reports_before && now() < deadline {
+            sleep(500).await;
+        }
+        if self == Mishap::CutOff && restarts_in_outage() {
+            let outage = restarts::await_alarm(deadline, AlarmKind::ClusterUnreachable, |_| true).await;
+            restarts::assert_return(&[outage]).await;
+        }
+    }
+
+    async fn begin(self, deployments: &mut Deployments) {
+        let group = victim();
         match self {
             Mishap::CutOff => {
                 let cluster = seed::choose_for_ending(&[Host::Source, Host::Target]);
                 note(format_args!("the service is cut off from {cluster:?}"));
-                faults::cut_off(cluster, alarm_watch::limit_ms() + 8_000);
-                deadline = faults::last_end();
+                let restart_ms = if restarts_in_outage() { 20_000 } else { 0 };
+                faults::cut_off(cluster, alarm_watch::limit_ms() + 8_000 + restart_ms);
             }
             Mishap::PausedMirror => {
                 Command::Pause.repeat_until_done().await;
@@ -128,14 +160,15 @@ impl Mishap {
                 deployments.stop_group(group, Side::Target).await;
             }
             Mishap::MembersRedeployedEarly => deployments.stop_group(group, Side::Source).await,
-            Mishap::RecreatedTopic => return recreate_topic(deployments).await,
-        }
-        producer::keep_busy();
-        // The watch fails the run before the deadline if a group starves without an alarm.
-        while alarm_watch::reports() == reports_before && now() < deadline {
-            sleep(500).await;
+            Mishap::RecreatedTopic => recreate_topic(deployments).await,
         }
     }
+}
+
+/// An outage has no fix before which the service could restart. A standby would not be cut off, and short holds
+/// would expire.
+fn restarts_in_outage() -> bool {
+    Moment::of_run() == Moment::RestartInAlarm && ESTATE.services == Services::Single
 }
 
 /// Only the first group can be exactly-once, and such a group never depends on the mirror.
@@ -143,10 +176,7 @@ fn victim() -> &'static Group {
     ESTATE.groups.last().unwrap()
 }
 
-/// The applications are stopped meanwhile and have consumed everything, so they lose no record.
 async fn recreate_topic(deployments: &mut Deployments) {
-    deployments.stop_producer().await;
-    checker::await_deliveries().await;
     deployments.stop_groups(Side::Source).await;
     let config = ClientConfig::plaintext(network::address(Side::Source));
     let source = Client::connect(config, world::env()).await.unwrap();
@@ -156,21 +186,21 @@ async fn recreate_topic(deployments: &mut Deployments) {
     create_topic(&source, NewTopic::new(INPUT, ESTATE.partitions)).await.unwrap();
     deployments.start_groups(Side::Source).await;
     deployments.deploy_producer(Side::Source).await;
-    until("no alarm reports the new topic", |status| {
-        status.alarm_details.iter().any(|alarm| alarm.kind == AlarmKind::MirrorHalted)
-    })
-    .await;
 }
 
 fn assert_reported_and_fixed(mishap: Mishap, target: Target, kind: AlarmKind) {
     let (reported, fixed) = (format!("{REPORTED_AS}{kind:?}"), format!("{FIX_OF}{kind:?}"));
-    Runner::new(&mishap.choices(target), "").assert_covers(0, &[&reported, &fixed, COMPLETED]);
+    let returned = format!("{RETURN_OF}{kind:?}");
+    let runner = Runner::new(&mishap.choices(target, Moment::RestartInAlarm), "");
+    runner.assert_covers(0, &[&reported, &returned, &fixed, COMPLETED]);
 }
 
 #[test]
 fn a_cluster_that_is_cut_off_is_reported_while_a_group_starves() {
     let reported = format!("{REPORTED_AS}{:?}", AlarmKind::ClusterUnreachable);
-    Runner::new(&Mishap::CutOff.choices(Target::Bundled), "").assert_covers(0, &[&reported, COMPLETED]);
+    let returned = format!("{RETURN_OF}{:?}", AlarmKind::ClusterUnreachable);
+    let runner = Runner::new(&Mishap::CutOff.choices(Target::Bundled, Moment::RestartInAlarm), "");
+    runner.assert_covers(0, &[&reported, &returned, COMPLETED]);
 }
 
 #[test]
@@ -196,5 +226,15 @@ fn members_redeployed_early_are_reported_and_their_fix_leads_to_completion() {
 #[test]
 fn the_fix_of_a_recreated_topic_leads_to_a_clean_cancel() {
     let fixed = format!("{FIX_OF}{:?}", AlarmKind::MirrorHalted);
-    Runner::new(&Mishap::RecreatedTopic.choices(Target::Bundled), "").assert_covers(0, &[&fixed]);
+    for restart in [Moment::RestartInAlarm, Moment::DownAtCause] {
+        Runner::new(&Mishap::RecreatedTopic.choices(Target::Bundled, restart), "")
+            .assert_covers(0, &[&fixed]);
+    }
+}
+
+#[test]
+fn members_that_are_left_behind_without_a_service_are_reported() {
+    let reported = format!("{REPORTED_AS}{:?}", AlarmKind::GroupStopped);
+    let runner = Runner::new(&Mishap::MembersLeftBehind.choices(Target::Bundled, Moment::DownAtCause), "");
+    runner.assert_covers(0, &[&reported, COMPLETED]);
 }

@@ -74,6 +74,9 @@ pub async fn run() {
     if let Some(situation) = crate::freshness::Situation::named() {
         return Box::pin(crate::freshness::run(situation, &mut operator)).await;
     }
+    if let Some(cause) = crate::lasting_causes::Cause::named() {
+        return Box::pin(crate::lasting_causes::run(cause, &mut operator)).await;
+    }
     if let Some(case) = WorkerCase::named() {
         Box::pin(case.run(&mut operator)).await;
         if case.ends_the_run() {

@@ -6,6 +6,7 @@ use crate::agenda::FIRST_SEED;
 use crate::cases::Case::{self, *};
 use crate::estate::Target;
 use crate::mishaps::Mishap;
+use crate::restarts::Moment;
 use crate::runner::Runner;
 use crate::worker_cases::WorkerCase::{self, *};
 
@@ -90,7 +91,10 @@ fn assert_needed(safeguard: Safeguard, choices: &str, expected: &str) {
 /// `mishaps.rs` has the same run with the safeguard.
 #[test]
 fn without_the_starvation_check_a_paused_mirror_fails() {
-    let runner = Runner::new(&Mishap::PausedMirror.choices(Target::Kafka), &format!("{StarvationWatched:?}"));
+    let runner = Runner::new(
+        &Mishap::PausedMirror.choices(Target::Kafka, Moment::NoRestart),
+        &format!("{StarvationWatched:?}"),
+    );
     let run = runner.run(0);
     let violation = run.violation.unwrap_or_default();
     assert!(violation.contains("no alarm names the starving group"), "{}", run.history);
