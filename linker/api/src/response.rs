@@ -135,6 +135,9 @@ pub struct FamilyNames {
     pub uses: Vec<String>,
     /// Group IDs, in the order in which the plan moves them.
     pub groups: Vec<String>,
+    /// If the family is completed, the topic names and patterns of its plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_topics: Option<Vec<String>>,
     /// The source of the family's latest migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<LinkedCluster>,

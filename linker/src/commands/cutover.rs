@@ -43,7 +43,7 @@ impl Service {
                 Some(name) => Some(Scope::Group(name.to_owned())),
                 None => Some(Scope::Family),
             };
-            // The ordinary command explains why a completed group cannot move.
+            // The ordinary command reports that a completed group does not move.
             if let Some(scope) = scope {
                 return self.migrations.arm(&running, verb, scope, &Direct::default(), request).await;
             }

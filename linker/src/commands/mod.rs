@@ -170,7 +170,7 @@ impl Service {
                     request: &request,
                     operation: &operation,
                 };
-                return CommandResult::of(Box::pin(restart.run()).await);
+                return CommandResult::of(Box::pin(restart.run_and_resume(&accept_loss)).await);
             }
             if !running.link.is_paused() && accept_loss.is_empty() && running.resumable().is_empty() {
                 // Only now, so that resuming a paused mirror acknowledges nothing unnoticed.
@@ -268,6 +268,11 @@ impl Service {
         group: &str,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
+        if self.record_of(family).is_ok_and(|record| {
+            record.link.state == LinkState::Completed && record.linked.plan.group(group).is_some()
+        }) {
+            return Box::pin(self.complete_family(family, request)).await;
+        }
         let running = self.family(family)?;
         let mover = mover_of(&running, group)?;
         let request = request.clone();

@@ -44,7 +44,24 @@ struct PlannedGroup {
 }
 
 impl RestartTopics<'_> {
-    pub async fn run(&self) -> Result<CommandResult, LinkerError> {
+    /// Also does what `resume` does without re-created topics.
+    pub async fn run_and_resume(&self, accept_loss: &[TopicPartition]) -> Result<CommandResult, LinkerError> {
+        let Self { service, running, request, operation } = *self;
+        let result = Box::pin(self.run()).await?;
+        if result.exit_code != exit::DONE || (!running.link.is_paused() && accept_loss.is_empty()) {
+            return Ok(result);
+        }
+        if request.dry_run {
+            return Ok(dry(operation, "would resume mirroring"));
+        }
+        let restarted = service.family(running.link.family())?;
+        // A new topic has ended the halts of the earlier one.
+        let names = request.allowed_values(Risk::Recreated);
+        let accept_loss = Vec::from_iter(accept_loss.iter().filter(|id| !names.contains(&id.topic)).cloned());
+        Box::pin(restarted.resume(&accept_loss, operation)).await
+    }
+
+    async fn run(&self) -> Result<CommandResult, LinkerError> {
         let Self { service, running, request, operation } = *self;
         let (link, family) = (&running.link, running.link.family());
         let _guard = service.locks.acquire(family).await;

@@ -77,6 +77,9 @@ pub async fn names(State(shared): State<Shared>) -> Json<Names> {
             state: LinkSeen::from(&record.link).state,
             linked: !record.is_over(),
             uses: record.linked.plan.uses.clone(),
+            completed_topics: record
+                .is_completed()
+                .then(|| record.linked.plan.topics.iter().map(ToString::to_string).collect()),
             source: Some(cluster(&record.linked.plan.source, &record.linked.source_cluster_id)),
             target: Some(cluster(&record.linked.plan.target, &record.linked.target_cluster_id)),
             earlier_evidence: record.linked.earlier_evidence(),

@@ -135,7 +135,7 @@ impl Waves {
     fn is_done(&self, wave: &Wave<'_>) -> bool {
         let movers = wave.groups.iter().filter_map(|group| self.running.movers.get(&group.name));
         movers.map(|mover| mover.record()).all(|record| match self.verb {
-            MoveKind::Cutover => record.is_moved(None),
+            MoveKind::Cutover => record.is_moved(None) || record.state == GroupState::Completed,
             MoveKind::Rollback => record.state == GroupState::OnSource,
         })
     }

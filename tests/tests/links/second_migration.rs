@@ -99,6 +99,11 @@ async fn migrate_twice(is_first_target_kafka: bool) {
 
     towpath(&second, "migrate plan.yaml").await.unwrap();
     assert!(second.service.family(FAMILY).is_err(), "a repeated command has begun a third migration");
+    let plan = std::fs::read_to_string(second.folder.path().join("plan.yaml")).unwrap();
+    let extended = plan.replace("topics: [", "topics: [carts, ");
+    std::fs::write(second.folder.path().join("extended.yaml"), extended).unwrap();
+    let error = towpath(&second, "migrate extended.yaml").await.unwrap_err().to_string();
+    assert!(error.contains("cannot move what extended.yaml adds: carts"), "{error}");
     let report = towpath(&second, "evidence report --trust linker/signing-key.pub.pem").await.unwrap();
     for (name, equal) in [(format!("{FAMILY}@1").as_str(), "10"), (FAMILY, "17")] {
         let is_row = |line: &str| line.split_whitespace().take(3).eq([name, equal, "0"]);

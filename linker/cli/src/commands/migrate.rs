@@ -18,7 +18,7 @@ use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
-use self::completed::ConfiguredClusters;
+use self::completed::{ConfiguredClusters, check_no_additions};
 use super::families::{Parts, first_errors};
 use super::link::{link_batch, plan_set, read_all, text_of};
 use super::warnings::Warnings;
@@ -219,6 +219,9 @@ async fn select(
         {
             remaining.push(one);
         } else {
+            if let Some(index) = one.plan {
+                check_no_additions(last, &plans[index])?;
+            }
             completed.push(last);
         }
     }

@@ -8,7 +8,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::holder::Holder;
 use towpath_plans::model::StopMode;
-use towpath_plans::transition::{Event, GroupMove, MoveKind, transition};
+use towpath_plans::transition::{Event, GroupMove, GroupState, MoveKind, transition};
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
@@ -42,7 +42,7 @@ impl LinkedGroup {
             _ => None,
         };
         let is_there = match verb {
-            MoveKind::Cutover => record.is_moved(share),
+            MoveKind::Cutover => record.is_moved(share) || record.state == GroupState::Completed,
             MoveKind::Rollback => record.state == verb.destination_state(),
         };
         if is_there {

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use towpath_api::{Clusters, FamilyNames, PlanText};
+use towpath_linker_base::text::named;
 use towpath_plans::Plan;
 use towpath_plans::discovery::proposed_for;
+use towpath_plans::model::PlanFile;
 
 use crate::failure::Failure;
 use crate::service::Api;
@@ -73,4 +75,25 @@ impl<'a> ConfiguredClusters<'a> {
             )),
         }
     }
+}
+
+/// The command skips a completed family, so it would succeed without moving what was added to the plan.
+pub(super) fn check_no_additions(completed: &FamilyNames, file: &PlanFile) -> Result<(), Failure> {
+    let mut added = Vec::new();
+    if let Some(moved) = &completed.completed_topics {
+        added.extend(file.plan.topics.iter().map(ToString::to_string).filter(|topic| !moved.contains(topic)));
+    }
+    let groups = file.plan.groups.iter().map(|group| group.name.clone());
+    added.extend(groups.filter(|group| !completed.groups.contains(group)));
+    if added.is_empty() {
+        return Ok(());
+    }
+    let added = named(&Vec::from_iter(added.iter().map(String::as_str)));
+    Err(Failure::caller(
+        format!(
+            "family {} is completed, so it cannot move what {} adds: {added}",
+            completed.family, file.file
+        ),
+        "move the new topics and groups to the plan of another family",
+    ))
 }
