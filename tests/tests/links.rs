@@ -60,6 +60,8 @@ mod quotas;
 mod record_fields;
 #[path = "links/recreated_topics.rs"]
 mod recreated_topics;
+#[path = "links/repeats/mod.rs"]
+mod repeats;
 #[path = "links/replicators.rs"]
 mod replicators;
 #[path = "links/restores.rs"]
