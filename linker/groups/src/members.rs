@@ -8,6 +8,7 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{GroupId, LeaveGroupRequest, LeaveGroupResponse};
 use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_plans::rollout::Subscription;
 use towpath_wire::client::admin::{GroupMember, GroupType, describe_groups, leave_group};
 use towpath_wire::client::{Client, ClientError, Connection, Pending};
 use towpath_wire::consumer::STREAMS;
@@ -43,6 +44,10 @@ impl Members {
     /// The topics that the members subscribe to.
     pub fn topics(&self) -> BTreeSet<String> {
         self.live.iter().flat_map(|member| member.subscribed.iter().cloned()).collect()
+    }
+
+    pub fn subscriptions(&self) -> Vec<Subscription> {
+        self.live.iter().map(subscription_of).collect()
     }
 
     /// The client IDs of members without a visible subscription, because of their protocol type or a
@@ -121,6 +126,10 @@ pub async fn describe_group(
         live,
         fence: fence.into_iter().min_by_key(rank),
     })
+}
+
+pub fn subscription_of(member: &GroupMember) -> Subscription {
+    Subscription { has_regex: member.has_regex, ..Subscription::of(&member.subscribed) }
 }
 
 /// Whether two members may be the same consumer before and after a rejoin.

@@ -12,7 +12,7 @@ use towpath_plans::evidence::Actor;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::MoveKind;
+use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_plans::waves::soaks_until_ms;
 
 use crate::family::Running;
@@ -322,8 +322,27 @@ impl Running {
             shell_option("--group", name)
         };
         let is_only_requested = self.movers.get(name).is_some_and(|mover| mover.has_only_offset_requests());
+        if group.observed_ms == 0 || !group.record.state.is_at_rest() {
+            return None;
+        }
+        let wait = |reason, fix| Wait {
+            group: Some(name.clone()),
+            ..Wait::new(format!("{name}'s owners"), reason, fix)
+        };
+        if group.record.state == GroupState::OnSource
+            && group.held_members + group.forwarded_members() > 0
+            && let Some(topics) =
+                self.movers.get(name).and_then(|it| it.topics_without_member(MoveKind::Cutover))
+        {
+            let target = &self.link.target.name;
+            return Some(wait(
+                format!("no instance on {target} is known to subscribe to {topics}"),
+                self.once_admitted(format!(
+                    "redeploy the consumers of {topics} with the bootstrap.servers of {target}"
+                )),
+            ));
+        }
         let (reason, fix) = match (direct, instances) {
-            _ if group.observed_ms == 0 || !group.record.state.is_at_rest() => return None,
             (_, 0) => {
                 let fix = format!(
                     "start a consumer on {}, unless it uses assign(); or, once they confirm that it will start there, run `towpath cutover {} {scope}`",
@@ -358,7 +377,7 @@ impl Running {
                 )
             }
         };
-        Some(Wait { group: Some(name.clone()), ..Wait::new(format!("{name}'s owners"), reason, fix) })
+        Some(wait(reason, fix))
     }
 
     pub(crate) fn completion_waits(&self, status: &FamilyStatus) -> Vec<Wait> {

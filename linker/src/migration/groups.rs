@@ -318,7 +318,13 @@ impl<'a> ArmedGroups<'a> {
             let canary =
                 self.waves.canary().filter(|canary| *canary != name && self.armed_move.is_pending(canary));
             let order = canary.map(|canary| format!("; the canary {canary} moves first")).unwrap_or_default();
-            let text = self.describe(counts, quorum) + &order;
+            let mut text = self.describe(counts, quorum);
+            if counts.waiting + counts.forwarded > 0
+                && let Some(topics) = mover.topics_without_member(armed.verb)
+            {
+                text += &format!("; no redeployed member is known to subscribe to {topics}");
+            }
+            text += &order;
             self.report(unit, &name, Subject::Members, &text, &text);
             all = all.map(|all| all && counts.meet(quorum) && canary.is_none());
         }

@@ -25,7 +25,7 @@ pub use duties::status::PolledMembers;
 pub use group::owning_links::OwningLinks;
 pub use mover::{Mover, Reservation};
 pub use observe::ready::Blocked;
-pub(crate) use observe::{has_stream_time, is_own_topic, not_forwardable};
+pub(crate) use observe::{has_stream_time, is_own_topic, not_forwardable, record_search};
 pub use owner::Owner;
 pub use recovery_sheet::recovery_sheets;
 pub(crate) use run::pause::Load;

@@ -192,7 +192,7 @@ fn stopped(check: &FamilyCheck<'_>, group: &str, side: Side) -> Alarm {
     let fix = Fix::with(action.of(family).for_group(group), |command| {
         format!("start its consumers on {active}; or, if they belong on {inactive}, run {command}")
     });
-    let cause = format!("the group is active on {active}, but none of its members may consume there");
+    let cause = format!("the group is active on {active}, but no subscriber may consume there");
     Alarm::new(AlarmKind::Starvation, cause, fix).named(format!("members of {group}"))
 }
 

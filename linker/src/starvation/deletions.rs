@@ -19,9 +19,9 @@ use uuid::Uuid;
 use super::StarvationWatch;
 use super::family_check::FamilyCheck;
 use super::groups::ConsumedPartition;
-use super::inquiries::{find_record, run};
 use super::logs::ClusterLogs;
 use super::missing::retained_copies;
+use crate::moves::record_search::{find_record, run};
 
 /// What the earlier checks of one family have found.
 #[derive(Default)]

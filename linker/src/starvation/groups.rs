@@ -88,6 +88,10 @@ impl WatchedGroup {
         self.topics = polled.as_deref().map(subscribed_topics).unwrap_or_default();
         if self.topics.is_empty() {
             self.topics = self.committed.iter().map(|at| at.topic.clone()).collect();
+        } else if let Some(polled) = &polled {
+            let awaited = BTreeSet::from_iter(polled.target.iter().flat_map(|member| &member.topics));
+            let committed = self.committed.iter().map(|at| &at.topic);
+            self.topics.extend(committed.filter(|topic| awaited.contains(topic)).cloned());
         }
         if status.observed_ms >= self.record.since_ms {
             self.members = polled.as_deref().map(members).unwrap_or_default();
@@ -153,7 +157,8 @@ impl WatchedGroup {
 }
 
 /// A group keeps the committed offsets of topics that it no longer consumes, so its subscriptions come first.
-/// A held member on the target may belong to another application.
+/// A held member on the target may belong to another application, so only its topics with committed offsets
+/// are added later.
 fn subscribed_topics(polled: &PolledMembers) -> BTreeSet<String> {
     let mut topics = polled.source.topics();
     for member in &polled.source.live {
@@ -173,7 +178,14 @@ fn members(polled: &PolledMembers) -> Members {
     let active: BTreeSet<&String> =
         polled.target.iter().filter(|member| !member.held).map(|member| &member.member_id).collect();
     let forwarded: BTreeSet<&String> = polled.forwarded.iter().map(|member| &member.member_id).collect();
+    let is_source_hidden =
+        polled.source.live.iter().any(|member| member.subscribed.is_empty() || member.has_regex);
+    let on_target = || polled.target.iter().filter(|member| !member.held);
+    let is_target_hidden = on_target().any(|member| member.topics.is_empty());
     let mut members = Members {
+        source_topics: (!is_source_hidden).then(|| polled.source.topics()),
+        target_topics: (!is_target_hidden)
+            .then(|| on_target().flat_map(|it| it.topics.iter().cloned()).collect()),
         is_held_on_source: polled.source.fence.is_some(),
         active_on_target: active.len(),
         held_on_target: polled.target.iter().filter(|member| member.held).count(),

@@ -4,24 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, stream};
-use tokio::time::timeout;
-use towpath_plans::starvation::{BatchKind, LoggedBatch, RecordSearch, SearchNeed, SearchResult};
-use towpath_wire::batch::{Batch, ControlKind, split};
-use towpath_wire::client::admin::{
-    ActiveProducer, first_batch, list_transactions, open_producers, read_batches,
-};
+use futures::FutureExt;
+use towpath_plans::starvation::{BatchKind, RecordSearch, SearchNeed, SearchResult};
+use towpath_wire::client::admin::{ActiveProducer, first_batch, list_transactions, open_producers};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use super::family_check::{BacklogId, FamilyCheck, WatchedBacklog};
 use super::missing::own_producers;
+use crate::moves::record_search::{find_record, logged, run};
 
-const AT_ONCE: usize = 16;
-/// The inquiries that have not finished by then are repeated in the next check.
-const DEADLINE: Duration = Duration::from_secs(5);
-/// The first fetch of a search reads one batch, and each further one up to 1 MB.
-const FETCHES_MAX: usize = 5;
 /// A mirror that is far behind outdates its searches in every check, and they bypass the bandwidth budget.
 const REPEATED_SEARCHES_MAX: usize = 8;
 /// A request for a transactional ID can fail while a broker restarts, but some clusters never return one.
@@ -110,49 +101,6 @@ async fn examine_last_batch(
     })
 }
 
-pub(super) async fn find_record(
-    client: &Client,
-    id: &TopicPartition,
-    mut search: RecordSearch,
-    ignored_producers: &[i64],
-) -> Result<SearchResult, ClientError> {
-    for fetch in 0..FETCHES_MAX {
-        let Some(unread) = search.unread() else { return Ok(SearchResult::NoRecord) };
-        let mut batches = Vec::new();
-        if fetch == 0 {
-            if let Some((_, batch)) = first_batch(client, id, unread.start, unread.end).await? {
-                batches.push(batch);
-            }
-        } else if let Some(read) = read_batches(client, id, unread, false).await? {
-            batches.extend(split(read.records).map_while(Result::ok));
-        }
-        // Retention has deleted the offsets.
-        if batches.is_empty() {
-            return Ok(SearchResult::NoRecord);
-        }
-        for batch in &batches {
-            if let Some(record) = search.add(&logged(batch, ignored_producers)) {
-                return Ok(SearchResult::Record(record));
-            }
-        }
-    }
-    Ok(if search.unread().is_some() { SearchResult::TooLong } else { SearchResult::NoRecord })
-}
-
-fn logged(batch: &Batch, ignored_producers: &[i64]) -> LoggedBatch {
-    let producer_id = batch.producer_id();
-    let is_ignored =
-        batch.is_control() || batch.record_count() == 0 || ignored_producers.contains(&producer_id);
-    let kind = match batch.control_kind() {
-        Some(ControlKind::Commit) => BatchKind::Commit,
-        Some(ControlKind::Abort) => BatchKind::Abort,
-        _ if is_ignored => BatchKind::Ignored,
-        _ if batch.is_transactional() => BatchKind::Transactional,
-        _ => BatchKind::Plain,
-    };
-    LoggedBatch { offsets: batch.base_offset()..batch.next_offset(), producer_id, kind }
-}
-
 /// Requests the producer and its transactional ID for each alarm, which names the first blocked partition of its topic.
 pub(super) async fn describe_transactions(checks: &mut [FamilyCheck<'_>]) {
     let mut descriptions = Vec::new();
@@ -218,21 +166,6 @@ fn blocking_producer(producers: &[ActiveProducer], last_stable: i64) -> Option<A
         producer.producer_id >= 0 && producer.transaction_start.is_some_and(|start| start <= last_stable)
     });
     blocking.min_by_key(|producer| producer.transaction_start).copied()
-}
-
-/// The results that arrive within the deadline.
-pub(super) async fn run<T>(inquiries: Vec<BoxFuture<'static, T>>) -> Vec<T> {
-    let mut results = Vec::new();
-    let mut running = stream::iter(inquiries).buffer_unordered(AT_ONCE);
-    let all = async {
-        while let Some(result) = running.next().await {
-            results.push(result);
-        }
-    };
-    if timeout(DEADLINE, all).await.is_err() {
-        tracing::debug!("not every overdue backlog was examined in this check");
-    }
-    results
 }
 
 #[cfg(test)]

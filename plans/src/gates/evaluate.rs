@@ -83,6 +83,25 @@ pub(super) struct Evaluator<'a> {
     pub(super) limits: &'a Gates,
 }
 
+/// The finding of `members-ready` for a group of which only some services have been redeployed.
+pub(super) fn lacking_topics(observed: String, topics: &[String]) -> Finding {
+    let topics = first_names(topics);
+    let reason = format!("no member on the target is known to subscribe to {topics}");
+    let fix = format!(
+        "start the consumers of {topics} with the target's bootstrap.servers, or cut over with --accept members-ready"
+    );
+    Finding::fail(observed, reason, fix).offering(Risk::MembersReady)
+}
+
+/// The first names, and how many more there are.
+pub(super) fn first_names(names: &[String]) -> String {
+    const NAMES_MAX: usize = 5;
+    match names.split_at_checked(NAMES_MAX) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
 /// What a gate found, before the age of the observation is checked.
 pub(super) struct Finding {
     verdict: Verdict,
@@ -331,6 +350,9 @@ impl Evaluator<'_> {
             {
                 observed += &format!("; the target cannot hold KIP-848 members: {}", obstacle.reason);
                 fix = obstacle.fix;
+            }
+            if self.limits.members_ready && members.held > 0 && !members.topics_without_member.is_empty() {
+                return lacking_topics(observed, &members.topics_without_member);
             }
             if self.limits.members_ready && members.held < needed(members.live) {
                 let fix = format!("{fix}, or cut over with --accept members-ready");

@@ -163,10 +163,10 @@ pub enum GateName {
     /// source. Without held members, the group consumes nothing after the switch.
     ///
     /// - Applies to: cutover.
-    /// - Limit: at least as many held members as active members; with `--partitions`, at least one.
-    ///   `gates.members_ready: false` disables the limit. With `redeploy: rolling`, at least half of the
-    ///   instances must connect through the target. The gate also blocks the rollback of such a group if its
-    ///   instances can be neither forwarded nor replaced.
+    /// - Limit: at least as many held members as active members; with `--partitions`, at least one. With
+    ///   `redeploy: rolling`, at least half of the instances must connect through the target. Each topic that the
+    ///   active members subscribe to needs such a member. `gates.members_ready: false` disables the limit. The gate
+    ///   also blocks the rollback of a rolling group if its instances can be neither forwarded nor replaced.
     /// - Fix: Start consumers with the target's `bootstrap.servers`, or accept the outage with
     ///   `--accept members-ready`.
     MembersReady,
@@ -323,8 +323,8 @@ pub enum GateName {
     /// Checks that a group from an earlier wave is consuming on the target.
     ///
     /// - Applies to: soak.
-    /// - Limit: the group has members, if it had members before or is the canary. While it has lag, its
-    ///   committed offsets advance within `groups[].freshness_max`.
+    /// - Limit: the group has members, if it had members before or is the canary, and so has each of its topics.
+    ///   In each partition where records wait, the committed offset advances within `groups[].freshness_max`.
     /// - Fix: Start the consumers on the target and check their logs. Raise `freshness_max` if they commit
     ///   less often.
     Reading,

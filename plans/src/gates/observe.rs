@@ -84,6 +84,9 @@ pub struct MembersObserved {
     /// Whether the members' protocol does not allow them to stay in the group without partitions.
     #[serde(default)]
     pub cannot_stay: bool,
+    /// The topics of the live members to which no held or forwarded member is known to subscribe.
+    #[serde(default)]
+    pub topics_without_member: Vec<String>,
 }
 
 /// Committed offsets that advance while the group has no members.

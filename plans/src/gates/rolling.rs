@@ -1,6 +1,6 @@
 //! The gate `members-ready` for a group with `redeploy: rolling`.
 
-use super::evaluate::{Evaluator, Finding};
+use super::evaluate::{Evaluator, Finding, first_names, lacking_topics};
 use super::observe::Observations;
 use super::{Gate, GateName, Obstacle, Risk, Verdict};
 use crate::model::format_count;
@@ -15,6 +15,9 @@ impl Evaluator<'_> {
             let redeployed = members.forwarded + members.held;
             let instances = format_count(redeployed + direct, "instance");
             let mut observed = format!("{redeployed} of {instances} connected through the target");
+            if self.limits.members_ready && redeployed > 0 && !members.topics_without_member.is_empty() {
+                return lacking_topics(observed, &members.topics_without_member);
+            }
             if self.limits.members_ready && redeployed < direct {
                 let reason = format!("the cutover would leave {direct} of {instances} without partitions");
                 let fix = "redeploy the consumers with the target's bootstrap.servers, or cut over with --accept members-ready";
@@ -40,6 +43,8 @@ impl Evaluator<'_> {
 pub struct ReturnObserved {
     pub on_source: usize,
     pub on_target: usize,
+    /// The topics of the instances on the target to which none on the source is known to subscribe.
+    pub topics_without_member: Vec<String>,
     /// Why the target could not forward its members to the source.
     pub obstacle: Option<Obstacle>,
 }
@@ -47,14 +52,21 @@ pub struct ReturnObserved {
 /// A rolling group has no second deployment, so its rollback relies on forwarding.
 pub fn evaluate_return(seen: &ReturnObserved) -> Gate {
     let observed = format!("{} on the target, {} held on the source", seen.on_target, seen.on_source);
-    let finding = match &seen.obstacle {
-        Some(Obstacle { reason, fix }) if seen.on_source < seen.on_target => Finding::fail(
+    let stopping = if seen.on_source < seen.on_target {
+        Some("the instances on the target would stop consuming".to_owned())
+    } else if !seen.topics_without_member.is_empty() {
+        Some(format!("the group would stop consuming {}", first_names(&seen.topics_without_member)))
+    } else {
+        None
+    };
+    let finding = match (stopping, &seen.obstacle) {
+        (Some(stopping), Some(Obstacle { reason, fix })) => Finding::fail(
             observed,
-            format!("the instances on the target would stop consuming, because {reason}"),
+            format!("{stopping}, because {reason}"),
             format!("{fix}; or pass --accept members-ready"),
         )
         .offering(Risk::MembersReady),
-        _ => Finding::pass(observed),
+        (None, _) | (_, None) => Finding::pass(observed),
     };
     finding.gate(GateName::MembersReady, "each instance is forwarded or replaced".into())
 }

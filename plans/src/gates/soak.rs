@@ -1,10 +1,10 @@
 //! The gates of a soak: whether a moved group is healthy on the target.
 
-use super::evaluate::{Evaluator, Finding, GateContext};
+use super::evaluate::{Evaluator, Finding, GateContext, first_names};
 use super::observe::{Observations, Observed};
 use super::{Gate, GateName, GateReport};
 use crate::alarms::Alarm;
-use crate::model::{format_count, format_duration, format_rounded};
+use crate::model::{format_count, format_duration};
 
 /// The observations of a moved group during a soak.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,8 +19,10 @@ pub struct MovedObserved {
     pub expects_members: bool,
     /// The consumer lag, in offsets.
     pub unread: u64,
-    /// The time since any of the group's committed offsets advanced.
-    pub still_ms: u64,
+    /// The topics that the group still needs, and to which none of `members` subscribes.
+    pub unconsumed_topics: Vec<String>,
+    /// The partitions whose records have waited for a commit for longer than `freshness_max`.
+    pub overdue_partitions: Vec<String>,
 }
 
 /// Evaluates the gates of a soak for one group. `seen` needs lag, diff, members and what is mirrored.
@@ -76,8 +78,17 @@ impl Evaluator<'_> {
                 let fix = format!("start the consumers of {} on {}", group.name, self.context.plan.target);
                 return Finding::catching_up(observed, "the group has no consumers on the target", fix);
             }
-            if moved.members > 0 && moved.unread > 0 && moved.still_ms > limit_ms {
-                let reason = format!("no committed offset has advanced for {}", format_rounded(moved.still_ms));
+            if !moved.unconsumed_topics.is_empty() {
+                let topics = first_names(&moved.unconsumed_topics);
+                let fix = format!("start the consumers of {topics} on {}", self.context.plan.target);
+                return Finding::catching_up(observed, format!("no member subscribes to {topics}"), fix);
+            }
+            if moved.members > 0 && !moved.overdue_partitions.is_empty() {
+                let reason = format!(
+                    "no committed offset has advanced in {} for more than {}",
+                    first_names(&moved.overdue_partitions),
+                    format_duration(limit_ms)
+                );
                 let fix = format!(
                     "check the logs of its consumers, or raise groups[{}].freshness_max if the group commits less \
                      often",

@@ -59,6 +59,7 @@ fn well() -> Observations {
             topics: vec!["views".into()],
             unreadable: Vec::new(),
             cannot_stay: false,
+            topics_without_member: Vec::new(),
         }),
         mirrored: [("views".to_string(), "views".to_string())].into(),
         permissions: now(vec![permission(true)]),
@@ -91,6 +92,19 @@ fn a_gate_advises_no_retry_if_the_cluster_lacks_the_request() {
     };
     let gate = refusing(&plan(), &Observations { transactions: None, unobservable: vec![cause], ..well() });
     assert_eq!((gate.verdict, &*gate.reason, &*gate.fix), (Verdict::Inconclusive, "no such API", "upgrade"));
+}
+
+#[test]
+fn enough_members_do_not_make_up_for_a_topic_without_one() {
+    let mut seen = well();
+    seen.members.as_mut().unwrap().value.topics_without_member = vec!["carts".into()];
+    let mut rolling = plan();
+    rolling.groups[0].redeploy = crate::model::Redeploy::Rolling;
+    for plan in [plan(), rolling] {
+        let gate = refusing(&plan, &seen);
+        assert_eq!((gate.name, gate.verdict), (GateName::MembersReady, Verdict::Fail));
+        assert!(gate.reason.ends_with("subscribe to carts") && gate.fix.contains("of carts"), "{gate:?}");
+    }
 }
 
 /// Where most groups stand.
@@ -466,6 +480,7 @@ fn a_group_that_reads_what_no_link_mirrors_fails_by_name() {
         topics: vec!["views".into(), "carts".into()],
         unreadable: Vec::new(),
         cannot_stay: false,
+        topics_without_member: Vec::new(),
     };
     seen.members = now(members.clone());
     let report = judge(MoveKind::Cutover, &plan(), &seen);
@@ -511,6 +526,7 @@ fn a_cutover_without_successors_is_refused_unless_the_outage_is_accepted() {
         topics: vec!["views".into()],
         unreadable: Vec::new(),
         cannot_stay: false,
+        topics_without_member: Vec::new(),
     });
     let gate = refusing(&plan(), &seen);
     assert!(gate.name == GateName::MembersReady && gate.fix.contains("--accept members-ready"));
@@ -606,6 +622,7 @@ fn a_rollback_asks_for_nothing_but_what_its_steps_need() {
         topics: Vec::new(),
         unreadable: Vec::new(),
         cannot_stay: false,
+        topics_without_member: Vec::new(),
     });
     seen.diff = now(vec![DiffObserved { differences: 9, verdict: Verdict::Fail, ..compared() }]);
     seen.lag = None;

@@ -8,12 +8,15 @@
 mod stall;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-pub use self::stall::{ProgressPoll, StallWatch};
+pub use self::stall::{PartitionProgress, ProgressPoll, StallWatch, TopicProgress, WaitingPartition};
+use self::topics::TopicWatch;
+pub use self::topics::{CommittedTopic, Subscription, TOPIC_DROPPED_AFTER, topics_without_member};
 use crate::Side;
 use crate::transition::MoveKind;
 
@@ -37,10 +40,13 @@ const RECENT: Duration = Duration::from_secs(60);
 const POLL_GAP_MAX: Duration = Duration::from_secs(15);
 
 /// A member of the group, other than Towpath's own.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Member {
     pub member_id: String,
     pub instance_id: Option<String>,
+    pub subscription: Subscription,
+    /// Whether this member of the source connects through the target.
+    pub is_forwarded: bool,
 }
 
 impl Member {
@@ -48,7 +54,11 @@ impl Member {
     /// ID, or else the client ID, followed by a hyphen and a UUID.
     pub fn from_member_id(member_id: &str, client_id: &str) -> Member {
         let prefix = member_id.rsplitn(6, '-').nth(5).filter(|prefix| *prefix != client_id);
-        Member { member_id: member_id.to_owned(), instance_id: prefix.map(str::to_owned) }
+        Member {
+            member_id: member_id.to_owned(),
+            instance_id: prefix.map(str::to_owned),
+            ..Member::default()
+        }
     }
 }
 
@@ -61,12 +71,12 @@ pub struct Poll {
     pub target: Vec<Member>,
     /// Clients whose OffsetFetch request is held on the target: consumers that use `assign()`, or monitors.
     pub held_fetchers: usize,
-    /// How many of the members on the source connect through the target.
-    pub forwarded: usize,
     pub is_streams: bool,
     /// The sum of the committed offsets on the active side.
     pub committed: i128,
     pub has_lag: bool,
+    /// After a partial cutover, a topic is active on both sides.
+    pub topics: BTreeMap<(Side, String), CommittedTopic>,
 }
 
 impl Poll {
@@ -74,6 +84,19 @@ impl Poll {
         match side {
             Side::Source => &self.source,
             Side::Target => &self.target,
+        }
+    }
+
+    /// A member keeps the subscription that a rebalance hides.
+    fn fill_hidden_subscriptions(&mut self, previous: &Poll) {
+        let members = previous.source.iter().chain(&previous.target);
+        let known = BTreeMap::from_iter(members.map(|it| (&it.member_id, &it.subscription)));
+        for member in self.source.iter_mut().chain(&mut self.target) {
+            if member.subscription.topics.is_empty()
+                && let Some(subscription) = known.get(&member.member_id)
+            {
+                member.subscription.topics.clone_from(&subscription.topics);
+            }
         }
     }
 }
@@ -94,17 +117,19 @@ pub struct Counts {
     pub requesting: usize,
     /// The most members that were recently listed on the side that the move leaves.
     pub peak: usize,
+    /// See [`Rollout::topics_without_member`].
+    pub topics_without_member: usize,
 }
 
 /// What an armed move waits for, besides its gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quorum {
-    /// As many members wait as remain. An earlier or a later move would leave the group with less than half
-    /// of its capacity.
+    /// As many members wait as remain, and each topic has one. An earlier or a later move would leave the group
+    /// with less than half of its capacity.
     Half,
     /// One member waits.
     One,
-    /// A member waits and none remains, because the move cannot stop the members itself.
+    /// Each topic has a waiting member and none remains, because the move cannot stop the members itself.
     All,
     /// No member remains. A fence rejects the members on the destination, so they cannot be counted.
     NoneLeft,
@@ -120,6 +145,7 @@ impl Counts {
         match quorum {
             // A few trial instances must not attract the group while all the others restart together.
             Quorum::Half | Quorum::All if (self.waiting + self.forwarded) * 3 < self.peak => false,
+            Quorum::Half | Quorum::All if self.topics_without_member > 0 => false,
             // Forwarded members consume, so the group loses nothing by waiting for the last one.
             _ if self.forwarded > 0 => self.remaining() == 0,
             Quorum::Half => self.waiting >= self.remaining().max(1),
@@ -148,6 +174,7 @@ pub struct Rollout {
     /// By side and instance ID: the member ID, and the first poll that listed it.
     static_members: BTreeMap<(Side, String), (String, Duration)>,
     stay: Option<Stay>,
+    topics: TopicWatch,
 }
 
 /// What has been observed since the group came to its active side.
@@ -173,10 +200,12 @@ struct Stay {
 
 impl Rollout {
     /// Adds a poll of a group that consumes on the `active` side, or on neither during a move.
-    pub fn observe(&mut self, active: Option<Side>, poll: Poll) {
+    pub fn observe(&mut self, active: Option<Side>, mut poll: Poll) {
+        poll.fill_hidden_subscriptions(&self.latest);
+        self.topics.observe(active, &poll);
         let mut known = std::mem::take(&mut self.static_members);
         for side in [Side::Source, Side::Target] {
-            for Member { member_id, instance_id } in poll.members(side) {
+            for Member { member_id, instance_id, .. } in poll.members(side) {
                 let Some(key) = instance_id.clone().map(|id| (side, id)) else { continue };
                 let same = known.remove(&key).filter(|(id, _)| id == member_id);
                 self.static_members.insert(key, same.unwrap_or_else(|| (member_id.clone(), poll.at)));
@@ -223,8 +252,45 @@ impl Rollout {
             })
     }
 
+    /// The members of the latest poll.
+    pub fn members(&self, side: Side) -> &[Member] {
+        self.latest.members(side)
+    }
+
+    /// The subscriptions of the side's members, including those that may be restarting.
+    pub fn recent_subscriptions(&self, side: Side) -> Vec<Subscription> {
+        self.topics.recent(side)
+    }
+
+    /// The topics that the group consumes on the side that `verb` leaves, and that have no member on the destination.
+    pub fn topics_without_member(&self, verb: MoveKind) -> Vec<String> {
+        let mut arrived = Vec::from_iter(self.latest.members(verb.leaving().other()));
+        arrived.retain(|member| self.has_replaced(member, verb, self.latest.at) != Some(false));
+        if verb == MoveKind::Cutover {
+            arrived.extend(self.latest.source.iter().filter(|member| member.is_forwarded));
+        }
+        let arrived = Vec::from_iter(arrived.into_iter().map(|member| member.subscription.clone()));
+        topics_without_member(&self.topics.recent(verb.leaving()), &arrived)
+    }
+
+    /// The topics that the members on this active side do not consume, because all subscribers wait on the other.
+    pub fn stranded_topics(&self, side: Side) -> Vec<String> {
+        self.topics.stranded(side, self.latest.at)
+    }
+
+    /// The topics with lag that have had no subscriber for longer than a restart takes, and than `allowed`.
+    pub fn abandoned_topics(&self, side: Side, allowed: Duration) -> Vec<String> {
+        self.topics.abandoned(side, self.latest.at, allowed)
+    }
+
+    /// The topics that are stranded or abandoned, for however short a time.
+    pub fn unconsumed_topics(&self, side: Side) -> Vec<String> {
+        self.topics.unconsumed(side)
+    }
+
     pub fn counts(&self, verb: MoveKind) -> Counts {
-        self.counts_at(verb, self.latest.at)
+        let topics_without_member = self.topics_without_member(verb).len();
+        Counts { topics_without_member, ..self.counts_at(verb, self.latest.at) }
     }
 
     /// Whether the group has stopped, so that only `verb` lets it continue. `is_fenced`: the destination
@@ -268,24 +334,28 @@ impl Rollout {
         let mut counts = Counts { listed: self.latest.members(from).len(), ..Counts::default() };
         counts.peak = self.stay.as_ref().filter(|stay| stay.side == from).map_or(0, |stay| stay.peak.0);
         for member in self.latest.members(to) {
-            let joined = |side| Some(self.static_members.get(&(side, member.instance_id.clone()?))?.1);
-            // An instance that is listed on both sides runs where it joined last. If one poll found both, the
-            // order is unknown.
-            let has_replaced = joined(to).zip(joined(from)).map(|(new, old)| match new.cmp(&old) {
-                Ordering::Equal => is_stalled,
-                order => order == Ordering::Greater,
-            });
+            let has_replaced = self.has_replaced(member, verb, at);
             counts.replaced += usize::from(has_replaced == Some(true));
             counts.waiting += usize::from(has_replaced != Some(false));
         }
         if verb == MoveKind::Cutover {
-            counts.forwarded = self.latest.forwarded;
+            counts.forwarded = self.latest.source.iter().filter(|member| member.is_forwarded).count();
             // In a group that has members, a held OffsetFetch request is a monitoring tool's.
             if counts.waiting == 0 && is_stalled && !self.had_members() {
                 counts.requesting = self.latest.held_fetchers;
             }
         }
         counts
+    }
+
+    /// Whether a static `member` of the destination has replaced the same instance on the other side. An instance
+    /// that is listed on both sides runs where it joined last. If one poll found both, the order is unknown.
+    fn has_replaced(&self, member: &Member, verb: MoveKind, at: Duration) -> Option<bool> {
+        let joined = |side| Some(self.static_members.get(&(side, member.instance_id.clone()?))?.1);
+        Some(match joined(verb.leaving().other())?.cmp(&joined(verb.leaving())?) {
+            Ordering::Equal => self.stay.as_ref().is_some_and(|stay| stay.is_stalled(at)),
+            order => order == Ordering::Greater,
+        })
     }
 }
 

@@ -1,12 +1,21 @@
-//! Rollouts as sequences of polls. A member is a letter, and a capital letter is a static member.
+//! Rollouts as sequences of polls. A member is a letter, and a capital letter is a static member. These consume
+//! `views`. A digit consumes `carts`, and the subscription of `?` is hidden.
 
 use super::*;
 use crate::transition::MoveKind::{Cutover, Rollback};
 
 /// `members` is `SOURCE|TARGET`. The group has lag.
 fn poll(second: u64, members: &str, committed: u64) -> Poll {
-    let member =
-        |name: char| Member { member_id: name.into(), instance_id: name.is_uppercase().then(|| name.into()) };
+    let member = |name: char| Member {
+        member_id: name.into(),
+        instance_id: name.is_uppercase().then(|| name.into()),
+        subscription: match name {
+            '?' => Subscription::default(),
+            '0'..='9' => Subscription::of(&["carts".into()]),
+            _ => Subscription::of(&["views".into()]),
+        },
+        is_forwarded: false,
+    };
     let (source, target) = members.split_once('|').unwrap();
     Poll {
         at: Duration::from_secs(second),
@@ -16,6 +25,11 @@ fn poll(second: u64, members: &str, committed: u64) -> Poll {
         has_lag: true,
         ..Poll::default()
     }
+}
+
+fn forwarded(mut poll: Poll) -> Poll {
+    poll.source.iter_mut().for_each(|member| member.is_forwarded = true);
+    poll
 }
 
 /// The first of the steps at which a group that keeps committing is ready.
@@ -76,7 +90,7 @@ fn a_group_does_not_return_to_the_sessions_that_its_static_members_left_behind()
 fn forwarded_members_are_ready_when_no_other_is_left_and_never_stopped() {
     let counts = |listed| Counts { listed, forwarded: 3, ..Counts::default() };
     assert!(!counts(4).meet(Quorum::Half) && counts(3).meet(Quorum::Half));
-    assert_eq!(stopped_at(Cutover, false, |second| Poll { forwarded: 2, ..poll(second, "AB|", 0) }), None);
+    assert_eq!(stopped_at(Cutover, false, |second| forwarded(poll(second, "AB|", 0))), None);
 }
 
 #[test]
@@ -153,4 +167,69 @@ fn one_forwarded_trial_instance_does_not_move_a_group_whose_other_members_restar
     let trial = Counts { listed: 1, forwarded: 1, peak: 6, ..Counts::default() };
     assert!(!trial.meet(Quorum::Half));
     assert!(Counts { listed: 6, forwarded: 6, ..trial }.meet(Quorum::Half));
+}
+
+#[test]
+fn a_group_is_ready_when_each_topic_has_a_waiting_member() {
+    for (steps, ready) in [
+        ("abc1| abc1|xyzw 1|xyz 1|xyz2", "1|xyz2"),
+        // The second service restarts on the source.
+        ("abc1| |xyz 2|xyz 2|xyz3", "2|xyz3"),
+        ("a1| a1|x? a1|x2", "a1|x2"),
+        ("a| a|?", "a|?"),
+    ] {
+        assert_eq!(ready_at(Cutover, Quorum::Half, steps), Some(ready));
+    }
+    assert_eq!(ready_at(Rollback, Quorum::Half, "|x1 ab|x1 ab2|x1"), Some("ab2|x1"));
+    assert_eq!(ready_at(Cutover, Quorum::All, "a1| |x |x2"), Some("|x2"));
+    assert_eq!(ready_at(Cutover, Quorum::One, "a1| a1|x"), Some("a1|x"));
+}
+
+#[test]
+fn a_topic_that_has_lost_its_subscribers_delays_a_move_for_a_minute() {
+    let mut rollout = Rollout::default();
+    rollout.observe(Some(Side::Source), poll(0, "a1|", 0));
+    for (second, lacking) in [(59, vec!["carts"]), (60, vec![])] {
+        rollout.observe(Some(Side::Source), forwarded(poll(second, "b|", second)));
+        assert_eq!(rollout.topics_without_member(Cutover), lacking);
+        assert_eq!(rollout.counts(Cutover).meet(Quorum::Half), lacking.is_empty());
+    }
+}
+
+#[test]
+fn a_rebalance_does_not_hide_that_a_topic_lacks_a_member() {
+    let mut rollout = Rollout::default();
+    rollout.observe(Some(Side::Source), poll(0, "a1|x", 0));
+    let mut hidden = poll(1, "a1|x", 1);
+    hidden.target[0].subscription = Subscription::default();
+    rollout.observe(Some(Side::Source), hidden);
+    assert_eq!(rollout.topics_without_member(Cutover), ["carts"]);
+}
+
+#[test]
+fn a_hidden_subscription_counts_for_the_matches_of_a_regular_expression() {
+    let matched = Subscription { has_regex: true, ..Subscription::of(&["carts".into()]) };
+    let leaving = [Subscription::of(&["views".into()]), matched];
+    assert_eq!(topics_without_member(&leaving, &[Subscription::default()]), ["views"]);
+}
+
+#[test]
+fn a_topic_without_a_consumer_is_named_and_one_with_only_old_offsets_is_not() {
+    let after = |before: &str, members: &str, seconds: u64, has_advanced_since_move: bool| {
+        let mut rollout = Rollout::default();
+        rollout.observe(Some(Side::Source), poll(0, before, 0));
+        for second in [1, 1 + seconds] {
+            let mut poll = poll(second, members, second);
+            let lagging = CommittedTopic { has_lag: true, has_advanced_since_move };
+            poll.topics.extend(["views", "carts"].map(|topic| ((Side::Target, topic.to_owned()), lagging)));
+            rollout.observe(Some(Side::Target), poll);
+        }
+        let abandoned = rollout.abandoned_topics(Side::Target, Duration::ZERO);
+        format!("{}|{}", rollout.stranded_topics(Side::Target).concat(), abandoned.concat())
+    };
+    assert_eq!([after("a1|", "1|x", 4, false), after("a1|", "1|x", 5, false)], ["|", "carts|"]);
+    assert_eq!([after("a1|", "|x", 29, false), after("a1|", "|x", 30, false)], ["|", "|carts"]);
+    assert_eq!([after("a|", "|x", 30, false), after("a|", "|x", 30, true)], ["|", "|carts"]);
+    assert_eq!([after("a1|", "1|x2", 30, false), after("a1|", "1|x?", 30, false)], ["|", "|"]);
+    assert_eq!(after("a1|", "|x", TOPIC_DROPPED_AFTER.as_secs(), false), "|");
 }

@@ -1,7 +1,7 @@
 //! The cluster from which a group fetches a partition. The members that the clusters list decide. The
 //! journal's route applies only to a partition that no member can consume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Side;
 use crate::transition::{GroupMove, Route};
@@ -19,6 +19,10 @@ pub struct Members {
     pub assigned: BTreeMap<String, BTreeMap<i32, Side>>,
     pub active_on_target: usize,
     pub held_on_target: usize,
+    /// The topics of the members in the source's group; `None` if some are hidden.
+    pub source_topics: Option<BTreeSet<String>>,
+    /// The topics of the active members on the target; `None` if some are hidden.
+    pub target_topics: Option<BTreeSet<String>>,
 }
 
 /// Who consumes one partition.
@@ -27,7 +31,7 @@ pub enum Readers {
     /// Members or jobs consume on this side, or would if they were running.
     On(Side),
     OnBothSides,
-    /// The group belongs on this side, but all its members wait, or a move has stopped it.
+    /// The group belongs on this side, but all subscribers of the topic wait, or a move has stopped it.
     Stopped(Side),
 }
 
@@ -43,16 +47,19 @@ impl Readers {
 
 impl Members {
     pub fn readers(&self, record: &GroupMove, topic: &str, partition: i32) -> Readers {
+        let lacks_topic =
+            |topics: &Option<BTreeSet<String>>| topics.as_ref().is_some_and(|it| !it.contains(topic));
         let in_source_group = match self.assigned.get(topic).and_then(|owners| owners.get(&partition)) {
             Some(side) => Some(*side),
-            None if self.is_held_on_source => None,
+            None if self.is_held_on_source || lacks_topic(&self.source_topics) => None,
             // A rebalance and some assignors hide the assignments.
             None if self.on_source > 0 => Some(Side::Source),
             None if self.forwarded > 0 => Some(Side::Target),
             None => None,
         };
         // The target does not list assignments, so only the journal has the extent of a partial cutover.
-        let is_in_target_group = self.active_on_target > 0 && record.is_of_target(partition);
+        let is_in_target_group =
+            self.active_on_target > 0 && !lacks_topic(&self.target_topics) && record.is_of_target(partition);
         match (in_source_group, is_in_target_group) {
             (Some(Side::Source), true) => Readers::OnBothSides,
             (_, true) => Readers::On(Side::Target),

@@ -59,6 +59,12 @@ impl RecordSearch {
         RecordSearch { missing, next: 0, end: backlog.end(), needs_markers, open: BTreeMap::new() }
     }
 
+    /// A search of a group's lag, on its own side.
+    pub fn of_offsets(offsets: Range<i64>) -> RecordSearch {
+        let end = offsets.end;
+        RecordSearch { missing: vec![offsets], next: 0, end, needs_markers: false, open: BTreeMap::new() }
+    }
+
     /// The offsets to read next; `None` if the search has ended without a record.
     pub fn unread(&self) -> Option<Range<i64>> {
         // The marker of a missing record may be at any later offset.

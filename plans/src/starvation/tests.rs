@@ -160,6 +160,17 @@ fn members_decide_where_a_group_reads_whatever_the_journal_says() {
 }
 
 #[test]
+fn the_members_of_another_topic_do_not_consume_a_partition() {
+    let carts = Some(["carts".to_owned()].into());
+    let early =
+        Members { on_source: 1, source_topics: carts.clone(), held_on_target: 3, ..Members::default() };
+    assert_eq!(readers(&early, &group(GroupState::OnSource, None)), [Readers::Stopped(Source); 2]);
+    let held = Members { on_source: 3, is_held_on_source: true, ..Members::default() };
+    let left_behind = Members { active_on_target: 1, target_topics: carts, ..held };
+    assert_eq!(readers(&left_behind, &group(GroupState::OnTarget, None)), [Readers::Stopped(Target); 2]);
+}
+
+#[test]
 fn a_group_without_members_reads_where_it_is_routed() {
     let of = |state| readers(&Members::default(), &group(state, None))[0];
     assert_eq!(of(GroupState::OnSource), Readers::On(Source));

@@ -2,6 +2,8 @@
 
 #[path = "starvation/incidents.rs"]
 mod incidents;
+#[path = "starvation/shared_group_id.rs"]
+mod shared_group_id;
 
 use std::path::Path;
 use std::sync::Arc;

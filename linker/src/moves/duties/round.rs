@@ -116,6 +116,9 @@ impl<'a> Rounds<'a> {
                 Box::pin(group.serve_monitors(seen, state.serves_offsets)).await;
             }
         }
+        if poll.target.is_ok() {
+            Box::pin(group.rollout.search_waiting_offsets()).await;
+        }
         for (actor, body) in group.findings.take_evidence() {
             if group.link.ledger.record(actor.clone(), body.clone()).await.is_err() {
                 group.findings.keep_evidence(actor, vec![body]);

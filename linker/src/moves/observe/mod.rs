@@ -12,6 +12,7 @@ mod outputs;
 mod pending_commits;
 mod permissions;
 pub(super) mod ready;
+pub(crate) mod record_search;
 mod rolling;
 mod schemas;
 pub(super) mod shared;
@@ -30,6 +31,7 @@ use towpath_plans::gates::{
     SeatsObserved, UncommittedObserved, Unobservable, UnsupportedGroup,
 };
 use towpath_plans::model::{GroupPlan, Uncommitted};
+use towpath_plans::rollout::{Subscription, topics_without_member};
 use towpath_plans::topics::identity::ChangedTopic;
 use towpath_plans::topics::is_state_topic;
 use towpath_plans::transition::{GroupMove, LinkState, MoveKind, PartitionBounds, Position, Untranslated};
@@ -51,7 +53,7 @@ use towpath_linker_base::files;
 use towpath_linker_groups::holder::{Holder, opaque_assignor};
 use towpath_linker_groups::instances::GroupTopics;
 use towpath_linker_groups::memberless::GroupCommits;
-use towpath_linker_groups::members::{self, Members};
+use towpath_linker_groups::members::{self, Members, subscription_of};
 use towpath_linker_groups::positions::{bounds, ends};
 use towpath_linker_groups::route::{TargetGroup, held, is_forwarded};
 use towpath_linker_groups::seats::Seats;
@@ -379,8 +381,15 @@ impl Observer<'_> {
         let mut topics = self.missing_topics(&members, &state);
         topics.extend(observed.topics);
         observed.topics = Vec::from_iter(topics);
-        observed.forwarded =
-            members.live.iter().filter(|it| is_forwarded(&state, &it.member_id)).count() as u32;
+        let forwarded = Vec::from_iter(members.live.iter().filter(|it| is_forwarded(&state, &it.member_id)));
+        observed.forwarded = forwarded.len() as u32;
+        let mut arrived = Vec::from_iter(state.members.iter().map(|it| Subscription::of(&it.topics)));
+        // A Kafka target also counts the members that are about to rejoin.
+        if waiting as usize > arrived.len() {
+            arrived.push(Subscription::default());
+        }
+        arrived.extend(forwarded.into_iter().map(subscription_of));
+        observed.topics_without_member = topics_without_member(&members.subscriptions(), &arrived);
         observed.cannot_stay |= observed.live > 0 && !self.source.holder().can_hold_here(&members).await?;
         let seats = Box::pin(self.source.observe_seats(&members)).await?;
         if let Some(seats) = &seats {
@@ -690,6 +699,7 @@ fn members_observed(members: &Members, waiting: u32, positions: &[Position]) -> 
         topics: topics.into_iter().collect(),
         unreadable: members.unreadable(),
         cannot_stay: !members.live.is_empty() && !Holder::can_hold(members),
+        topics_without_member: Vec::new(),
     }
 }
 

@@ -11,7 +11,7 @@ use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::{Event, MoveKind, transition};
 
 use crate::moves::Mover;
-use crate::moves::duties::rollout::{ArmedMark, QueueMark, is_fenced};
+use crate::moves::duties::rollout::{ArmedMark, QueueMark, is_fenced, topic_names};
 use crate::moves::steps::preflight::Preflight;
 
 /// The poll at the end of a queue occupies a slot, so it must not wait long for an unavailable coordinator.
@@ -58,6 +58,12 @@ impl Mover {
     /// The group's members, if they were polled after `since` and no command is in progress.
     pub fn counts(&self, verb: MoveKind, since: Duration) -> Option<Counts> {
         if self.is_idle() { self.group.rollout.counts(verb, since) } else { None }
+    }
+
+    /// Names the topics that have no member on the destination of `verb`, as of the last poll.
+    pub fn topics_without_member(&self, verb: MoveKind) -> Option<String> {
+        let topics = self.group.rollout.topics_without_member(verb);
+        (!topics.is_empty()).then(|| topic_names(&topics))
     }
 
     /// Makes the group's polls frequent, until the result is dropped.

@@ -9,6 +9,7 @@ use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::forwarded;
 use towpath_linker_groups::seats::Seats;
 use towpath_plans::gates::{Gate, Obstacle, ReturnObserved, evaluate_return};
+use towpath_plans::rollout::{Subscription, topics_without_member};
 use towpath_wire::client::Client;
 use towpath_wire::private::{LINK_GROUP, LinkGroupState};
 
@@ -50,6 +51,7 @@ impl Observer<'_> {
             self.source.describe_group(),
             self.target.describe()
         )?;
+        let leaving = Vec::from_iter(at_target.members.iter().map(|member| Subscription::of(&member.topics)));
         let reason = match self.topics.shifted().iter().find(|topic| topics.contains(topic)) {
             Some(topic) => Some(format!("the offsets of {topic} differ between the clusters")),
             None => at_target
@@ -60,6 +62,7 @@ impl Observer<'_> {
         let fix =
             "run `towpath rollback --when-ready`, and redeploy with the source's bootstrap.servers".into();
         let seen = ReturnObserved {
+            topics_without_member: topics_without_member(&leaving, &at_source.subscriptions()),
             on_source: at_source.live.len(),
             on_target: at_target.members.len(),
             obstacle: forwarding.obstacle().or(reason.map(|reason| Obstacle { reason, fix })),

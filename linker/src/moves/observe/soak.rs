@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use towpath_api::GroupStatus;
 use towpath_plans::gates::{
@@ -25,8 +24,6 @@ struct Watched {
     is_canary: bool,
     /// Whether members were seen, on either side.
     had_members: bool,
-    /// The sum of the committed offsets on the target, and when it last changed on the monotonic clock.
-    positions: Option<(i64, Duration)>,
 }
 
 impl Soaking {
@@ -45,9 +42,18 @@ impl Soaking {
             topics.extend(mirrored.keys().cloned());
         }
         let topics: Vec<String> = topics.into_iter().collect();
+        let rollout = &mover.group.rollout;
+        let overdue = rollout.overdue_partitions();
         let moved = status.map(|status| Observed {
             at_ms: status.observed_ms,
-            value: self.watched.observed(&status, mover.group.link.env.elapsed()),
+            value: MovedObserved {
+                unconsumed_topics: rollout.unconsumed_on_target(),
+                overdue_partitions: overdue
+                    .iter()
+                    .map(|it| format!("{}-{}", it.topic, it.partition))
+                    .collect(),
+                ..self.watched.observed(&status)
+            },
         });
         let members = moved.as_ref().map(|moved| {
             let (live, topics) = (moved.value.members, topics.clone());
@@ -58,6 +64,7 @@ impl Soaking {
                 topics,
                 unreadable: Vec::new(),
                 cannot_stay: false,
+                topics_without_member: Vec::new(),
             };
             Observed { at_ms: moved.at_ms, value: members }
         });
@@ -100,14 +107,8 @@ impl Mover {
 }
 
 impl Watched {
-    fn observed(&mut self, status: &GroupStatus, now: Duration) -> MovedObserved {
+    fn observed(&mut self, status: &GroupStatus) -> MovedObserved {
         self.had_members |= has_members(status);
-        let sum = status.positions.iter().filter_map(|at| at.target).sum();
-        let since = match self.positions {
-            Some((before, since)) if before == sum => since,
-            _ => now,
-        };
-        self.positions = Some((sum, since));
         // A transaction marker occupies an offset, but is not delivered.
         let unread = status.positions.iter().filter_map(|at| at.lag_messages).map(|lag| (lag - 1).max(0));
         MovedObserved {
@@ -116,7 +117,7 @@ impl Watched {
             members: status.target_members,
             expects_members: self.had_members || self.is_canary,
             unread: u64::try_from(unread.sum::<i64>()).unwrap_or(0),
-            still_ms: u64::try_from((now - since).as_millis()).unwrap_or(u64::MAX),
+            ..MovedObserved::default()
         }
     }
 }
@@ -133,7 +134,7 @@ mod tests {
     use towpath_api::PositionSeen;
 
     #[test]
-    fn a_group_stands_still_from_the_last_look_at_which_it_had_advanced() {
+    fn a_group_that_has_had_members_is_expected_to_keep_them() {
         let record = GroupMove { state: GroupState::OnTarget, ..GroupMove::new("views", "ranker", 0) };
         let at = |offset| {
             let (topic, partition, source) = ("views".into(), 0, None);
@@ -141,14 +142,10 @@ mod tests {
             GroupStatus { positions: vec![seen], ..GroupStatus::unobserved(record.clone()) }
         };
         let mut watched = Watched::default();
-        let still_ms: Vec<u64> = [(5, 1), (5, 4), (6, 7), (6, 9)]
-            .map(|(offset, second)| watched.observed(&at(offset), Duration::from_secs(second)).still_ms)
-            .into();
-        assert_eq!(still_ms, [0, 3_000, 0, 2_000]);
-        assert!(!watched.observed(&at(6), Duration::from_secs(9)).expects_members);
+        assert!(!watched.observed(&at(6)).expects_members);
         let came = GroupStatus { target_members: 1, ..at(6) };
-        watched.observed(&came, Duration::from_secs(10));
-        let gone = watched.observed(&at(6), Duration::from_secs(11));
+        watched.observed(&came);
+        let gone = watched.observed(&at(6));
         assert!(gone.expects_members && gone.members == 0 && gone.unread == 2);
     }
 }

@@ -9,6 +9,7 @@ use towpath_linker_groups::route::positions_of;
 use towpath_linker_groups::seats::Seats;
 use towpath_plans::evidence::{Body, PauseEnd, PauseKind, Redelivery, RedeliveryBasis};
 use towpath_plans::model::format_rounded;
+use towpath_plans::rollout::Subscription;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, MoveKind, Position};
 use towpath_wire::private::LinkGroupMember;
 
@@ -18,6 +19,7 @@ use super::redelivery::{
     HighWatermarks, RedeliveryCounter, basis_of, direct_write_alarm, dropped_metadata_alarm,
 };
 use super::switch::StoppedAtTarget;
+use crate::moves::duties::rollout::topic_names;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
 use crate::moves::run::{Run, StepError};
@@ -129,6 +131,9 @@ impl LinkedGroup {
             commit_back.if_due(self, run).await?;
             self.link.env.sleep(POLL_INTERVAL).await;
         };
+        let arrived =
+            Vec::from_iter(last_state.members.iter().map(|member| Subscription::of(&member.topics)));
+        self.report_left_behind(run, MoveKind::Cutover, &arrived);
         // Sync the progress made during verification, so that it is not redelivered if the service dies and
         // the fence expires.
         self.commit_back(run, Some(last_state)).await?;
@@ -164,6 +169,7 @@ impl LinkedGroup {
             let joined = seen.state == "Stable" && seen.fence.is_none();
             if joined || advanced(&finals, &now) {
                 run.pause.delivered(if joined { PauseEnd::Members } else { PauseEnd::FirstCommit });
+                self.report_left_behind(run, MoveKind::Rollback, &seen.subscriptions());
                 return Ok(());
             }
             // The target's members may rejoin here. If neither side had members, there is no need to wait.
@@ -185,6 +191,18 @@ impl LinkedGroup {
             client_names(stopped_at_target)
         ));
         Ok(())
+    }
+
+    /// The members of one service must not hide that another service of the group has not joined.
+    fn report_left_behind(&self, run: &mut Run, verb: MoveKind, arrived: &[Subscription]) {
+        let topics = self.rollout.topics_left_behind(verb, arrived);
+        if !arrived.is_empty() && !topics.is_empty() {
+            let side = verb.leaving().other();
+            run.step(format!(
+                "no consumer of {} is known to have joined on the {side} yet",
+                topic_names(&topics)
+            ));
+        }
     }
 
     /// Whether the group resumed at the end of all its partitions on the target, so that no commit is

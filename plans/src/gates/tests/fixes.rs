@@ -24,6 +24,7 @@ struct World {
     seen: Observations,
     producers: ProducersObserved,
     moved: MovedObserved,
+    commit_interval_ms: u64,
     /// The topics that another family mirrors.
     linked: Vec<String>,
     needed: Option<NeededState>,
@@ -54,6 +55,7 @@ impl World {
                 expects_members: true,
                 ..Default::default()
             },
+            commit_interval_ms: 0,
             linked: Vec::new(),
             needed: None,
             output: OutputObserved::Forwarded,
@@ -91,7 +93,11 @@ impl World {
         let context =
             GateContext { plan: &plan, group, verb, now_ms: NOW_MS, accepted: &[], is_share: false };
         let mut gates = evaluate(&context, &seen).gates;
-        gates.extend(evaluate_soak(&context, &seen, now(self.moved.clone()).as_ref()).gates);
+        let mut moved = self.moved.clone();
+        if self.commit_interval_ms > context.group.freshness_max_ms {
+            moved.overdue_partitions.push("views-0".into());
+        }
+        gates.extend(evaluate_soak(&context, &seen, now(moved).as_ref()).gates);
         gates.extend(evaluate_producers(&plan, verb, false, &self.producers).gates);
         let obstacle = self.removes_members.then(|| Obstacle { reason: String::new(), fix: String::new() });
         gates.extend(evaluate_stop(&StopObserved {
@@ -160,6 +166,8 @@ const ACTIONS: &[(&str, Action)] = &[
     ("resolve the alarms that `towpath status views` lists", |w, _| w.moved.alarms.clear()),
     ("kafka-transactions.sh abort|stop that producer", |w, _| w.seen.transactions = well().transactions),
     ("start consumers with the target's", |w, _| w.seen.members = well().members),
+    ("start the consumers of carts with the target's", |w, _| w.seen.members = well().members),
+    ("start the consumers of carts on towpath", |w, _| w.moved.unconsumed_topics.clear()),
     ("start the consumers of ranker on towpath", |w, _| w.moved.members = 1),
     ("restart the instances of ranker on the target", |w, _| {
         _ = w.needed.take_if(|it| *it == NeededState::StaleInstances)
@@ -274,7 +282,9 @@ const CASES: &[(GateName, Fault)] = &[
     (GateName::OnTarget, |w| w.moved.is_on_target = false),
     (GateName::Alarms, |w| w.moved.alarms.push(Alarm::new(AlarmKind::HoldExpired, "the fence expired", ""))),
     (GateName::Reading, |w| w.moved.members = 0),
-    (GateName::Reading, |w| (w.moved.unread, w.moved.still_ms) = (1, 500_000)),
+    (GateName::Reading, |w| w.commit_interval_ms = 500_000),
+    (GateName::Reading, |w| w.moved.unconsumed_topics.push("carts".into())),
+    (GateName::MembersReady, |w| value(&mut w.seen.members).topics_without_member.push("carts".into())),
     (GateName::Forwarding, |w| w.producers.not_forwarded.push("views".into())),
     (GateName::DirectWriters, |w| {
         w.producers.direct.push(DirectWrites { topic: "views".into(), partition: 0, from: 0, to: 1 })
@@ -323,7 +333,11 @@ fn a_fix_names_an_override_exactly_when_its_gate_offers_it() {
     let stranded = ProducersObserved { stranded: vec!["loop".into()], ..Default::default() };
     let mut gates = evaluate_producers(&plan(), MoveKind::Rollback, false, &stranded).gates;
     gates.extend(evaluate_stop(&faust));
-    gates.push(evaluate_return(&ReturnObserved { on_source: 0, on_target: 1, obstacle }));
+    let too_few = ReturnObserved { on_source: 0, on_target: 1, topics_without_member: Vec::new(), obstacle };
+    let one_service =
+        ReturnObserved { on_source: 1, topics_without_member: vec!["carts".into()], ..too_few.clone() };
+    assert!(evaluate_return(&one_service).reason.contains("would stop consuming carts"));
+    gates.extend([evaluate_return(&too_few), evaluate_return(&one_service)]);
     gates.extend([evaluate_rebalancing(), evaluate_waiting(0)]);
     gates.iter().for_each(assert_fix_names_its_overrides);
 }

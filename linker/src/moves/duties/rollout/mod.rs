@@ -1,9 +1,12 @@
 //! Watches a group for a rolling redeploy, and raises the alarm when all its members wait on the inactive
 //! side.
 //!
-//! [`schedule`] decides from the same polls when the group is polled next.
+//! [`schedule`] decides from the same polls when the group is polled next. [`topics`] and [`progress`] report
+//! the single topics and partitions that are not consumed.
 
+mod progress;
 mod schedule;
+mod topics;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,23 +15,24 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::error::Side;
 use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
-use towpath_linker_groups::members::Members;
+use towpath_linker_groups::members::{Members, subscription_of};
 use towpath_linker_groups::positions::{Committed, to_positions};
 use towpath_linker_groups::route::positions_of;
-use towpath_linker_mirror::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
-use towpath_plans::model::{GroupPlan, format_count, format_rounded};
-use towpath_plans::rollout::{Counts, Member, Poll, ProgressPoll, Rollout, StallWatch, Stopped};
+use towpath_plans::model::{GroupPlan, format_count};
+use towpath_plans::rollout::{Counts, Member, Poll, Rollout, StallWatch, Stopped, Subscription};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
-use towpath_wire::private::LinkGroupState;
+use towpath_wire::client::admin::GroupMember;
+use towpath_wire::private::{LinkGroupMember, LinkGroupState};
 
+use self::progress::has_records_from;
 use self::schedule::Demand;
 pub use self::schedule::{ArmedMark, QueueMark};
+pub(crate) use self::topics::topic_names;
 use crate::link::Link;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::group::owning_links::Topics;
@@ -144,10 +148,6 @@ impl RolloutWatch {
             placed.is_some_and(|placed| has_records_from(&placed.replicator, side, at.offset))
                 && (subscribed.is_empty() || subscribed.contains(&at.topic))
         };
-        let member = |member_id: &str, instance_id: &Option<String>| Member {
-            member_id: member_id.to_owned(),
-            instance_id: instance_id.clone(),
-        };
         let forwarded: BTreeSet<&String> =
             target.forwarding.iter().flat_map(|it| &it.members).map(|it| &it.member_id).collect();
         // After a cutover, the source lists the forwarded members until the broker has removed them.
@@ -157,25 +157,40 @@ impl RolloutWatch {
         let client = &self.link.source.client;
         let hides_instances = client.supports(ApiKey::JoinGroup as i16, 5)
             && !client.supports(ApiKey::DescribeGroups as i16, 4);
+        let source_member = |it: &GroupMember| Member {
+            member_id: it.member_id.clone(),
+            instance_id: if hides_instances {
+                Member::from_member_id(&it.member_id, &it.client_id).instance_id
+            } else {
+                it.instance_id.clone()
+            },
+            subscription: subscription_of(it),
+            is_forwarded: forwarded.contains(&it.member_id),
+        };
+        let target_member = |it: &LinkGroupMember| Member {
+            member_id: it.member_id.clone(),
+            instance_id: it.instance_id.clone(),
+            subscription: Subscription::of(&it.topics),
+            is_forwarded: false,
+        };
+        let partitions = self.partitions_on(active.unwrap_or(Side::Source), &record, &positions);
+        let mut topics =
+            active.map(|side| self.committed_topics(side, &record, &partitions)).unwrap_or_default();
+        if active == Some(Side::Target) && record.share.is_some() {
+            let remaining = self.partitions_on(Side::Source, &record, &to_positions(at_source));
+            topics.extend(self.committed_topics(Side::Source, &record, &remaining));
+        }
         let mut poll = Poll {
             at: self.link.env.elapsed(),
-            source: on_source
-                .map(|it| {
-                    if hides_instances {
-                        Member::from_member_id(&it.member_id, &it.client_id)
-                    } else {
-                        member(&it.member_id, &it.instance_id)
-                    }
-                })
-                .collect(),
-            target: target.members.iter().map(|it| member(&it.member_id, &it.instance_id)).collect(),
+            source: on_source.map(source_member).collect(),
+            target: target.members.iter().map(target_member).collect(),
+            topics,
             // For a Kafka cluster, this number counts members that are expected to rejoin.
             held_fetchers: if self.link.mirror.features.routes_groups {
                 target.held_fetchers as usize
             } else {
                 0
             },
-            forwarded: source.live.iter().filter(|it| forwarded.contains(&it.member_id)).count(),
             is_streams: self.group.is_streams() || source.is_streams(),
             committed: positions.iter().map(|at| i128::from(at.offset)).sum(),
             has_lag: positions.iter().any(has_lag),
@@ -205,33 +220,13 @@ impl RolloutWatch {
             if active == Some(Side::Source) {
                 poll.target.retain(|member| watched.target_members.is_instance(&member.member_id));
             }
-            if let Some(side) = active {
-                let on_target = Vec::from_iter(target.members.iter().filter(|it| !it.held));
-                let member_ids = match side {
-                    Side::Source => poll.source.iter().map(|it| it.member_id.clone()).collect(),
-                    Side::Target => on_target.iter().map(|it| it.member_id.clone()).collect(),
-                };
-                // A group keeps the offsets of topics that it no longer reads.
-                let is_read = |at: &&Position| {
-                    side == Side::Source
-                        || on_target.is_empty()
-                        || on_target.iter().any(|it| it.topics.is_empty() || it.topics.contains(&at.topic))
-                };
-                let at_cutover: i128 =
-                    record.cutover_finals().iter().map(|at| i128::from(at.target_offset)).sum();
-                let is_unchanged = record.state == GroupState::OnTarget && poll.committed == at_cutover;
-                let unchanged_ms = if is_unchanged { self.link.env.now_ms() - record.since_ms } else { 0 };
-                watched.stall.observe(ProgressPoll {
-                    at: poll.at,
-                    side,
-                    committed: poll.committed,
-                    has_lag: poll.has_lag && positions.iter().filter(is_read).any(has_lag),
-                    member_ids,
-                    uses_target: side == Side::Target || poll.forwarded > 0,
-                    unchanged_since_move: Duration::from_millis(unchanged_ms.max(0) as u64),
-                });
-            }
             watched.rollout.observe(active, poll);
+            if let Some(side) = active {
+                let mut members = watched.rollout.members(side).to_vec();
+                members.retain(|it| side == Side::Source || moved.contains(&it.member_id));
+                let progress = self.progress_poll(&record, side, &members, partitions);
+                watched.stall.observe(&progress);
+            }
             self.changed.send_replace(());
         }
     }
@@ -253,8 +248,12 @@ impl RolloutWatch {
             && watched.rollout.stopped(verb, false).is_some()
     }
 
-    /// The alarm of a group that cannot consume until it is moved, as of the last successful poll.
+    /// The alarm of a group that cannot consume some or all topics until it is moved, as of the last successful poll.
     pub fn stopped_alarm(&self) -> Option<Alarm> {
+        self.all_stopped_alarm().or_else(|| self.stranded_alarm())
+    }
+
+    fn all_stopped_alarm(&self) -> Option<Alarm> {
         let (moves, active, is_rollback_fenced) = self.journal.with_record(|record| {
             (possible_moves(record), consuming_side(record), is_fenced(record, MoveKind::Rollback))
         });
@@ -277,8 +276,9 @@ impl RolloutWatch {
         // A move of Kafka Streams is undone until the sessions of the closed instances have ended, so it has
         // to be repeated.
         command.when_ready = self.group.is_streams() && counts.listed > 0;
-        // The gate `members-ready` counts the members that are still listed.
-        if verb == MoveKind::Cutover && counts.waiting < counts.listed {
+        // The gate `members-ready` counts the members that are still listed, and their topics.
+        let lacks_topics = counts.listed > 0 && counts.topics_without_member > 0;
+        if verb == MoveKind::Cutover && (counts.waiting < counts.listed || lacks_topics) {
             command = command.accepting(Risk::MembersReady);
         }
         let is_partial = self.journal.with_record(|record| record.share.is_some());
@@ -311,48 +311,6 @@ impl RolloutWatch {
         Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name).of_cluster(to))
     }
 
-    /// # Errors
-    /// The group has not shown that it works on the target.
-    pub fn check_progress(&self) -> Result<(), LinkerError> {
-        if let Some(alarm) = self.stalled_alarm() {
-            return Err(LinkerError::refused(alarm.headline(), alarm.fix.to_string()));
-        }
-        if self.polls.lock().stall.lacks_first_commit() {
-            return Err(LinkerError::refused(
-                format!(
-                    "group {} has committed nothing since its cutover, although records wait",
-                    self.group.name
-                ),
-                "wait for its first commit, and check the logs of its consumers",
-            ));
-        }
-        Ok(())
-    }
-
-    /// The alarm of a group whose members use the target, and commit nothing.
-    pub fn stalled_alarm(&self) -> Option<Alarm> {
-        let waited =
-            self.polls.lock().stall.stalled_for(Duration::from_millis(self.group.freshness_max_ms))?;
-        let (name, source) = (&self.group.name, &self.link.source);
-        let cause = format!(
-            "the group has had members through {}, but has committed nothing for {}, although records wait",
-            self.link.target.name,
-            format_rounded(waited.as_millis() as u64)
-        );
-        let advice = format!(
-            "check the logs of its consumers, or raise groups[{name}].freshness_max if it commits less often; to return \
-             to {}, start them with bootstrap.servers={}",
-            source.name,
-            source.config.bootstrap.join(",")
-        );
-        let fix = if self.journal.with_record(consuming_side) == Some(Side::Target) {
-            Fix::with(self.move_command(MoveKind::Rollback), |command| format!("{advice}, and run {command}"))
-        } else {
-            Fix::from(advice)
-        };
-        Some(Alarm::new(AlarmKind::GroupStalled, cause, fix).of_group(name))
-    }
-
     /// The command that moves the group.
     pub(super) fn move_command(&self, verb: MoveKind) -> FixCommand {
         if self.moves_with_producers(verb) {
@@ -379,9 +337,14 @@ impl RolloutWatch {
         Some(Alarm::new(AlarmKind::ForeignMember, cause, fix).with_hosts([&member.client_host]))
     }
 
+    /// The alarm of a group whose members have left both clusters: all of them, or those of some topics.
+    pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
+        self.all_vanished_alarm(record).or_else(|| self.abandoned_alarm(record))
+    }
+
     /// The alarm of a group that is expected to be redeployed, and whose new instances have not reached
     /// either cluster.
-    pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
+    fn all_vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
         let watched = self.polls.lock();
         let is_expected = self.group.is_rolling() || watched.demand.armed_moves > 0;
         if !is_expected || record.state != GroupState::OnSource || !watched.rollout.has_vanished() {
@@ -430,20 +393,4 @@ fn possible_moves(record: &GroupMove) -> &'static [MoveKind] {
         (GroupState::OnTarget | GroupState::Preflight, _) => &[MoveKind::Rollback],
         _ => &[],
     }
-}
-
-/// Whether a consumer at this committed offset has anything to process. A consumer does not commit while
-/// producers only abort their transactions.
-fn has_records_from(replicator: &Replicator, side: Side, offset: i64) -> bool {
-    let positions = replicator.positions();
-    let rest = offset..positions.of(side).end;
-    // A transaction marker may be the only offset after the last record.
-    if offset < 0 || rest.end <= offset + 1 {
-        return false;
-    }
-    let Some(mapping) = replicator.mapping() else { return true };
-    let mapping = mapping.lock();
-    let is_read_by_mirror = side == positions.direction.origin() && offset >= mapping.start()[side];
-    let has_copies = mapping.crossings().iter().any(|crossing| crossing.offsets[side].end > offset);
-    !is_read_by_mirror || has_copies || mapping.unmapped(side, rest.clone()).first() != Some(&rest)
 }
