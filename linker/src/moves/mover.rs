@@ -187,7 +187,7 @@ impl Mover {
     /// # Errors
     /// The group has not shown that it works on the target.
     pub fn check_progress(&self) -> Result<(), LinkerError> {
-        self.group.rollout.check_progress()
+        self.group.check_progress()
     }
 
     /// Marks the group until the result is dropped.

@@ -1,12 +1,13 @@
 //! What the service still watches after `complete`, when the source has been switched off.
 
 use futures::FutureExt;
+use towpath_api::Request;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::Risk;
 
-use crate::commands::{describe_alarms, run_fix, status};
+use crate::commands::{describe_alarms, operator_request, run_fix, status};
 use crate::estate::{ESTATE, FAMILY, Target, cluster_name};
 use crate::operator::{Operator, cut_over_the_rest};
 use crate::restarts::{self, Moment};
@@ -28,6 +29,15 @@ pub async fn complete(operator: &mut Operator) {
     let completed = run_fix(FixAction::Complete.of(FAMILY).accepting(Risk::NoStop)).await;
     completed.map_err(|failure| failure.problem).unwrap();
     world::restart(Host::Source, NEVER);
+}
+
+/// Why a dry run does not complete the group; empty if it would.
+pub async fn obstacle_of(group: &'static str) -> String {
+    let request = Request { dry_run: true, ..operator_request() };
+    let ended = daemons::call(move |service| {
+        async move { service.complete(FAMILY, group, &request).await.unwrap().ended().await }.boxed()
+    });
+    ended.await.unwrap().problem.unwrap_or_default()
 }
 
 /// The source's absence raises no alarm, and the target's does.

@@ -3,15 +3,13 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures::FutureExt;
-use towpath_api::Request;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
 use towpath_plans::gates::Risk;
 
 use crate::cases::{Case, group_cutover};
-use crate::commands::{explain, operator_request, run_fix, status};
-use crate::daemons;
+use crate::commands::{explain, run_fix, status};
+use crate::completion;
 use crate::estate::{ESTATE, FAMILY, Kind};
 use crate::operator::{Operator, cut_over_the_rest};
 use crate::producer::produce_for;
@@ -35,11 +33,7 @@ pub async fn run(operator: &mut Operator) {
         group_cutover().repeat_until_done().await;
         operator.deployments.stop_group(group, Side::Source).await;
         produce_for(20).await;
-        let request = Request { dry_run: true, ..operator_request() };
-        let early = daemons::call(move |service| {
-            async move { service.complete(FAMILY, group.name, &request).await.unwrap().ended().await }.boxed()
-        });
-        let problem = early.await.unwrap().problem.unwrap_or_default();
+        let problem = completion::obstacle_of(group.name).await;
         assert!(problem.contains("committed nothing since its cutover"), "{problem}");
     }
     let alarm = await_alarm(true).await.unwrap();

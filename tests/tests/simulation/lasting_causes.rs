@@ -96,7 +96,11 @@ pub async fn run(cause: Cause, operator: &mut Operator) {
     let alarm = await_alarm(now() + RECOVERY_MS, kind, |it| it.groups().contains(group.name)).await;
     // The evidence is written within a poll.
     produce_for(2 + seed::noise(5)).await;
-    restarts::assert_return(&[alarm]).await;
+    restarts::assert_return(std::slice::from_ref(&alarm)).await;
+    if cause == Cause::HungConsumers && matches!(phase, Phase::GroupMoved | Phase::ProducersMoved) {
+        let problem = completion::obstacle_of(group.name).await;
+        assert!(problem.contains(&alarm.fix.text), "the stall does not block the completion: {problem}");
+    }
 
     let end = async {
         DO_CONSUMERS_HANG.store(false, Relaxed);

@@ -1,11 +1,21 @@
 //! Collects a group's alarms. This runs every second for every group, so it reads only memory.
 
+use towpath_linker_base::error::LinkerError;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::transition::GroupState;
 
 use super::LinkedGroup;
 
 impl LinkedGroup {
+    /// # Errors
+    /// The group has not shown that it works on the target, to this service or to an earlier one.
+    pub fn check_progress(&self) -> Result<(), LinkerError> {
+        match self.findings.alarms().iter().find(|alarm| alarm.kind == AlarmKind::GroupStalled) {
+            Some(inherited) => Err(LinkerError::refused(inherited.headline(), inherited.fix.to_string())),
+            None => self.rollout.check_progress(),
+        }
+    }
+
     pub fn alarms(&self) -> Vec<Alarm> {
         let (state, trouble) = self.journal.with_record(|record| (record.state, record.trouble.clone()));
         if state.is_over() {

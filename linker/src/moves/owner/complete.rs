@@ -74,7 +74,7 @@ impl LinkedGroup {
             let problem = format!("group {group} is {}: complete is rejected", refused.state);
             LinkerError::refused(problem, refused.fix)
         })?;
-        if let Err(error) = self.rollout.check_progress()
+        if let Err(error) = self.check_progress()
             && !request.allows(Risk::MembersReady)
         {
             let (cause, fix) = error.message_and_fix();
