@@ -52,6 +52,8 @@ mod own_writes;
 mod owner;
 #[path = "links/permissions/mod.rs"]
 mod permissions;
+#[path = "links/producer_ids.rs"]
+mod producer_ids;
 #[path = "links/purges.rs"]
 mod purges;
 #[path = "links/quotas.rs"]
