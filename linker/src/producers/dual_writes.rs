@@ -17,13 +17,13 @@ use towpath_wire::client::admin::{OffsetSpec, committed, list_offsets, read_batc
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::Producers;
-use crate::readiness::reading::records_of;
 
 const TOPIC_CHECKS_PER_POLL: u32 = 6;
 const SAMPLED_OFFSETS: i64 = 50;
 /// A record without a key can be in any partition of the other cluster.
 const PARTITIONS_MAX: usize = 16;
 const FETCHES_PER_PARTITION_MAX: usize = 2;
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// How long direct writes are still reported after their copy.
 const COPIED_FOR_MS: i64 = 600_000;
 
@@ -201,7 +201,10 @@ impl Producers {
                 break;
             };
             let last = split(read.records.clone()).map_while(Result::ok).last();
-            for record in committed(read.records, read.aborted).flat_map(|batch| records_of(&batch)) {
+            // The diff reports a batch that cannot be decoded.
+            let batches = committed(read.records, read.aborted);
+            let decoded = batches.filter_map(|batch| batch.records(DECOMPRESSED_BYTES_MAX).ok());
+            for record in decoded.flat_map(|records| records.map_while(Result::ok)) {
                 if offsets.contains(&record.offset) && is_wanted(record.timestamp_ms) {
                     records.push((record.offset, sampled(&record)));
                 }

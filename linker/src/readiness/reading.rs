@@ -45,7 +45,7 @@ pub(super) fn by_leader(metadata: &ClusterMetadata) -> BTreeMap<i32, Vec<TopicPa
 }
 
 /// The records of the batches that can be decoded.
-pub(crate) fn records_of(batch: &Batch) -> impl Iterator<Item = RecordView> + use<> {
+pub(super) fn records_of(batch: &Batch) -> impl Iterator<Item = RecordView> + use<> {
     batch.records(DECOMPRESSED_BYTES_MAX).into_iter().flat_map(|records| records.map_while(Result::ok))
 }
 
