@@ -28,17 +28,30 @@ const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 impl Forwarder<'_> {
     /// Returns one result for each offset, in their order.
-    pub async fn commit(&self, commit: Commit) -> Vec<Result<(), E>> {
+    pub async fn commit(&self, mut commit: Commit) -> Vec<Result<(), E>> {
         let side = match commit.member_id.is_empty() || commit.generation < 0 {
             true => self.choose(|group, now, _| self.side_of_memberless(group, now)).await,
             false => self.choose(|group, _, _| group.side_of(&commit.member_id)).await,
         };
         match side {
             Side::Target | Side::Rejoin => self.broker.groups.commit(self.group_id(), commit).await,
-            Side::Source(request) => self
-                .commit_source(&commit, &request)
-                .await
-                .unwrap_or_else(|error| vec![Err(error); commit.offsets.len()]),
+            Side::Source(request) => {
+                for at in &mut commit.offsets {
+                    self.drop_unconfirmed_metadata(&at.topic, &mut at.metadata);
+                }
+                let results = self.commit_source(&commit, &request).await;
+                results.unwrap_or_else(|error| vec![Err(error); commit.offsets.len()])
+            }
+        }
+    }
+
+    /// After a producer cutover, the link confirms only the offsets up to a commit. Its metadata can list later
+    /// records as finished, and a direct write can give those offsets to other records on the source.
+    fn drop_unconfirmed_metadata(&self, topic: &str, metadata: &mut String) {
+        if !metadata.is_empty()
+            && self.broker.metadata.image().topic(topic).is_some_and(|topic| topic.is_written_back())
+        {
+            metadata.clear();
         }
     }
 
@@ -143,11 +156,13 @@ impl Forwarder<'_> {
         });
         let Some((member_id, request)) = chosen.await else { return Ok(None) };
         self.check_identical(&topics.iter().map(|(name, _)| name.clone()).collect(), &member_id, &request)?;
-        let found = self.check_source_result(self.source.fetch(topics, require_stable).await).await??;
+        let mut found = self.check_source_result(self.source.fetch(topics, require_stable).await).await??;
         let mut offsets = Vec::new();
-        for (name, partitions) in &found.topics {
+        for (name, partitions) in &mut found.topics {
             for (index, record) in partitions {
-                offsets.extend(record.as_ref().map(|record| ((name.clone(), *index), record.offset)));
+                let Some(record) = record else { continue };
+                self.drop_unconfirmed_metadata(name, &mut record.metadata);
+                offsets.push(((name.clone(), *index), record.offset));
             }
         }
         self.await_confirmed(offsets).await?;

@@ -159,13 +159,10 @@ impl Topics {
         self.written_back().filter(is_shifted).map(|placed| placed.replicator.id.topic.clone()).collect()
     }
 
-    /// For each partition that is written back: the offset that both clusters have reached without a shift.
-    ///
-    /// A shift yields -1, which withdraws the earlier offsets too: their commit metadata may list later records.
+    /// For each partition that is written back without a shift: the offset that both clusters have reached.
     pub fn identical_ends(&self) -> Ends {
         let end = |placed: MirroredPartition| {
-            let end = placed.replicator.mapping()?.lock().identical_end();
-            Some((placed.replicator.id.clone(), end.unwrap_or(-1)))
+            Some((placed.replicator.id.clone(), placed.replicator.mapping()?.lock().identical_end()?))
         };
         self.written_back().filter_map(end).collect()
     }

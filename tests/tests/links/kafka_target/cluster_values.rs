@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::block_in_place;
 use towpath_api::outcome::ExecutedMove;
 use towpath_api::{Outcome, Request};
@@ -155,17 +155,15 @@ async fn a_transactional_application_loses_its_metadata_only_if_the_risk_is_acce
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_commit_is_rejected_as_soon_as_later_offsets_have_shifted() {
+async fn metadata_does_not_pass_to_or_from_a_forwarded_member_after_the_producer_cutover() {
     let folder = tempfile::tempdir().unwrap();
     let source = Cluster::start(&folder.path().join("source"), false).await;
     let target = Cluster::without_proxy(&folder.path().join("target"), source.forwarding_config()).await;
     create_topic(&source.client, topic(&[])).await.unwrap();
     let service = serve(&folder, &source, &target).await;
     let estate = Estate { source, target, service, folder };
-    commit(&estate.source, 0, "").await;
-    // The periodic sync would hold the member too, but only after its interval.
-    identical::link(&estate, "groups: [{ name: ranker, redeploy: rolling }]\nlink: { sync_interval: 10m }")
-        .await;
+    commit(&estate.source, 0, FINISHED).await;
+    identical::link(&estate, "groups: [{ name: ranker, redeploy: rolling }]").await;
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     produce(&estate.target.client, &partition(), 5).await.unwrap();
 
@@ -175,14 +173,16 @@ async fn a_forwarded_commit_is_rejected_as_soon_as_later_offsets_have_shifted() 
     member.subscribe(&[TOPIC]).unwrap();
     let poll = async || Ok(block_in_place(|| member.poll(Duration::from_millis(50))).map(|it| it.map(drop)));
     wait::until("a record", LIMIT, poll).await.unwrap().unwrap();
-    let mut offsets = TopicPartitionList::new();
-    offsets.add_partition_offset(TOPIC, 0, Offset::Offset(2)).unwrap();
-    let commit = || block_in_place(|| member.commit(&offsets, CommitMode::Sync));
-    commit().unwrap();
+    let offsets = block_in_place(|| member.committed(LIMIT)).unwrap();
+    let mut at = offsets.find_partition(TOPIC, 0).unwrap();
+    assert_eq!((at.offset(), at.metadata()), (Offset::Offset(0), ""));
 
-    produce(&estate.source.client, &partition(), 1).await.unwrap();
-    produce(&estate.target.client, &partition(), 5).await.unwrap();
-    wait::until("a rejected commit", LIMIT, async || Ok(commit().err())).await.unwrap();
+    at.set_offset(Offset::Offset(2)).unwrap();
+    at.set_metadata(FINISHED);
+    block_in_place(|| member.commit(&offsets, CommitMode::Sync)).unwrap();
+    assert_eq!(metadata_at(&estate.source, 2).await, "");
+    // librdkafka waits for the list, which refers to the consumer's partitions.
+    drop(offsets);
     block_in_place(|| drop(member));
     estate.stop().await;
 }
