@@ -1,5 +1,6 @@
 //! The evidence of producer moves. A move does not wait for the end of a store outage, so its entry is kept in
-//! memory, with an alarm, until the store accepts it.
+//! memory, with an alarm, until the store accepts it. If the service stops first, the next one writes the entry from
+//! the journal, without the gates and the pause.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,9 +13,10 @@ use towpath_linker_base::operation::Operation;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::gates::GateReport;
-use towpath_plans::transition::MoveKind;
+use towpath_plans::transition::{MoveKind, ProducersState};
 
 use super::{Ended, Producers};
+use crate::link::Link;
 
 /// How long a command waits for the store to accept its evidence.
 const EVIDENCE_WITHIN: Duration = Duration::from_secs(30);
@@ -23,14 +25,40 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Unwritten {
     /// Oldest first. The queue stays short, because no move begins during a store outage.
-    moves: parking_lot::Mutex<VecDeque<(Actor, Body)>>,
+    moves: parking_lot::Mutex<VecDeque<(Option<Actor>, Body)>>,
     /// Prevents a command and the retries from writing the same entry.
     writing: tokio::sync::Mutex<()>,
     added: tokio::sync::Notify,
 }
 
 impl Unwritten {
-    fn push(&self, actor: Actor, body: Body) {
+    /// The move that the journal has and the evidence lacks, if there is one.
+    pub fn at_start(link: &Link) -> Unwritten {
+        let unwritten = Unwritten::default();
+        let record = link.journal.with(|recorded| recorded.families.get(link.family())?.producers.clone());
+        // A record that was rebuilt after the loss of the store has no attempt, and belongs to no observed move.
+        let Some(record) = record.filter(|record| record.attempt > 0) else { return unwritten };
+        let verb = match record.state {
+            ProducersState::AtTarget => MoveKind::Cutover,
+            ProducersState::AtSource => MoveKind::Rollback,
+            ProducersState::ToTarget | ProducersState::ToSource | ProducersState::Ending => return unwritten,
+        };
+        if link.ledger.producers_side() == Some(verb.leaving()) {
+            let body = Body::ProducersChanged {
+                attempt: record.attempt,
+                verb,
+                side: record.side(),
+                because: String::new(),
+                ends: record.ends,
+                pause_ms: None,
+                gates: Vec::new(),
+            };
+            unwritten.push(None, body);
+        }
+        unwritten
+    }
+
+    fn push(&self, actor: Option<Actor>, body: Body) {
         self.moves.lock().push_back((actor, body));
         self.added.notify_one();
     }
@@ -86,7 +114,7 @@ impl Producers {
             let mut warning = format!("warning: the evidence lacks this {verb} of the producers: {error}");
             // A dry run or a blocked move has changed nothing.
             if matches!(ended.result, MoveResult::Moved | MoveResult::Undone) {
-                self.unwritten.push(request.actor.clone(), body);
+                self.unwritten.push(Some(request.actor.clone()), body);
                 warning.push_str("; the service keeps retrying");
             }
             tracing::warn!(family = self.link.family(), "{warning}");
@@ -105,7 +133,7 @@ impl Producers {
         loop {
             let oldest = self.unwritten.moves.lock().front().cloned();
             let Some((actor, body)) = oldest else { return Ok(()) };
-            self.link.ledger.record_signed(Some(actor), vec![body]).await?;
+            self.link.ledger.record_signed(actor, vec![body]).await?;
             self.unwritten.moves.lock().pop_front();
         }
     }
@@ -113,13 +141,13 @@ impl Producers {
     pub(super) async fn keep_recording_moves(&self) {
         loop {
             self.unwritten.wait_for_entry().await;
-            self.link.env.sleep(RETRY_INTERVAL).await;
             if let Err(error) = self.record_unwritten().await {
                 tracing::info!(
                     family = self.link.family(),
                     error = error.one_line(),
                     "cannot write the evidence of a producer move; retrying"
                 );
+                self.link.env.sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -139,7 +167,6 @@ impl Producers {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use serde_json::json;
 
     use super::*;
 
@@ -148,9 +175,8 @@ mod tests {
         let unwritten = Unwritten::default();
         let mut waiting = Box::pin(unwritten.wait_for_entry());
         assert!(waiting.as_mut().now_or_never().is_none());
-        let actor = json!({ "name": "lead", "authenticated": true, "role": "operator" });
         let body = Body::Noted { sentence: String::new() };
-        unwritten.push(serde_json::from_value(actor).unwrap(), body);
+        unwritten.push(None, body);
         assert!(waiting.now_or_never().is_some());
         // A failed write is retried without a new entry.
         assert!(unwritten.wait_for_entry().now_or_never().is_some());

@@ -141,7 +141,7 @@ impl Producers {
             follows_name,
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
-            unwritten: Default::default(),
+            unwritten: evidence::Unwritten::at_start(&link),
             link,
             diff,
             command_lock: tokio::sync::Mutex::default(),

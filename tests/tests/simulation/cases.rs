@@ -40,6 +40,8 @@ pub enum Case {
     RestartWithoutTarget,
     /// The store fails between the last journal entry of a producer cutover and its evidence.
     OutageBeforeEvidence,
+    /// The service crashes at that point.
+    CrashBeforeEvidence,
     /// Nothing but records happens for a long time.
     SteadyTraffic,
     /// The service is suspended in the middle of a move, for longer than its holds last.
@@ -68,6 +70,7 @@ impl Case {
             CrashWithUnsavedMap,
             RestartWithoutTarget,
             OutageBeforeEvidence,
+            CrashBeforeEvidence,
             SteadyTraffic,
             HoldsExpire,
             CrashAmongDirectWrites,
@@ -117,6 +120,7 @@ impl Case {
             }
             Case::RestartWithoutTarget => restart_without_target(operator).await,
             Case::OutageBeforeEvidence => outage_before_evidence(operator).await,
+            Case::CrashBeforeEvidence => crash_before_evidence(operator).await,
             Case::SteadyTraffic => growth::run().await,
             Case::CrashAmongDirectWrites => crash_among_direct_writes(operator).await,
             Case::DelayedEviction => {
@@ -220,6 +224,19 @@ async fn outage_before_evidence(operator: &mut Operator) {
     assert!(has_alarm(&status().await), "no alarm reports the missing evidence");
     storage::restore(active_host());
     until("the alarm does not end", |it| !has_alarm(it)).await;
+    assert_one_producer_cutover().await;
+}
+
+async fn crash_before_evidence(operator: &mut Operator) {
+    operator.deployments.deploy_producer_for_cutover().await;
+    faults::plant("producers:cutover:ended", |service| world::restart(service, 1_000));
+    PRODUCER_CUTOVER.repeat_until_done().await;
+    assert!(!faults::is_planted(), "the service has not crashed");
+    operator.await_recovery().await;
+    assert_one_producer_cutover().await;
+}
+
+async fn assert_one_producer_cutover() {
     let evidence = checker::evidence().await;
     let cutovers =
         evidence.iter().filter(|it| matches!(it, Body::ProducersChanged { side: Side::Target, .. }));

@@ -86,8 +86,10 @@ fn the_bundled_broker_gets_no_duplicates_from_a_replaced_service() {
 }
 
 #[test]
-fn the_evidence_of_a_producer_move_is_written_after_a_store_outage() {
-    Runner::new(&Case::OutageBeforeEvidence.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
+fn the_evidence_of_a_producer_move_is_written_after_a_store_outage_or_a_crash() {
+    for case in [Case::OutageBeforeEvidence, Case::CrashBeforeEvidence] {
+        Runner::new(&case.choices("Bundled,Single,Idempotent"), "").assert_pass(0..1);
+    }
 }
 
 /// A run fails if the evidence does not report a redelivery. Whether one occurs depends on the times of the commits.

@@ -182,6 +182,11 @@ impl Ledger {
         self.inner.tail.read().stopped_groups.contains(group)
     }
 
+    /// Where the producers write according to the evidence, if that is known.
+    pub fn producers_side(&self) -> Option<towpath_plans::Side> {
+        self.inner.tail.read().producers
+    }
+
     pub fn with_open_alarms<T>(&self, read: impl FnOnce(&OpenAlarms) -> T) -> T {
         read(&self.inner.tail.read().open_alarms)
     }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use towpath_plans::PlanHash;
 use towpath_plans::alarms::OpenAlarms;
 use towpath_plans::evidence::{Body, Chain, ChainError, ChainHead, EntryHash, Line, MemberTrace, PublicKey};
 use towpath_plans::readiness::Measurements;
 use towpath_plans::transition::{GroupState, LinkState};
+use towpath_plans::{PlanHash, Side};
 
 use super::SOFTWARE;
 
@@ -34,6 +34,9 @@ pub(super) struct Tail {
     pub stopped_groups: BTreeSet<String>,
     #[serde(default)]
     pub open_alarms: OpenAlarms,
+    /// Where the producers write; `None` after a snapshot of version 0.6.
+    #[serde(default)]
+    pub producers: Option<Side>,
     plan: Option<(PlanHash, i64)>,
     pub measurements: Measurements,
 }
@@ -51,6 +54,7 @@ impl Tail {
             evicted: BTreeMap::new(),
             stopped_groups: BTreeSet::new(),
             open_alarms: OpenAlarms::default(),
+            producers: Some(Side::Source),
             plan: None,
             measurements: Measurements::default(),
         }
@@ -147,7 +151,9 @@ impl Tail {
             Body::LinkChanged { to: LinkState::Cancelled | LinkState::Completed, .. } => {
                 self.plan = None;
                 self.open_alarms = OpenAlarms::default();
+                self.producers = Some(Side::Source);
             }
+            Body::ProducersChanged { side, .. } => self.producers = Some(side),
             _ => {}
         }
         Ok(())
