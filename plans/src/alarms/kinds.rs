@@ -121,7 +121,7 @@ alarm_kinds! {
     StoreUnavailable "store_unavailable" Critical, Migration, Resolved;
     "The linking service cannot write its journal or the evidence."
     GroupStopped "group_stopped" Critical, Migration, Resolved, starves_groups: true;
-    "A group consumes nothing, because its members wait on the cluster where it is inactive."
+    "A group consumes nothing, or none of one topic, because its members wait on the cluster where it is inactive."
     ForeignHolder "foreign_holder" Critical, Migration, Resolved, starves_groups: true;
     "A holder that this service did not create prevents a group from consuming on the source."
     MoveStuck "move_stuck" Critical, Migration, Resolved, starves_groups: true;
@@ -155,7 +155,7 @@ alarm_kinds! {
     StarvationUnknown "starvation_unknown" Warning, Migration, Resolved, follows_from: OUTAGES;
     "The service cannot determine whether the groups can receive all records."
     GroupStalled "group_stalled" Critical, Migration, Resolved, follows_from: MIRROR_STOPS;
-    "A group that uses the target has stopped committing while records wait. This also blocks `complete`."
+    "A group that uses the target has stopped committing in a partition while records wait. This also blocks `complete`."
     WriteBackConfig "write_back_config" Critical, Migration, Resolved, harms_records: true;
     "After the producer cutover, a config of a source topic alters or rejects the records that the link writes back."
     Differences "differences" Critical, Migration, Resolved;
@@ -201,7 +201,7 @@ alarm_kinds! {
     ReadinessFailed "readiness_failed" Warning, Nothing, Resolved;
     "A required domain of the scorecard fails, so its gate blocks the producer cutover and `complete`."
     GroupWithoutMembers "group_without_members" Warning, Migration, Resolved;
-    "Consumers have not arrived after a move or a redeploy."
+    "The consumers of a group, or of one of its topics, have not arrived after a move or a redeploy."
     ForeignMember "foreign_member" Warning, Migration, Resolved;
     "Another application seems to use a held group's ID on the target."
     ForeignFence "foreign_fence" Warning, Migration, Acknowledged;

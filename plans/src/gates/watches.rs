@@ -53,7 +53,7 @@ impl Watch {
                 "`super.users` and `allow.everyone.if.no.acl.found`, which no cluster reports",
             ),
             G::Schemas => Watched(&[A::SchemasUnresolved, A::SchemaCopy, A::SchemaLate]),
-            G::Reading => Watched(&[A::GroupWithoutMembers, A::GroupStalled, A::Starvation]),
+            G::Reading => Watched(&[A::GroupWithoutMembers, A::GroupStopped, A::GroupStalled, A::Starvation]),
             G::Forwarding => Watched(&[A::RejectedWrites, A::WritesRetried]),
             G::DirectWriters => Watched(&[A::DirectWrites, A::DualWrites, A::DirectWritesLost]),
             G::Readiness => Watched(&[A::ReadinessFailed]),

@@ -17,6 +17,7 @@ use towpath_wire::client::{TopicPartition, Urgency};
 
 use super::clients::Clients;
 use super::session::Session;
+use super::silence::PolledPartition;
 use super::state::State;
 use super::{GroupProgress, measured_groups};
 use crate::link::Link;
@@ -249,7 +250,7 @@ impl State {
             group.side = side;
         }
         let (mut has_advanced, mut has_gone_on, mut stalled) = (false, topics.is_empty(), None);
-        let mut longest_stall_ms = 0;
+        let mut polled = Vec::new();
         for (id, partition) in &mut self.partitions {
             if route.get(id.partition as usize) != Some(&true) {
                 continue;
@@ -272,7 +273,8 @@ impl State {
             // A consumer that has never committed this partition must not hide its new records.
             let first = Cursor::new(offset.unwrap_or(partition.timeline.end()), side, poll.read_ms.start);
             let cursor = partition.cursors.entry(index).or_insert(first);
-            if cursor.observe(offset.unwrap_or(0), side, poll.read_ms.clone()) {
+            let is_new_commit = cursor.observe(offset.unwrap_or(0), side, poll.read_ms.clone());
+            if is_new_commit {
                 has_advanced = true;
                 let event_ms = poll.newest_commit_ms.or(partition.timeline.event_ms(cursor.committed() - 1));
                 has_gone_on |= poll.interrupted_ms.is_some_and(|since_ms| {
@@ -280,12 +282,12 @@ impl State {
                 });
             }
             let stalled_ms = cursor.stalled_ms(&partition.timeline).unwrap_or(0);
-            longest_stall_ms = longest_stall_ms.max(stalled_ms);
+            polled.push(PolledPartition { id, has_advanced: is_new_commit, stalled_ms });
             if stalled_ms > stall_ms_max {
                 stalled = Some(id.clone());
             }
         }
-        group.silence.observe(has_advanced, longest_stall_ms, now_ms);
+        group.silence.observe(&polled, now_ms);
         // An outage that has stopped the group too has delayed the records. Otherwise it has only hidden them.
         if poll.interrupted_ms.is_some() && has_gone_on {
             self.blind_until_ms = now_ms;
