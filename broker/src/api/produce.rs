@@ -560,7 +560,8 @@ async fn await_durable(
     if let Some(retry) = &appended.unconfirmed_retry {
         match timeout(limit, Box::pin(partition.confirm_retry(retry, appended.base_offset))).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => return failed(error.into()),
+            // Java repeats the batch for as long as the log start offset is unknown.
+            Ok(Err(error)) => return failed(error.into()).with_log_start_offset(appended.log_start),
             Err(_) => {
                 let message =
                     format!("{}: cannot read the original of a retry in {limit:?}", partition.name());

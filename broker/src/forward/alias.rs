@@ -7,8 +7,11 @@
 //! source, and their ids can have the same low bits.
 //!
 //! ```text
-//! bit 62   20 bits: this cluster   10 bits: number of producer rollbacks   the low 32 bits of the id
+//! bit 62   20 bits: this cluster   1 bit: restored   9 bits: number of producer rollbacks   the low 32 bits of the id
 //! ```
+//!
+//! The bit marks the ids that a restored cluster has allocated. Producers from before the restore may still run,
+//! with the same low bits.
 
 use towpath_wire::batch::{patch_producer_id, views};
 use towpath_wire::private::{cluster_bits, is_forwarded_by};
@@ -16,7 +19,8 @@ use towpath_wire::private::{cluster_bits, is_forwarded_by};
 use crate::metadata::{Image, PRODUCER_ID_FIRST};
 
 const RETURNS_AT: u32 = 32;
-const RETURNS_MASK: i64 = (1 << 10) - 1;
+const RETURNS_MASK: i64 = (1 << 9) - 1;
+const RESTORED: i64 = 1 << 41;
 const OWN_MASK: i64 = (1 << RETURNS_AT) - 1;
 
 /// Gives a forwarded batch the id that its producer has at the source, whose producers have returned so
@@ -35,7 +39,8 @@ pub fn at_source(batches: &[u8], image: &Image, returns: u32) -> i64 {
         return id;
     }
     let returns = (i64::from(returns) & RETURNS_MASK) << RETURNS_AT;
-    PRODUCER_ID_FIRST | cluster_bits(&image.cluster_id) | returns | (id & OWN_MASK)
+    let restored = if id > PRODUCER_ID_FIRST + OWN_MASK { RESTORED } else { 0 };
+    PRODUCER_ID_FIRST | cluster_bits(&image.cluster_id) | restored | returns | (id & OWN_MASK)
 }
 
 fn producer_id(batches: &[u8]) -> i64 {
@@ -45,14 +50,14 @@ fn producer_id(batches: &[u8]) -> i64 {
 /// The producer's own id, of a batch that comes back from the source; `None`: it was not forwarded by this
 /// cluster.
 pub fn from_source(id: i64, image: &Image) -> Option<i64> {
-    let start = image.producer_id_range().start;
+    let start = if id & RESTORED == 0 { PRODUCER_ID_FIRST } else { image.producer_id_range().start };
     is_forwarded_by(id, &image.cluster_id).then(|| start + ((id - start) & OWN_MASK))
 }
 
 /// Whether a producer id is one of this cluster's that have an alias.
 pub fn is_own(id: i64, image: &Image) -> bool {
-    let start = image.producer_id_range().start;
-    (start..=start + OWN_MASK).contains(&id)
+    let starts = [PRODUCER_ID_FIRST, image.producer_id_range().start];
+    starts.into_iter().any(|start| (start..=start + OWN_MASK).contains(&id))
 }
 
 #[cfg(test)]
@@ -78,6 +83,10 @@ mod tests {
             (&original, PRODUCER_ID_FIRST + 1_234),
             (&original, original.first_producer_id()),
             (&restored, restored.first_producer_id() + OWN_MASK),
+            (&restored, restored.first_producer_id()),
+            // Producers from before the restore.
+            (&restored, original.first_producer_id()),
+            (&restored, PRODUCER_ID_FIRST + (restored.first_producer_id() & OWN_MASK)),
         ];
         for (image, own) in producers {
             let mut seen = vec![own];

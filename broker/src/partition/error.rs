@@ -73,6 +73,11 @@ pub enum Refusal {
         /// The one that came.
         found: i32,
     },
+    /// Other records under the ID and the sequence numbers of a stored batch.
+    #[error(
+        "another producer has used the ID {producer_id} with these sequence numbers; fix: bump the epoch"
+    )]
+    SharedProducerId { producer_id: i64 },
     /// A producer epoch below the one known: a newer instance of that producer is active.
     #[error("producer {producer_id} sent epoch {found}, but the current epoch is {current}")]
     ProducerEpoch {
@@ -271,6 +276,8 @@ impl AppendError {
             Refusal::Invalid(_) => ResponseError::InvalidRecord.code(),
             Refusal::Records(records) => records.code(),
             Refusal::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber.code(),
+            // Clients bump the epoch and resend (KIP-360), whereas a sequence error is fatal for librdkafka.
+            Refusal::SharedProducerId { .. } => ResponseError::UnknownProducerId.code(),
             Refusal::ProducerEpoch { .. } => ResponseError::InvalidProducerEpoch.code(),
             Refusal::CoordinatorEpoch { .. } => ResponseError::TransactionCoordinatorFenced.code(),
             Refusal::Transactional | Refusal::OutsideTransaction { .. } => {

@@ -19,32 +19,67 @@ impl Partition {
         Batch::new(Bytes::copy_from_slice(duplicate.bytes())).ok().map(Box::new)
     }
 
-    /// Checks that the log has the records of `retry` at `offset`. After the error, a producer bumps its epoch
-    /// and sends them again.
+    /// Rejects `retry` if the log has other records from `offset` on. The original of a true retry may have been
+    /// deleted or compacted, so a missing record proves nothing.
     pub async fn confirm_retry(&self, retry: &Batch, offset: i64) -> Result<(), AppendError> {
-        let original = if offset < self.offsets().log_start {
-            None
-        } else {
-            self.held_at(offset).await.map_err(|error| self.refused(Refusal::Store(error.to_string())))?
-        };
-        if original
-            .is_some_and(|original| original.base_offset() == offset && has_same_records(retry, &original))
-        {
+        let log_start = self.offsets().log_start;
+        if offset + (retry.last_offset() - retry.base_offset()) < log_start {
             return Ok(());
         }
+        let stored = self.held_at(offset.max(log_start)).await;
+        let stored = stored.map_err(|error| self.refused(Refusal::Store(error.to_string())))?;
+        if !stored.is_some_and(|stored| has_other_record(&stored, retry, offset)) {
+            return Ok(());
+        }
+        let producer_id = retry.producer_id();
+        if !retry.is_transactional() {
+            return Err(self.refused(Refusal::SharedProducerId { producer_id }));
+        }
         Err(self.refused(Refusal::OutOfOrderSequence {
-            producer_id: retry.producer_id(),
+            producer_id,
             expected: retry.last_sequence().wrapping_add(1) & i32::MAX,
             found: retry.base_sequence(),
         }))
     }
 }
 
+/// Whether a record of `stored` differs from the one that `retry`, beginning at `offset`, has at its offset.
 /// Ignores the timestamps, because some clients assign them again for a retry.
-fn has_same_records(retry: &Batch, original: &Batch) -> bool {
-    let contents = |batch: &Batch| -> Option<Vec<RecordView>> {
-        let records = batch.records(DECOMPRESSED_BYTES_MAX).ok()?;
-        records.map(|record| Some(RecordView { offset: 0, timestamp_ms: 0, ..record.ok()? })).collect()
+fn has_other_record(stored: &Batch, retry: &Batch, offset: i64) -> bool {
+    let records = |batch: &Batch| -> Vec<RecordView> {
+        batch.records(DECOMPRESSED_BYTES_MAX).into_iter().flatten().map_while(Result::ok).collect()
     };
-    contents(retry).is_some_and(|records| Some(records) == contents(original))
+    let retried = records(retry);
+    records(stored).iter().any(|old| {
+        let new = usize::try_from(old.offset - offset).ok().and_then(|index| retried.get(index));
+        new.is_some_and(|new| new.key != old.key || new.value != old.value || new.headers != old.headers)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use towpath_wire::batch::BatchBuilder;
+
+    use super::*;
+    use crate::partition::tests::NOW_MS;
+
+    fn batch(base_offset: i64, values: &[&str]) -> Batch {
+        let mut builder = BatchBuilder::new(base_offset);
+        for value in values {
+            builder.append(NOW_MS, Some(b"key"), Some(value.as_bytes()), &[]);
+        }
+        Batch::new(builder.build().unwrap().freeze()).unwrap()
+    }
+
+    #[test]
+    fn what_compaction_leaves_of_a_batch_does_not_differ_from_its_retry() {
+        let retry = batch(0, &["a", "b", "c"]);
+        let differs = |stored| has_other_record(&stored, &retry, 10);
+        assert!(!differs(batch(10, &["a", "b", "c"])));
+        assert!(!differs(batch(10, &["a"])));
+        assert!(!differs(batch(12, &["c"])));
+        assert!(!differs(batch(13, &["of a later batch"])));
+        assert!(differs(batch(10, &["a", "b", "x"])));
+        assert!(differs(batch(12, &["a"])));
+    }
 }

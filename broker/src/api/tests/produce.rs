@@ -178,16 +178,27 @@ async fn a_found_coordinator_has_kafkas_message() {
 }
 
 #[tokio::test]
-async fn a_batch_under_an_id_of_version_0_6_is_a_duplicate_only_if_the_log_has_its_records() {
+async fn a_batch_under_an_id_of_version_0_6_is_a_duplicate_unless_the_log_has_other_records() {
     let (broker, mut client, _directory) = broker_with_orders().await;
-    let mut send = async |epoch, value| {
-        let batch = idempotent(PRODUCER_ID_FIRST, epoch, 0, &[value]);
+    let mut send = async |epoch, values: [&str; 2]| {
+        let batch = idempotent(PRODUCER_ID_FIRST, epoch, 0, &values);
         let response = produce(&mut client, 0, batch).await;
-        (response.error_code, response.base_offset)
+        (response.error_code, response.base_offset, response.log_start_offset)
     };
-    assert_eq!(send(0, "of the source's producer").await, (0, 0));
-    assert_eq!(send(0, "of the source's producer").await, (0, 0));
-    assert_eq!(send(0, "of the target's").await, (ResponseError::OutOfOrderSequenceNumber.code(), -1));
-    assert_eq!(send(1, "of the target's").await, (0, 1));
+    let (of_source, of_target) = (["a", "b"], ["c", "d"]);
+    let unknown_id = ResponseError::UnknownProducerId.code();
+    assert_eq!(send(0, of_source).await, (0, 0, 0));
+    assert_eq!(send(0, of_source).await, (0, 0, 0));
+    assert_eq!(send(0, of_target).await, (unknown_id, -1, 0));
+    assert_eq!(send(1, of_target).await, (0, 2, 0));
+
+    let image = broker.shared.metadata.image();
+    let partition =
+        crate::api::topics::partition_of(&broker.shared, image.topic("orders").unwrap(), 0).unwrap();
+    partition.delete_records(3).await.unwrap();
+    assert_eq!(send(1, of_target).await, (0, 2, 3));
+    assert_eq!(send(1, of_source).await, (unknown_id, -1, 3));
+    partition.delete_records(4).await.unwrap();
+    assert_eq!(send(1, of_target).await, (0, 2, 4));
     broker.stop().await;
 }
