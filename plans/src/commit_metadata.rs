@@ -8,8 +8,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 
-/// The first bytes of the Parallel Consumer's encodings (`OffsetEncoding`).
-const PARALLEL_CONSUMER_MAGIC: &[u8] = b"L\xeelanJosep";
 const UUID_LENGTH: usize = 36;
 
 /// What the metadata of a committed offset contains, judged by its format.
@@ -63,10 +61,24 @@ fn is_classic_member_id(metadata: &str) -> bool {
         && uuid.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
 }
 
-/// With KIP-848, franz-go encodes 16 random bytes. Binary offsets begin with a zero byte.
+/// With KIP-848, franz-go encodes 16 random bytes. About one ID in 50,000 looks like a list of offsets.
 fn is_generated_member_id(metadata: &str) -> bool {
     let bytes = URL_SAFE.decode(metadata).unwrap_or_default();
-    bytes.len() == 16 && bytes[0] != 0 && !PARALLEL_CONSUMER_MAGIC.contains(&bytes[0])
+    bytes.len() == 16 && !may_list_offsets(&bytes)
+}
+
+/// The Parallel Consumer's first byte names the encoding (`OffsetEncoding`). Its run lengths have 2 or 4 bytes
+/// each, so they never fill the other 15 bytes.
+fn may_list_offsets(bytes: &[u8]) -> bool {
+    match bytes {
+        // Binary offsets, a bit set after its 32-bit length, or any encoding as a zstd frame.
+        [0, 0, ..] | [b'o', 0, 0, 0, ..] | [_, 0x28, 0xb5, 0x2f, 0xfd, ..] => true,
+        // A bit set after its 16-bit length.
+        [b'l', 0, length, bits @ ..] => usize::from(*length) <= bits.len() * 8,
+        // One byte for each record.
+        [b'L', flags @ ..] => flags.iter().all(|flag| *flag <= 1),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -77,6 +89,22 @@ mod tests {
     fn only_the_commit_metadata_of_kafka_streams_has_a_stream_time() {
         assert_eq!(["AQAAAXTQsRgA", "AgAAAZtbAAAA", "Av//////////"].map(has_stream_time), [true; 3]);
         assert_eq!(["", "host-1", "AgAA", "AwAAAZtbAAAA", "AkFCQ0RFRkdI"].map(has_stream_time), [false; 5]);
+    }
+
+    #[test]
+    fn sixteen_bytes_are_a_member_id_unless_they_are_a_valid_list_of_offsets() {
+        let kind = |start: &[u8], rest: u8| {
+            let mut bytes = [rest; 16];
+            bytes[..start.len()].copy_from_slice(start);
+            MetadataKind::of(Some(&URL_SAFE.encode(bytes)))
+        };
+        for first in 0..=u8::MAX {
+            assert_eq!(kind(&[first], 0x9d), MetadataKind::MemberId, "{first}");
+        }
+        let lists: [&[u8]; 5] = [b"\0\0", b"l\0\x64", b"o\0\0\0\x55", b"J\x28\xb5\x2f\xfd", b"L\0"];
+        for start in lists {
+            assert_eq!(kind(start, 1), MetadataKind::Unknown, "{start:?}");
+        }
     }
 
     #[test]

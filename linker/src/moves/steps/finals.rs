@@ -105,7 +105,7 @@ impl LinkedGroup {
                 if is_exactly_once && let Some(dropped) = dropped_metadata_alarm(&finals) {
                     return Err(LinkerError::refused(
                         format!("the application has state or transactions, and {dropped}"),
-                        "repeat the command when the application commits no metadata, or pass --accept exactly-once",
+                        "if the application never reads that metadata, or tolerates the redeliveries, repeat the command with --accept exactly-once",
                     ));
                 }
                 run.add_alarms(self.checkpoint_warning(verb, &finals));
