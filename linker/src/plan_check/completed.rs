@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use tokio::time::timeout;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::state::{CompletedLink, Linked, Recorded};
-use towpath_plans::model::{PlanFile, Problem};
+use towpath_linker_base::state::{COMPLETED_TOPICS_DELETED, CompletedLink, Linked, Recorded};
+use towpath_plans::model::{PlanFile, Problem, TopicSelector};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
+use uuid::Uuid;
 
 use super::{ListedClusters, PlanChecker, all};
 
@@ -23,18 +25,24 @@ impl PlanChecker {
     /// the same text, so the cluster IDs decide.
     ///
     /// # Errors
-    /// The plan changes more than the measurements of a completed migration, or the target does not respond.
+    /// The plan changes more than the measurements of a completed migration, the target has deleted that
+    /// migration's topics, or the target does not respond.
     pub async fn check_amendment(&self, file: &str, yaml: &str) -> Result<Option<Plan>, LinkerError> {
         let file = PlanFile::read(file, yaml).map_err(LinkerError::Plan)?;
         let plan = &file.plan;
         let completed = self.journal.with(|recorded| {
             let record = recorded.families.get(&plan.family)?;
-            (record.link.state == LinkState::Completed).then(|| record.linked.clone())
+            if record.link.state != LinkState::Completed {
+                return None;
+            }
+            Some((record.linked.clone(), record.completion()?))
         });
-        let Some(completed) = completed else { return Ok(None) };
-        if !self.config.clusters.contains_key(&plan.target)
-            || self.reach(&plan.target, Side::Target).await?.id != completed.target_cluster_id
-        {
+        let Some((completed, completion)) = completed else { return Ok(None) };
+        if !self.config.clusters.contains_key(&plan.target) {
+            return Ok(None);
+        }
+        let target = self.reach(&plan.target, Side::Target).await?;
+        if target.id != completed.target_cluster_id {
             return Ok(None);
         }
         let connect = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env);
@@ -45,6 +53,12 @@ impl PlanChecker {
         if !is_same_source {
             return Ok(None);
         }
+        if self.are_topics_deleted(&completion, &target).await? {
+            return Err(LinkerError::refused(
+                format!("family {} {COMPLETED_TOPICS_DELETED} on {}", plan.family, plan.target),
+                "to migrate the topics again, give the plan a new name under `family:`",
+            ));
+        }
         if !completed.plan.can_be_amended_to(plan) {
             return Err(already_completed(&completed));
         }
@@ -52,6 +66,36 @@ impl PlanChecker {
             all(self.check_probes(&file))?;
         }
         Ok(Some(file.plan))
+    }
+
+    /// Whether the target shows that none of the completed plan's topics remains.
+    async fn are_topics_deleted(
+        &self,
+        completed: &CompletedLink,
+        target: &Cluster,
+    ) -> Result<bool, LinkerError> {
+        let mut names = BTreeSet::from_iter(completed.topics.keys().chain(&completed.plan.uses));
+        for selector in &completed.plan.topics {
+            match selector {
+                TopicSelector::Name(name) => {
+                    names.insert(name);
+                }
+                // The journal is too old to name the pattern's topics.
+                TopicSelector::Pattern(_) if completed.topics.is_empty() => return Ok(false),
+                TopicSelector::Pattern(_) => {}
+            }
+        }
+        if names.is_empty() {
+            return Ok(false);
+        }
+        let listed = target.client.metadata(&Vec::from_iter(names)).await;
+        let listed = listed.map_err(LinkerError::cluster(Side::Target, "look up topics"))?.topics;
+        Ok(self.journal.with(|recorded| {
+            listed.iter().all(|(name, topic)| match topic.error {
+                Some(error) => error == ResponseError::UnknownTopicOrPartition,
+                None => !was_linked(recorded, completed, name, topic.topic_id),
+            })
+        }))
     }
 }
 
@@ -99,7 +143,7 @@ pub(super) fn completed_parts(
                 format!("remove {name} from the plan; to move it to another cluster, see {MIGRATING_AGAIN}");
             file.problem_at(&format!("{key}[{name}]"), message, fix)
         };
-        let remaining = remaining_topics(&completed, listed);
+        let remaining = remaining_topics(recorded, &completed, listed);
         for topic in &remaining {
             if completed.has_moved_topics && completed.plan.mirrors(topic) && new_topics.remove(*topic) {
                 problems.push(problem("topics", "topic", topic));
@@ -116,19 +160,24 @@ pub(super) fn completed_parts(
 }
 
 /// The topics that the completed plan mirrors or uses, unless the target has deleted them since.
-fn remaining_topics<'a>(completed: &'a CompletedLink, listed: ListedClusters<'a>) -> Vec<&'a String> {
+fn remaining_topics<'a>(
+    recorded: &Recorded,
+    completed: &'a CompletedLink,
+    listed: ListedClusters<'a>,
+) -> Vec<&'a String> {
     let (plan, on_target) = (&completed.plan, &listed.on_target.topics);
     let mirrored = plan.topics.iter().flat_map(|selector| selector.select(on_target));
     let used = plan.uses.iter().filter_map(|name| on_target.get_key_value(name));
-    let mut remaining = Vec::new();
-    for (name, topic) in mirrored.chain(used) {
-        let was_linked = match completed.topics.get(name) {
-            Some(linked) => linked.target_id == topic.topic_id,
-            None => completed.topics.is_empty() || plan.uses.contains(name),
-        };
-        if was_linked {
-            remaining.push(name);
-        }
+    let remaining =
+        mirrored.chain(used).filter(|(name, it)| was_linked(recorded, completed, name, it.topic_id));
+    remaining.map(|(name, _)| name).collect()
+}
+
+/// Whether the target's topic is the one that the completed plan has mirrored or used. Without a recorded ID, the
+/// name decides.
+fn was_linked(recorded: &Recorded, completed: &CompletedLink, name: &String, topic_id: Uuid) -> bool {
+    match recorded.completed_topic(completed, name) {
+        Some(linked) => linked.target_id == topic_id,
+        None => completed.topics.is_empty() || completed.plan.uses.contains(name),
     }
-    remaining
 }

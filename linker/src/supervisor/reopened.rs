@@ -3,11 +3,11 @@
 //!
 //! The journal's checkpoints of those versions do not keep the completion, but the evidence does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body, Line};
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_plans::{Plan, Side};
@@ -51,17 +51,13 @@ impl Supervisor {
         let lines = ledger.lines().await.unwrap_or_default();
         let Some(completion) = last_completion(&lines) else { return Ok(false) };
         let topics = Vec::from_iter(completion.topic_ids.keys().filter(|it| plan.mirrors(it)).cloned());
-        if !plan.topics.is_empty() {
-            let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
-            let listed = target.client.metadata(&topics).await;
-            let listed = listed.map_err(LinkerError::cluster(Side::Target, "look up topics"))?.topics;
-            let is_same = |name: &String| {
-                let existing = listed.get(name).filter(|topic| topic.error.is_none());
-                existing.is_some_and(|topic| topic.topic_id.to_string() == completion.topic_ids[name])
-            };
-            if target.id != record.linked.target_cluster_id || !topics.iter().any(is_same) {
-                return Ok(false);
-            }
+        let topic_ids = if plan.topics.is_empty() {
+            self.used_topic_ids(&record.linked, &completion.at).await?
+        } else {
+            topics.iter().map(|name| (name.clone(), completion.topic_ids[name].clone())).collect()
+        };
+        if !self.has_any_topic(&record.linked, &topic_ids).await? {
+            return Ok(false);
         }
         let has_additions = plan.topics.iter().any(|topic| !completion.plan.topics.contains(topic))
             || plan.groups.iter().any(|group| completion.plan.group(&group.name).is_none());
@@ -83,6 +79,55 @@ impl Supervisor {
         ledger.record_signed(None, vec![Body::Noted { sentence }]).await?;
         self.force_completion(record, topics, &ledger, &completion.actor, BECAUSE).await?;
         Ok(true)
+    }
+
+    /// The IDs that the topics under `uses` had on the target at the time `at`, from the evidence of their owning links.
+    async fn used_topic_ids(
+        &self,
+        linked: &Linked,
+        at: &str,
+    ) -> Result<BTreeMap<String, String>, LinkerError> {
+        let uses = &linked.plan.uses;
+        let owners: BTreeSet<String> = self.journal.with(|recorded| {
+            let plans = uses.iter().flat_map(|topic| recorded.mirroring(topic)).map(|it| &it.linked);
+            let to_same_target = plans.filter(|it| it.target_cluster_id == linked.target_cluster_id);
+            to_same_target.map(|it| it.plan.family.clone()).collect()
+        });
+        let mut ids_by_time = BTreeMap::new();
+        for owner in &owners {
+            let lines = self.evidence.evidence_lines(owner).await.unwrap_or_default();
+            for entry in lines.iter().filter_map(|line| line.entry().ok()) {
+                if let Body::TopicLinked { topic, target_topic_id, .. } = entry.body
+                    && uses.contains(&topic)
+                    && entry.at.as_str() <= at
+                {
+                    ids_by_time.insert((entry.at, topic), target_topic_id);
+                }
+            }
+        }
+        let mut ids = BTreeMap::new();
+        for ((_, topic), id) in ids_by_time {
+            ids.insert(topic, id);
+        }
+        Ok(ids)
+    }
+
+    /// Whether one of the topics still has its ID on the target.
+    async fn has_any_topic(
+        &self,
+        linked: &Linked,
+        ids: &BTreeMap<String, String>,
+    ) -> Result<bool, LinkerError> {
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        let target = Cluster::connect(&self.config, &linked.plan.target, Side::Target, &self.env).await?;
+        let listed = target.client.metadata(&Vec::from_iter(ids.keys())).await;
+        let listed = listed.map_err(LinkerError::cluster(Side::Target, "look up topics"))?.topics;
+        let is_same = |(name, id): (&String, &String)| {
+            listed.get(name).is_some_and(|topic| topic.error.is_none() && topic.topic_id.to_string() == *id)
+        };
+        Ok(target.id == linked.target_cluster_id && ids.iter().any(is_same))
     }
 }
 

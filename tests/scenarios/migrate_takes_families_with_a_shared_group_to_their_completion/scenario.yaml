@@ -33,3 +33,6 @@ steps:
   - finish: { load: load }
   - expect_delivered: { consumers: [r1, r2], loads: [load], repeats: none, errors_max: 0 }
   - expect_delivered: { consumers: [a1, a2], loads: [load], repeats: none, errors_max: 0 }
+  - delete_topic: { on: target, topic: views }
+  - towpath: { run: "migrate views.yaml", exit: 1, says: ["its topics have since been deleted", "a new name under `family:`"] }
+  - towpath: { run: "migrate archive.yaml", exit: 1, says: ["family archive is completed, but"] }

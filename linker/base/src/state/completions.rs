@@ -10,7 +10,10 @@ use towpath_plans::Plan;
 use towpath_plans::topics::identity::LinkedTopic;
 use towpath_plans::transition::{GroupState, LinkState, ProducersState};
 
-use super::{FamilyRecord, Linked};
+use super::{FamilyRecord, Linked, Recorded};
+
+/// Part of the error for the plan of a completed family whose topics are gone. `migrate` recognizes it.
+pub const COMPLETED_TOPICS_DELETED: &str = "is completed, but its topics have since been deleted";
 
 /// The completed parts of a link that has ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -23,6 +26,47 @@ pub struct CompletedLink {
     /// False if the link was cancelled after another service had taken it over.
     pub has_moved_topics: bool,
     pub groups: Vec<String>,
+    /// When the link's last plan was linked.
+    #[serde(default)]
+    pub linked_ms: i64,
+    #[serde(default)]
+    pub ended_ms: i64,
+}
+
+impl Recorded {
+    /// A topic of the completed plan as it was linked. A topic under `uses` is in the record of its owning link.
+    /// That link was active when the plan was linked, so it is the first one to end afterwards.
+    pub fn completed_topic<'a>(
+        &'a self,
+        completed: &'a CompletedLink,
+        name: &str,
+    ) -> Option<&'a LinkedTopic> {
+        if completed.plan.mirrors(name) {
+            return completed.topics.get(name);
+        }
+        let is_owner = |plan: &Plan, source_id: &str, target_id: &str| {
+            plan.mirrors(name)
+                && source_id == completed.source_cluster_id
+                && target_id == completed.target_cluster_id
+        };
+        let mut owners = Vec::new();
+        for record in self.records(self.plan_index().mirroring(name)) {
+            for earlier in record.earlier_completions.iter().filter(|it| it.has_moved_topics) {
+                if is_owner(&earlier.plan, &earlier.source_cluster_id, &earlier.target_cluster_id) {
+                    owners.push((earlier.ended_ms, &earlier.topics));
+                }
+            }
+            let Linked { plan, source_cluster_id, target_cluster_id, .. } = &record.linked;
+            if record.link.state != LinkState::Cancelled
+                && is_owner(plan, source_cluster_id, target_cluster_id)
+            {
+                owners.push((record.ended_ms(), &record.topics));
+            }
+        }
+        owners.retain(|(ended_ms, _)| *ended_ms >= completed.linked_ms);
+        let (_, topics) = owners.into_iter().min_by_key(|(ended_ms, _)| *ended_ms)?;
+        topics.get(name)
+    }
 }
 
 impl FamilyRecord {
@@ -46,7 +90,14 @@ impl FamilyRecord {
         found
     }
 
-    pub(super) fn completion(&self) -> Option<CompletedLink> {
+    /// When the completion was journaled. An active link ends after all others.
+    fn ended_ms(&self) -> i64 {
+        let ending = self.producers.as_ref().filter(|it| it.state == ProducersState::Ending);
+        ending.map_or(i64::MAX, |it| it.since_ms)
+    }
+
+    /// What the current link has completed, once it is ending.
+    pub fn completion(&self) -> Option<CompletedLink> {
         let has_moved_topics = self.is_completed();
         if !has_moved_topics && !self.is_over() {
             return None;
@@ -64,6 +115,8 @@ impl FamilyRecord {
             topics: self.topics.clone(),
             has_moved_topics,
             groups,
+            linked_ms: self.linked.at_ms,
+            ended_ms: self.ended_ms(),
         })
     }
 }

@@ -23,7 +23,7 @@ mod topics;
 pub mod undelivered;
 
 pub use armed::Armed;
-pub use completions::CompletedLink;
+pub use completions::{COMPLETED_TOPICS_DELETED, CompletedLink};
 pub use incidents::ReportedGap;
 pub use migration::{Migration, Part};
 pub use recorded::{Entry, FamilyRecord, Linked, Recorded};

@@ -18,7 +18,7 @@ use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
-use self::completed::{ConfiguredClusters, check_no_additions};
+use self::completed::{ConfiguredClusters, check_no_additions, check_topics_remain};
 use super::families::{Parts, first_errors};
 use super::link::{link_batch, plan_set, read_all, text_of};
 use super::warnings::Warnings;
@@ -208,6 +208,7 @@ async fn select(
     }
     let mut clusters = ConfiguredClusters::new(api);
     let mut completed = Vec::new();
+    let mut completed_plans = Vec::new();
     let mut remaining = Vec::new();
     for one in selected {
         let Some(last) = known.get(&one.family).filter(|it| it.state == "completed") else {
@@ -221,10 +222,12 @@ async fn select(
         } else {
             if let Some(index) = one.plan {
                 check_no_additions(last, &plans[index])?;
+                completed_plans.push(&texts[index]);
             }
             completed.push(last);
         }
     }
+    check_topics_remain(api, &completed_plans).await?;
     if completed.len() > PlanSet::FEW {
         let names = Vec::from_iter(completed.iter().map(|it| it.family.as_str()));
         note(&format!("{} are already completed", named(&names)));

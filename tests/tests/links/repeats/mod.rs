@@ -3,6 +3,7 @@
 
 mod cases;
 mod completed;
+mod rehearsals;
 mod world;
 
 use std::collections::BTreeSet;

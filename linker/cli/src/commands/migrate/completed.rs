@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use towpath_api::{Clusters, FamilyNames, PlanText};
+use towpath_api::{Clusters, FamilyNames, LinkBody, PlanText, RequestOptions};
+use towpath_linker_base::state::COMPLETED_TOPICS_DELETED;
 use towpath_linker_base::text::named;
 use towpath_plans::Plan;
 use towpath_plans::discovery::proposed_for;
-use towpath_plans::model::PlanFile;
+use towpath_plans::model::{PlanFile, PlanSet};
 
 use crate::failure::Failure;
+use crate::received::ReceivedOperation;
 use crate::service::Api;
 
 /// The clusters that the service's configuration leads to now.
@@ -75,6 +77,24 @@ impl<'a> ConfiguredClusters<'a> {
             )),
         }
     }
+}
+
+/// After a rehearsal whose topics were deleted, skipping the family would report a migration that is gone. A dry
+/// run of `link` detects that. Its other errors do not concern a family that is skipped.
+pub(super) async fn check_topics_remain(api: &Api, plans: &[&PlanText]) -> Result<(), Failure> {
+    for batch in plans.chunks(PlanSet::BATCH_MAX) {
+        let requests = Vec::from_iter(batch.iter().map(|text| {
+            let PlanText { file, yaml } = (*text).clone();
+            let request = RequestOptions { dry_run: true, ..RequestOptions::default() };
+            (vec!["v1", "links"], LinkBody { file, yaml, request, beside: Vec::new() })
+        }));
+        let mut failures =
+            api.post_all::<ReceivedOperation>(&requests).await.into_iter().filter_map(Result::err);
+        if let Some(failure) = failures.find(|it| it.problem.message.contains(COMPLETED_TOPICS_DELETED)) {
+            return Err(failure);
+        }
+    }
+    Ok(())
 }
 
 /// The command skips a completed family, so it would succeed without moving what was added to the plan.
