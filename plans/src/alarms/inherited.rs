@@ -10,6 +10,13 @@ use crate::Side;
 const INHERITED_KINDS: [AlarmKind; 3] =
     [AlarmKind::GroupStalled, AlarmKind::GroupStopped, AlarmKind::GroupWithoutMembers];
 
+impl Alarm {
+    /// Whether the alarm names a topic that has lost its subscribers, in a group that has other members.
+    pub fn is_of_abandoned_topic(&self) -> bool {
+        self.kind == AlarmKind::GroupWithoutMembers && self.subject.topic.is_some()
+    }
+}
+
 /// The alarms of these kinds whose beginning is in the evidence, and whose end is not.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct OpenAlarms(Vec<Alarm>);
@@ -56,6 +63,8 @@ pub struct GroupActivity<'a> {
     pub has_members: bool,
     /// Whether a fence rejects the members that try to join on the source.
     pub is_fenced: bool,
+    /// Whether members wait on the target for the group's cutover.
+    pub awaits_cutover: bool,
     pub partitions: Vec<PartitionActivity<'a>>,
 }
 
@@ -67,6 +76,8 @@ pub struct PartitionActivity<'a> {
     pub committed: Option<i64>,
     /// `None` while the partition's end offset is unknown.
     pub has_lag: Option<bool>,
+    /// Whether a member on either cluster is known to subscribe to the topic.
+    pub has_subscriber: bool,
 }
 
 /// The open alarms that one group had when the service started.
@@ -87,13 +98,18 @@ impl InheritedAlarms {
 
     /// Returns the alarms whose cause lasts. One that this service has `raised` itself replaces the inherited one.
     pub fn observe(&mut self, activity: &GroupActivity<'_>, raised: &[Alarm]) -> Vec<Alarm> {
-        self.0.retain(|inherited| raised.iter().all(|alarm| alarm.kind != inherited.alarm.kind));
+        self.0.retain(|inherited| !raised.iter().any(|alarm| inherited.is_replaced_by(alarm)));
         self.0.retain_mut(|inherited| inherited.lasts(activity));
         self.0.iter().map(|inherited| inherited.alarm.clone()).collect()
     }
 }
 
 impl Inherited {
+    fn is_replaced_by(&self, raised: &Alarm) -> bool {
+        raised.kind == self.alarm.kind
+            && (!self.alarm.is_of_abandoned_topic() || raised.subject.topic == self.alarm.subject.topic)
+    }
+
     fn lasts(&mut self, activity: &GroupActivity<'_>) -> bool {
         let Some(side) = activity.side else { return false };
         let subject = &self.alarm.subject;
@@ -102,12 +118,20 @@ impl Inherited {
                 && subject.partition.is_none_or(|partition| partition == at.partition)
         });
         let may_have_lag = affected.clone().any(|at| at.has_lag != Some(false));
-        let committed: i128 = affected.filter_map(|at| at.committed).map(i128::from).sum();
+        let committed: i128 = affected.clone().filter_map(|at| at.committed).map(i128::from).sum();
         let is_unchanged = *self.found.get_or_insert((side, committed)) == (side, committed);
         let fits_members = match self.alarm.kind {
             AlarmKind::GroupStalled => true,
             // Every other stop has waiting members, which this service sees itself.
             AlarmKind::GroupStopped => !activity.has_members && activity.is_fenced,
+            // An operator may have deleted the topic's offsets before the first poll. The alarm stops a
+            // migration, which would prolong the outage of members that wait for their cutover.
+            _ if self.alarm.is_of_abandoned_topic() => {
+                let is_abandoned = |at: &PartitionActivity<'_>| {
+                    at.committed.is_some() && at.has_lag != Some(false) && !at.has_subscriber
+                };
+                !activity.awaits_cutover && affected.clone().any(is_abandoned)
+            }
             _ => !activity.has_members,
         };
         may_have_lag && is_unchanged && fits_members
@@ -134,11 +158,13 @@ mod tests {
             partition: 0,
             committed: Some(offset),
             has_lag: Some(offset < 100),
+            has_subscriber: false,
         };
         GroupActivity {
             side: Some(Side::Target),
             has_members: false,
             is_fenced: false,
+            awaits_cutover: false,
             partitions: vec![at("views", views), at("carts", carts)],
         }
     }
@@ -167,6 +193,30 @@ mod tests {
         assert_eq!(alarms.observe(&activity(5, 5), &[]), stalled);
         assert_eq!(alarms.observe(&activity(9, 5), &[]), stalled);
         assert_eq!(alarms.observe(&activity(9, 5), &stalled), []);
+    }
+
+    #[test]
+    fn an_abandoned_topic_is_reported_beside_the_members_of_another_until_it_is_consumed_or_dropped() {
+        let abandoned = [alarm(AlarmKind::GroupWithoutMembers).of_topic("carts")];
+        let with_views = |views, carts| {
+            let mut activity = GroupActivity { has_members: true, ..activity(views, carts) };
+            activity.partitions[0].has_subscriber = true;
+            activity
+        };
+        let mut subscribed = with_views(9, 5);
+        subscribed.partitions[1].has_subscriber = true;
+        let mut deleted = with_views(9, 5);
+        deleted.partitions[1] = PartitionActivity { committed: None, has_lag: None, ..deleted.partitions[1] };
+        assert_eq!(inherited(abandoned[0].clone()).observe(&deleted, &[]), []);
+
+        let awaiting = GroupActivity { awaits_cutover: true, ..with_views(9, 5) };
+        let of_other_topic = [alarm(AlarmKind::GroupWithoutMembers).of_topic("orders")];
+        for sign in [subscribed, deleted, awaiting, with_views(9, 6)] {
+            let mut alarms = inherited(abandoned[0].clone());
+            assert_eq!(alarms.observe(&with_views(5, 5), &[]), abandoned);
+            assert_eq!(alarms.observe(&with_views(9, 5), &of_other_topic), abandoned);
+            assert_eq!(alarms.observe(&sign, &[]), [], "{sign:?}");
+        }
     }
 
     #[test]

@@ -4,6 +4,9 @@
 //!
 //! Lag may consist of transaction markers, aborted records and gaps, which a consumer need not commit. So an alarm
 //! follows only after a search of the offsets that wait.
+//!
+//! A sink that commits after a number of records leaves the rest of a quiet partition uncommitted, for any length of
+//! time. Records that have already waited like that on the source say nothing about the target.
 
 #[cfg(test)]
 mod tests;
@@ -26,12 +29,16 @@ const RESTARTS_MIN: u32 = 3;
 const LISTED_AFTER_EXIT: Duration = Duration::from_secs(55);
 /// Kubernetes restarts a container that keeps crashing after at most five minutes.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(360);
-/// Twice the default of `auto.commit.interval.ms`.
+/// The default of `auto.commit.interval.ms`.
+const AUTO_COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// Twice that interval.
 const FIRST_COMMIT_WITHIN: Duration = Duration::from_secs(10);
 /// A commit that leaves older records unconsumed shows a backlog.
 const BACKLOG_AGE_MIN: Duration = Duration::from_secs(30);
 /// A partition may wait this many times as long as usual.
 const USUAL_WAITS: u32 = 2;
+/// A partition that has waited on the source may collect this many times as many records as a commit usually covers.
+const USUAL_BATCHES: i64 = 2;
 const WAITS_KEPT: usize = 8;
 /// A longer time between two polls means that a cluster did not respond, so that time does not count.
 const POLL_GAP_MAX: Duration = Duration::from_secs(20);
@@ -98,6 +105,8 @@ struct TopicState {
     has_committed: bool,
     /// Its members have worked on the source for long without any commit, so they keep their offsets elsewhere.
     never_commits: bool,
+    /// The most offsets by which a partition has advanced between two polls.
+    largest_commit: i64,
     partitions: BTreeMap<i32, PartitionState>,
 }
 
@@ -114,6 +123,9 @@ struct PartitionState {
     /// How long records have waited for each of the latest commits.
     waits: VecDeque<Duration>,
     wait: Option<Wait>,
+    /// The number of offsets that the members on the source have left uncommitted for unusually long. It lasts until
+    /// the partition's next commit.
+    left_on_source: Option<i64>,
 }
 
 /// Records wait for a commit.
@@ -179,6 +191,9 @@ impl StallWatch {
                     partition.change_side(*now, poll.side);
                 } else if partition.latest.committed != now.committed {
                     topic.has_committed = true;
+                    if let (Some(before), Some(after)) = (partition.latest.committed, now.committed) {
+                        topic.largest_commit = topic.largest_commit.max(after.saturating_sub(before));
+                    }
                     topic.consumed_at = Some(poll.at);
                     if partition.has_backlog(*now, poll.at) {
                         self.backlog_at = Some(poll.at);
@@ -243,10 +258,10 @@ impl StallWatch {
     }
 
     /// The partitions in which members have not shown that they work on the target, although records wait. That may
-    /// be a slow start, so it is no alarm, but the migration must not go on.
-    pub fn lacking_first_commit(&self) -> Vec<WaitingPartition> {
+    /// be a slow start, so it is no alarm, but the migration must not go on. The first commit may take as long as `allowed`.
+    pub fn lacking_first_commit(&self, allowed: Duration) -> Vec<WaitingPartition> {
         self.waiting(|topic, partition, wait| {
-            topic.is_expected_to_commit() && partition.lacks_first_commit(wait)
+            topic.is_expected_to_commit() && partition.lacks_first_commit(wait) && wait.length >= allowed
         })
     }
 
@@ -264,6 +279,7 @@ impl StallWatch {
             for (index, partition) in &topic.partitions {
                 if let Some(wait) = &partition.wait
                     && wait.uses_target
+                    && !partition.waits_as_on_source(topic.largest_commit)
                     && select(topic, partition, wait)
                 {
                     waiting.push(WaitingPartition {
@@ -297,6 +313,7 @@ impl PartitionState {
             unreached: None,
             progressed_at: at,
             waits: VecDeque::new(),
+            left_on_source: None,
             wait: (step.has_members && !unchanged_since_move.is_zero()).then_some(wait),
         }
     }
@@ -324,6 +341,10 @@ impl PartitionState {
             self.waits.truncate(WAITS_KEPT);
             self.no_records_before = 0;
         }
+        // The members may have committed during the move, which no poll shows as a commit.
+        if has_committed || (now.committed.is_some() && !now.has_lag) {
+            self.left_on_source = None;
+        }
         let may_have_records =
             if now.committed.is_some() { now.has_lag } else { now.end > self.first_end + 1 };
         let has_lag = step.is_consumed && may_have_records && now.end > self.no_records_before;
@@ -343,7 +364,26 @@ impl PartitionState {
             let wait = self.wait.get_or_insert(Wait { end: now.end, uses_target, ..Wait::default() });
             wait.with_members = wait.length;
             wait.restarts += u32::from(step.has_restarted);
+            let Wait { end, length, .. } = *wait;
+            if !uses_target && length > self.normal_wait_max() {
+                self.left_on_source = Some(end - self.next_offset());
+            }
         }
+    }
+
+    /// How long records wait if the members commit periodically. Without any commit, the wait may have begun long
+    /// before the first poll.
+    fn normal_wait_max(&self) -> Duration {
+        if self.waits.is_empty() {
+            return AUTO_COMMIT_INTERVAL;
+        }
+        FIRST_COMMIT_WITHIN.max(USUAL_WAITS * self.usual_wait().unwrap_or_default())
+    }
+
+    /// A lag that outgrows the topic's commits shows that the partition is stuck nevertheless.
+    fn waits_as_on_source(&self, largest_commit: i64) -> bool {
+        let lag = self.latest.end - self.next_offset();
+        self.left_on_source.is_some_and(|left| lag <= USUAL_BATCHES.saturating_mul(left.max(largest_commit)))
     }
 
     fn next_offset(&self) -> i64 {

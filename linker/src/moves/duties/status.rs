@@ -188,10 +188,12 @@ impl<'a> StatusPoller<'a> {
         let is_caught_up =
             !positions.is_empty() && positions.iter().all(|at| at.lag_messages.is_some_and(|lag| lag <= 1));
         let no_members = match self.no_members_alarm(&record, &state, members) {
-            Some(alarm) if !are_waiting && !is_caught_up => Some(alarm),
-            _ => self.group.rollout.vanished_alarm(&record),
+            Some(alarm) if !are_waiting && !is_caught_up => vec![alarm],
+            _ => self.group.rollout.vanished_alarms(&record),
         };
-        let mut alarms = Vec::from_iter(self.evicted_consumers_alarm(&record, &state).or(no_members));
+        let mut alarms = Vec::from_iter(self.evicted_consumers_alarm(&record, &state));
+        let lacks_evicted = !alarms.is_empty();
+        alarms.extend(no_members.into_iter().filter(|alarm| !lacks_evicted || alarm.is_of_abandoned_topic()));
         let waiting = if record.state == GroupState::OnTarget { members.source } else { members.target };
         let expiry = if waiting > 0 && record.state.is_at_rest() {
             self.id_expiry_now(&record).await
@@ -323,6 +325,7 @@ impl<'a> StatusPoller<'a> {
             return Vec::new();
         }
         let side = consuming_side(record);
+        let subscribed = self.group.rollout.subscribed_topics();
         let partitions = positions.iter().map(|at| {
             let is_on_target = side == Some(Side::Target) && record.is_of_target(at.partition);
             PartitionActivity {
@@ -331,12 +334,14 @@ impl<'a> StatusPoller<'a> {
                 committed: if is_on_target { at.target } else { at.source },
                 // A transaction marker may follow the last record.
                 has_lag: at.lag_messages.map(|lag| lag > 1),
+                has_subscriber: subscribed.contains(&at.topic),
             }
         });
         let activity = GroupActivity {
             side,
             has_members: members.source + members.target > 0,
             is_fenced: record.fence.as_ref().is_some_and(|hold| !hold.admits_members()),
+            awaits_cutover: self.group.rollout.awaits_cutover(record),
             partitions: partitions.collect(),
         };
         let mut raised = polled.to_vec();

@@ -10,8 +10,15 @@ impl LinkedGroup {
     /// # Errors
     /// The group has not shown that it works on the target, to this service or to an earlier one.
     pub fn check_progress(&self) -> Result<(), LinkerError> {
-        match self.findings.alarms().iter().find(|alarm| alarm.kind == AlarmKind::GroupStalled) {
-            Some(inherited) => Err(LinkerError::refused(inherited.headline(), inherited.fix.to_string())),
+        let mut alarms = self.findings.alarms();
+        // A command does not wait for the first poll.
+        if !self.findings.has_polled() {
+            alarms.extend(self.link.ledger.with_open_alarms(|open| open.all().to_vec()));
+            alarms.retain(|alarm| alarm.subject.group.as_deref() == Some(self.name()));
+        }
+        let blocks = |alarm: &Alarm| alarm.kind == AlarmKind::GroupStalled || alarm.is_of_abandoned_topic();
+        match alarms.into_iter().find(blocks) {
+            Some(alarm) => Err(LinkerError::refused(alarm.headline(), alarm.fix.to_string())),
             None => self.rollout.check_progress(),
         }
     }

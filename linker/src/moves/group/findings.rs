@@ -38,6 +38,7 @@ struct Found {
     raised: BTreeMap<AlarmKey, Alarm>,
     /// The alarms of the last successful status poll.
     polled: Vec<Alarm>,
+    has_polled: bool,
     /// The incidents that have not recurred since the latest move began.
     before_move: BTreeSet<AlarmKey>,
     /// Why a committed offset cannot be translated, and for how many rounds the reason has been the same.
@@ -136,7 +137,14 @@ impl Findings {
 
     /// Replaces the alarms of the previous successful poll.
     pub fn set_polled(&self, alarms: Vec<Alarm>) {
-        self.found.lock().polled = alarms.into_iter().map(|alarm| alarm.of_group(&self.group)).collect();
+        let mut found = self.found.lock();
+        found.polled = alarms.into_iter().map(|alarm| alarm.of_group(&self.group)).collect();
+        found.has_polled = true;
+    }
+
+    /// Whether a poll has succeeded, so that the alarms include the inherited ones.
+    pub fn has_polled(&self) -> bool {
+        self.found.lock().has_polled
     }
 
     /// Ends the incidents, and returns them.

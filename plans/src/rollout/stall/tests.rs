@@ -165,8 +165,48 @@ fn the_first_commit_of_one_partition_does_not_stand_for_another() {
             Polled { committed: Some(second.min(MOVE_S)), records_end, ..healthy("carts", 0, second) };
         vec![healthy("views", 0, second), stuck]
     };
-    let lacking =
-        |records_end| reported_from(0, |second| group(records_end, second), StallWatch::lacking_first_commit);
-    assert_eq!(lacking(u64::MAX), Some((MOVE_S + 10, "carts-0".into())));
-    assert_eq!(lacking(MOVE_S), None);
+    let lacking = |records_end, allowed_s| {
+        let report = |watch: &StallWatch| watch.lacking_first_commit(Duration::from_secs(allowed_s));
+        reported_from(0, |second| group(records_end, second), report)
+    };
+    assert_eq!(lacking(u64::MAX, 0), Some((MOVE_S + 10, "carts-0".into())));
+    assert_eq!(lacking(u64::MAX, 600), Some((MOVE_S + 600, "carts-0".into())));
+    assert_eq!(lacking(MOVE_S, 0), None);
+}
+
+/// A sink that commits every 20 records. Its second partition has `uncommitted` ones.
+fn sink(second: u64, uncommitted: u64) -> Vec<Polled> {
+    let busy = Polled { committed: Some(second / 20 * 20), ..healthy("views", 0, second) };
+    vec![busy, Polled { committed: Some(20), end: 20 + uncommitted, ..healthy("views", 1, second) }]
+}
+
+/// What blocks a migration, fails a soak or raises the alarm.
+fn any_report(watch: &StallWatch) -> Vec<WaitingPartition> {
+    let mut reported = watch.lacking_first_commit(Duration::ZERO);
+    reported.extend(watch.overdue(LIMIT_MIN));
+    reported.extend(watch.stalled(Duration::ZERO));
+    reported.retain(|it| it.partition == 1);
+    reported
+}
+
+#[test]
+fn records_that_a_sink_has_left_uncommitted_on_the_source_are_not_reported() {
+    for started_s in [0, MOVE_S - 15] {
+        assert_eq!(reported_from(started_s, |second| sink(second, 5), any_report), None);
+        let trickle = |second: u64| sink(second, 5 + second.saturating_sub(MOVE_S) / 300);
+        assert_eq!(reported_from(started_s, trickle, any_report), None);
+    }
+}
+
+#[test]
+fn a_partition_of_a_sink_is_reported_if_it_worked_on_the_source_or_its_lag_outgrows_the_commits() {
+    let new_records = |second| sink(second, if second < MOVE_S - 5 { 0 } else { 5 });
+    assert_eq!(reported_from(0, new_records, any_report), Some((MOVE_S + 10, "views-1".into())));
+    let growing = |second| sink(second, if second < 5_000 { 5 } else { 50 });
+    assert_eq!(alarm_from(0, growing), Some((5_000, "views-1".into())));
+    // The members on the source were killed, and stayed listed for their session.
+    let killed = |second: u64| {
+        vec![Polled { committed: Some(second.min(MOVE_S - 45)), ..healthy("views", 1, second) }]
+    };
+    assert_eq!(reported_from(0, killed, any_report), Some((MOVE_S + 10, "views-1".into())));
 }

@@ -8,7 +8,7 @@ use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use tokio::task::JoinHandle;
 use towpath_api::{MigrateBody, OperationView, Request, exit};
-use towpath_plans::alarms::AlarmKind;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{GroupState, MoveKind};
 use towpath_tests::estate::cluster::Cluster;
@@ -104,6 +104,19 @@ async fn cut_over(estate: &Estate, request: Request) -> OperationView {
     estate.service.move_groups(MoveKind::Cutover, FAMILY, Some(GROUP), &request).await.unwrap().ended().await
 }
 
+/// A dry run.
+async fn complete(estate: &Estate, request: Request) -> OperationView {
+    let request = Request { dry_run: true, ..request.allowing(Risk::NoStop) };
+    estate.service.complete(FAMILY, GROUP, &request).await.unwrap().ended().await
+}
+
+async fn assert_blocks_completion(estate: &Estate, alarm: &Alarm) {
+    let blocked = complete(estate, request()).await;
+    assert_eq!(blocked.exit_code, Some(exit::GATE_FAILED), "{blocked:#?}");
+    assert!(blocked.problem.as_ref().unwrap().contains(&alarm.fix.text), "{blocked:#?}");
+    done(complete(estate, request().allowing(Risk::MembersReady)).await);
+}
+
 fn state_of(estate: &Estate) -> GroupState {
     estate.service.family(FAMILY).unwrap().movers[GROUP].record().state
 }
@@ -170,8 +183,21 @@ async fn a_service_that_is_left_behind_or_gone_is_named() {
     let alarm = raised(&estate.service, |alarm| alarm.kind == AlarmKind::GroupWithoutMembers).await;
     assert!(alarm.cause.contains("subscribes to carts,"), "{alarm}");
     assert!(alarm.fix.text.contains("--delete-offsets --group ranker --topic carts"), "{alarm}");
+    assert_eq!(alarm.subject.topic.as_deref(), Some("carts"));
+    assert_blocks_completion(&estate, &alarm).await;
+
+    let is_recorded = async || {
+        let ledger = &estate.service.family(FAMILY).unwrap().link.ledger;
+        Ok(ledger.with_open_alarms(|open| open.all().iter().any(|it| it.key() == alarm.key())).then_some(()))
+    };
+    wait::until("the evidence to have the alarm", LIMIT, is_recorded).await.unwrap();
+    let estate = estate.restarted().await;
+    assert_blocks_completion(&estate, &alarm).await;
+    raised(&estate.service, |it| it.key() == alarm.key()).await;
+
     offset_delete(&estate.target.client, GROUP, &[partition("carts")]).await.unwrap();
     ended(&estate.service, |_| true).await;
+    done(complete(&estate, request()).await);
     views.stop().await;
     estate.stop().await;
 }
@@ -198,6 +224,7 @@ async fn one_stuck_partition_blocks_the_completion_and_aborted_records_do_not() 
     let problem =
         estate.service.complete(FAMILY, GROUP, &request).await.unwrap().ended().await.problem.unwrap();
     assert!(problem.contains("since its cutover in views-1, although"), "{problem}");
+    assert!(problem.contains("raise groups[ranker].freshness_max"), "{problem}");
     drop((mover, views, carts));
     estate.stop().await;
 }

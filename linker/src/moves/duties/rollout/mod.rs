@@ -337,9 +337,12 @@ impl RolloutWatch {
         Some(Alarm::new(AlarmKind::ForeignMember, cause, fix).with_hosts([&member.client_host]))
     }
 
-    /// The alarm of a group whose members have left both clusters: all of them, or those of some topics.
-    pub(super) fn vanished_alarm(&self, record: &GroupMove) -> Option<Alarm> {
-        self.all_vanished_alarm(record).or_else(|| self.abandoned_alarm(record))
+    /// The alarms of a group whose members have left both clusters: all of them, or those of some topics.
+    pub(super) fn vanished_alarms(&self, record: &GroupMove) -> Vec<Alarm> {
+        match self.all_vanished_alarm(record) {
+            Some(alarm) => vec![alarm],
+            None => self.abandoned_alarms(record),
+        }
     }
 
     /// The alarm of a group that is expected to be redeployed, and whose new instances have not reached

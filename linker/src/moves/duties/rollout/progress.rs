@@ -164,7 +164,7 @@ impl RolloutWatch {
         if let Some(alarm) = self.stalled_alarm() {
             return Err(LinkerError::refused(alarm.headline(), alarm.fix.to_string()));
         }
-        let lacking = self.polls.lock().stall.lacking_first_commit();
+        let lacking = self.polls.lock().stall.lacking_first_commit(self.freshness_max());
         if lacking.is_empty() {
             return Ok(());
         }
@@ -174,7 +174,11 @@ impl RolloutWatch {
                 self.group.name,
                 partition_names(&lacking)
             ),
-            "wait for its first commit there, and check the logs of its consumers",
+            format!(
+                "wait for its first commit there, and check the logs of its consumers; if they commit only after a \
+                 number of records or a long time, raise groups[{}].freshness_max",
+                self.group.name
+            ),
         ))
     }
 

@@ -1,5 +1,7 @@
 //! Reports the topics that nobody consumes, in a group whose other topics are consumed.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::Side;
 use towpath_linker_base::text::named;
@@ -75,34 +77,48 @@ impl RolloutWatch {
         Some(Alarm::new(AlarmKind::GroupStopped, cause, fix).of_group(&self.group.name).of_cluster(&to.name))
     }
 
-    /// The alarm about topics that have lag, and whose subscribers have left after a move or a redeploy.
-    pub(super) fn abandoned_alarm(&self, record: &GroupMove) -> Option<Alarm> {
+    /// The topics to which a member on either cluster is known to subscribe.
+    pub(in crate::moves::duties) fn subscribed_topics(&self) -> BTreeSet<String> {
+        let rollout = &self.polls.lock().rollout;
+        let members = rollout.members(Side::Source).iter().chain(rollout.members(Side::Target));
+        members.flat_map(|member| member.subscription.topics.iter().cloned()).collect()
+    }
+
+    pub(in crate::moves::duties) fn awaits_cutover(&self, record: &GroupMove) -> bool {
+        record.state != GroupState::OnTarget && !self.polls.lock().rollout.members(Side::Target).is_empty()
+    }
+
+    /// One alarm for each topic that has lag, and whose subscribers have left after a move or a redeploy.
+    pub(super) fn abandoned_alarms(&self, record: &GroupMove) -> Vec<Alarm> {
         let has_moved =
             record.last.as_ref().is_some_and(|last| matches!(last.result, MoveConclusion::Moved { .. }));
         let is_involved = record.state == GroupState::OnTarget || has_moved || self.group.is_rolling();
         // The alarm stops a migration, which would prolong the outage of members that wait for their cutover.
-        let awaits_cutover = record.state != GroupState::OnTarget
-            && !self.polls.lock().rollout.members(Side::Target).is_empty();
-        if !is_involved || awaits_cutover {
-            return None;
+        if !is_involved || self.awaits_cutover(record) {
+            return Vec::new();
         }
-        let (cluster, topics) = [Side::Target, Side::Source].into_iter().find_map(|side| {
-            let topics = self.polls.lock().rollout.abandoned_topics(side, self.freshness_max());
-            (!topics.is_empty()).then(|| (self.cluster(side), topics))
-        })?;
-        let (names, bootstrap) = (topic_names(&topics), cluster.config.bootstrap.join(","));
+        let mut sides = BTreeMap::new();
+        for side in [Side::Target, Side::Source] {
+            for topic in self.polls.lock().rollout.abandoned_topics(side, self.freshness_max()) {
+                sides.entry(topic).or_insert(side);
+            }
+        }
+        sides.iter().map(|(topic, side)| self.abandoned_alarm(self.cluster(*side), topic)).collect()
+    }
+
+    fn abandoned_alarm(&self, cluster: &Cluster, topic: &str) -> Alarm {
+        let bootstrap = cluster.config.bootstrap.join(",");
         let cause =
-            format!("no member on {} still subscribes to {names}, although records wait", cluster.name);
+            format!("no member on {} still subscribes to {topic}, although records wait", cluster.name);
         let is_secured = cluster.config.security.protocol != Protocol::Plaintext;
-        let options = Vec::from_iter(topics.iter().map(|topic| shell_option("--topic", topic)));
         let fix = format!(
-            "check the logs of the consumers of {names}, and start them with bootstrap.servers={bootstrap}; if they \
+            "check the logs of the consumers of {topic}, and start them with bootstrap.servers={bootstrap}; if they \
              are no longer needed, run `kafka-consumer-groups.sh --bootstrap-server {bootstrap}{} --delete-offsets {} {}`",
             if is_secured { " --command-config admin.properties" } else { "" },
             shell_option("--group", &self.group.name),
-            options.join(" ")
+            shell_option("--topic", topic)
         );
-        Some(Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix))
+        Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix).of_topic(topic)
     }
 
     pub(super) fn cluster(&self, side: Side) -> &Cluster {
