@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -233,9 +234,12 @@ pub async fn partitions(client: &Client, topic: &str) -> Result<Vec<TopicPartiti
 /// # Errors
 /// The broker's.
 pub async fn produce(client: &Client, id: &TopicPartition, count: usize) -> Result<i64> {
+    // Equal batches on both clusters would be dual writes.
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    let call = CALLS.fetch_add(1, Ordering::Relaxed);
     let (mut batch, now_ms) = (BatchBuilder::new(0), Env::real().now_ms());
     for number in 0..count {
-        let (key, value) = (format!("key-{number}"), format!("value {number} of {count} for {id}"));
+        let (key, value) = (format!("key-{number}"), format!("value {number} of {call:04x} for {id}"));
         batch.append(now_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
     }
     let data =

@@ -30,6 +30,8 @@ mod kafka_target;
 mod kafkajs;
 #[path = "links/large_estate.rs"]
 mod large_estate;
+#[path = "links/late_topics.rs"]
+mod late_topics;
 #[path = "links/longer_retention.rs"]
 mod longer_retention;
 #[path = "links/lost_store.rs"]

@@ -116,8 +116,8 @@ pub struct Follow {
     pub(super) deletions: Deletions,
     pub(super) purges: Purges,
     pub(super) purge_evidence: PurgeEvidence,
-    /// About the source's topics that the link cannot add after the producer cutover.
-    pub(super) late_topics: Mutex<Option<Alarm>>,
+    /// The source's topics that the plan selects, and that the link cannot add after the producer cutover.
+    pub(super) late_topics: Mutex<Vec<String>>,
 }
 
 /// What keeps one topic from being mirrored.
@@ -199,7 +199,7 @@ impl Follow {
         alarms.extend(self.config_alarms.all(self.mirror.env.elapsed()));
         alarms.extend(self.deletion_alarms());
         alarms.extend(self.purge_alarms());
-        alarms.extend(self.late_topics.lock().clone());
+        alarms.extend(self.late_topics_alarm());
         alarms
     }
 
@@ -317,7 +317,7 @@ impl Follow {
     }
 
     async fn sync_from_source(&self, age_max: Duration) -> Result<(), LinkerError> {
-        *self.late_topics.lock() = None;
+        self.late_topics.lock().clear();
         let requested = self.mirror.env.elapsed();
         let source = self.source_topics(age_max).await;
         self.gone_since.note_response(self.mirror.env.elapsed() - requested, source.is_ok());
@@ -458,11 +458,11 @@ impl Follow {
             .collect())
     }
 
-    /// The source's topics that the plan selects now. Empty, and without a request, unless the plan has a
-    /// pattern.
+    /// The topics that the plan names, and the source's topics that its patterns select now. Only a pattern needs a
+    /// request.
     pub(super) async fn matching_topics(&self, age_max: Duration) -> Result<BTreeSet<String>, LinkerError> {
         if self.selection.patterns.is_empty() {
-            return Ok(BTreeSet::new());
+            return Ok(self.selection.names.clone());
         }
         let mut topics = self.source_topics(age_max).await?.topics;
         topics.retain(|name, topic| topic.error.is_none() && self.selection.selects(name, topic));

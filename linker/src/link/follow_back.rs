@@ -35,12 +35,12 @@ impl Follow {
         names.extend(moved.iter().flat_map(|moved| moved.topics.iter().cloned()));
         // Producers are still at the source for a while, where their owners may add topics and partitions.
         let follows = |change, side| respond(change, side, self.phase()) == Response::Follow;
-        if follows(Change::TopicCreated, Side::Source) {
+        if self.adds_topics() {
             names.extend(self.selected().await?.into_iter().map(|id| id.topic));
         } else {
             let matching = Box::pin(self.matching_topics(age_max)).await?;
-            let late = Vec::from_iter(matching.difference(&names));
-            *self.late_topics.lock() = late_topics_alarm(&self.mirror.link, &late);
+            let late = matching.difference(&names).filter(|name| !self.linked.contains(name));
+            *self.late_topics.lock() = late.cloned().collect();
         }
         let source = self.mirror.source.metadata(&Vec::from_iter(&names)).await;
         let source = source.map_err(LinkerError::cluster(Side::Source, "look up topics"))?;
@@ -78,6 +78,32 @@ impl Follow {
             }
         }
         self.set_findings(found, problems, &source)
+    }
+
+    /// Whether the link can mirror a further topic in its current phase.
+    pub(crate) fn adds_topics(&self) -> bool {
+        respond(Change::TopicCreated, Side::Source, self.phase()) == Response::Follow
+    }
+
+    pub(crate) fn late_topics(&self) -> Vec<String> {
+        self.late_topics.lock().clone()
+    }
+
+    pub(crate) fn late_topics_alarm(&self) -> Option<Alarm> {
+        let topics = self.late_topics();
+        let (first, others) = topics.split_first()?;
+        let mut cause =
+            format!("topic {first} has joined the plan after the producer cutover, and is not mirrored");
+        if !others.is_empty() {
+            cause.push_str(&format!(" (and {} more)", others.len()));
+        }
+        let fix = Fix::with(FixAction::RollbackProducers.of(&self.mirror.link), |command| {
+            format!(
+                "run {command}, so that the link adds the topic, and cut the producers over again; or remove the topic from \
+                 the plan, and link it as another family"
+            )
+        });
+        Some(Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).named("new topics"))
     }
 
     /// The settings in which the sides differ now, and which the source keeps when producers have moved.
@@ -141,21 +167,6 @@ impl Follow {
 
 pub(super) fn setting(topic: &str, key: &str) -> String {
     format!("{topic} {key}")
-}
-
-fn late_topics_alarm(family: &str, topics: &[&String]) -> Option<Alarm> {
-    let (first, others) = topics.split_first()?;
-    let mut cause =
-        format!("topic {first} was created on the source after the producer cutover, and is not mirrored");
-    if !others.is_empty() {
-        cause.push_str(&format!(" (and {} more)", others.len()));
-    }
-    let fix = Fix::with(FixAction::RollbackProducers.of(family), |command| {
-        format!(
-            "run {command}, so that the link adds the topic, and cut the producers over again; or delete the topic"
-        )
-    });
-    Some(Alarm::new(AlarmKind::ChangeNotFollowed, cause, fix).named("new topics"))
 }
 
 fn gone(family: &str, name: &str) -> TopicProblem {

@@ -4,6 +4,7 @@
 mod capacity;
 pub(crate) mod completed;
 mod group_ids;
+mod late_topics;
 mod listings;
 mod planned_groups;
 mod readiness;
@@ -187,6 +188,7 @@ impl PlanChecker {
             )
         }))?;
         let features = TargetFeatures::of(&target.client).await?;
+        all(self.journal.with(|recorded| late_topics::problems(recorded, &file, &topics, features)))?;
         if plan.offsets == Offsets::Identical && !features.keeps_offsets && !can_fill(&target.client) {
             let message = format!(
                 "{} lacks transactions or DeleteRecords, which filling and padding need",

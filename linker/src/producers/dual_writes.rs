@@ -3,6 +3,7 @@
 //! The sample can miss such a producer in a very busy topic, or among other direct writers, so the fixes of direct
 //! writes also name the case.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
@@ -11,7 +12,9 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::Risk;
-use towpath_plans::topics::dual_writes::{APART_MS_MAX, DualWrites, SampledRecord};
+use towpath_plans::topics::dual_writes::{
+    APART_MS_MAX, Comparison, DirectWriteState, DualWrites, SampledRecord,
+};
 use towpath_wire::batch::{RecordView, split};
 use towpath_wire::client::admin::{OffsetSpec, committed, list_offsets, read_batches};
 use towpath_wire::client::{ClientError, TopicPartition};
@@ -19,7 +22,11 @@ use towpath_wire::client::{ClientError, TopicPartition};
 use super::Producers;
 
 const TOPIC_CHECKS_PER_POLL: u32 = 6;
-const SAMPLED_OFFSETS: i64 = 50;
+/// Few, so that a slow producer soon fills the sample.
+const SAMPLED_OFFSETS: i64 = 24;
+/// Both limits are for one topic.
+const DECIDING_SAMPLES: usize = 2;
+const SAMPLES_MAX: usize = 16;
 /// A record without a key can be in any partition of the other cluster.
 const PARTITIONS_MAX: usize = 16;
 const FETCHES_PER_PARTITION_MAX: usize = 2;
@@ -40,15 +47,22 @@ struct Sample {
 impl Producers {
     pub(super) fn dual_write_alarms(&self) -> Vec<Alarm> {
         let findings = self.dual_writes.lock().clone();
-        if findings.is_empty() {
-            return Vec::new();
-        }
-        let uncopied = self.uncopied_samples();
-        let alarm = |found: &DualWrites| {
-            let are_copied = self.link.mirrors_both_ways() || !uncopied.contains_key(&found.topic);
-            found.alarm(self.link.family(), are_copied)
-        };
+        let alarm =
+            |found: &DualWrites| found.alarm(self.link.family(), self.direct_write_state(found, &findings));
         findings.values().map(alarm).collect()
+    }
+
+    fn direct_write_state(&self, found: &DualWrites, findings: &Findings) -> DirectWriteState {
+        let waiting = self.link.mirror.strays_waiting();
+        let is_all_equal =
+            |topic: &String| findings.get(topic).is_some_and(|found| found.comparison.is_all_equal());
+        if self.link.mirrors_both_ways() || waiting.iter().all(|(id, _, _)| id.topic != found.topic) {
+            DirectWriteState::Copied
+        } else if waiting.iter().all(|(id, _, _)| is_all_equal(&id.topic)) {
+            DirectWriteState::SampledAreEqual
+        } else {
+            DirectWriteState::Mixed
+        }
     }
 
     /// Blocks a command that would copy the waiting direct writes, if the other cluster has received their records too.
@@ -59,17 +73,15 @@ impl Producers {
         if request.allows(Risk::DualWrites) || self.link.mirrors_both_ways() {
             return Ok(());
         }
-        for samples in self.uncopied_samples().values() {
-            if let Some(found) = self.find_dual_writes(samples).await? {
-                let fix = format!(
-                    "{}; or pass --accept dual-writes, which also doubles them on the {}",
-                    found.fix(self.link.family()),
-                    found.side.other()
-                );
-                return Err(LinkerError::overridable(Risk::DualWrites, found.cause(), fix));
+        let mut findings = Findings::new();
+        for (topic, samples) in self.uncopied_samples() {
+            if let Some(found) = self.find_dual_writes(&samples).await? {
+                findings.insert(topic, found);
             }
         }
-        Ok(())
+        let Some(found) = findings.values().next() else { return Ok(()) };
+        let fix = found.fix(self.link.family(), self.direct_write_state(found, &findings));
+        Err(LinkerError::overridable(Risk::DualWrites, found.cause(), fix))
     }
 
     /// Sends no request without direct writes. A failed sample keeps the topic's alarm.
@@ -95,18 +107,20 @@ impl Producers {
         }
     }
 
-    /// For each topic, the first and the last waiting direct writes of the partition that has the most.
+    /// By topic, the last and the first waiting direct writes of the partitions, beginning with the one that has the most.
     fn uncopied_samples(&self) -> BTreeMap<String, Vec<Sample>> {
         let mut waiting = self.link.mirror.strays_waiting();
-        waiting.sort_by_key(|(_, _, offsets)| offsets.end - offsets.start);
-        let mut by_topic = BTreeMap::new();
+        waiting.sort_by_key(|(_, _, offsets)| Reverse(offsets.end - offsets.start));
+        let mut by_topic: BTreeMap<String, Vec<Sample>> = BTreeMap::new();
         for (id, side, Range { start, end }) in waiting {
-            let mut ranges = vec![start.max(end - SAMPLED_OFFSETS)..end];
-            if end - start > SAMPLED_OFFSETS {
-                ranges.push(start..start + SAMPLED_OFFSETS);
+            let last = start.max(end - SAMPLED_OFFSETS)..end;
+            let first = start..last.start.min(start + SAMPLED_OFFSETS);
+            let samples = by_topic.entry(id.topic.clone()).or_default();
+            for offsets in [last, first] {
+                if !offsets.is_empty() && samples.len() < SAMPLES_MAX {
+                    samples.push(Sample { id: id.clone(), side, offsets });
+                }
             }
-            let samples = ranges.into_iter().map(|offsets| Sample { id: id.clone(), side, offsets });
-            by_topic.insert(id.topic.clone(), samples.collect());
         }
         by_topic
     }
@@ -125,22 +139,38 @@ impl Producers {
         by_topic
     }
 
+    /// `samples` are those of one topic. All of them are read only if one of the first shows dual writes.
     async fn find_dual_writes(&self, samples: &[Sample]) -> Result<Option<DualWrites>, LinkerError> {
-        for sample in samples {
-            let Sample { id, side, .. } = sample;
-            let failed = |side| LinkerError::cluster(side, format!("sample the records of {}", id.topic));
-            let direct = Box::pin(self.direct_records(sample)).await.map_err(failed(*side))?;
-            let timestamps = || direct.iter().map(|record| record.timestamp_ms);
-            let Some((first_ms, last_ms)) = timestamps().min().zip(timestamps().max()) else { continue };
-            let period_ms =
-                first_ms.saturating_sub(APART_MS_MAX).max(0)..=last_ms.saturating_add(APART_MS_MAX);
-            let others =
-                Box::pin(self.mirrored_records(sample, period_ms)).await.map_err(failed(side.other()))?;
-            if let Some(found) = DualWrites::find(&id.topic, *side, &direct, &others) {
-                return Ok(Some(found));
+        let mut comparison = Comparison::default();
+        let mut shown_by = None;
+        for (index, sample) in samples.iter().enumerate() {
+            if shown_by.is_none() && index >= DECIDING_SAMPLES {
+                break;
+            }
+            let compared = Box::pin(self.compare_sample(sample)).await?;
+            comparison.include(compared);
+            if compared.shows_dual_writes() {
+                shown_by = Some(sample);
             }
         }
-        Ok(None)
+        Ok(shown_by.map(|sample| DualWrites {
+            topic: sample.id.topic.clone(),
+            side: sample.side,
+            comparison,
+        }))
+    }
+
+    async fn compare_sample(&self, sample: &Sample) -> Result<Comparison, LinkerError> {
+        let Sample { id, side, .. } = sample;
+        let failed = |side| LinkerError::cluster(side, format!("sample the records of {}", id.topic));
+        let direct = self.direct_records(sample).await.map_err(failed(*side))?;
+        let timestamps = || direct.iter().map(|record| record.timestamp_ms);
+        let Some((first_ms, last_ms)) = timestamps().min().zip(timestamps().max()) else {
+            return Ok(Comparison::default());
+        };
+        let period_ms = first_ms.saturating_sub(APART_MS_MAX).max(0)..=last_ms.saturating_add(APART_MS_MAX);
+        let others = self.mirrored_records(sample, period_ms).await.map_err(failed(side.other()))?;
+        Ok(Comparison::of(&direct, &others))
     }
 
     async fn direct_records(

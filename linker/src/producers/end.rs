@@ -71,6 +71,9 @@ impl Producers {
     /// The producers have not moved; or the source has direct writes, and the request does not accept that.
     pub async fn check_direct_writes(&self, request: &Request) -> Result<(), LinkerError> {
         self.check_moved()?;
+        if !request.allows(Risk::Diff) {
+            Box::pin(self.check_late_topics()).await?;
+        }
         if !self.has_topics() || request.allows(Risk::Strays) {
             return Ok(());
         }
@@ -94,6 +97,19 @@ impl Producers {
             ));
         }
         self.await_order_checks().await
+    }
+
+    /// The target has no record of such a topic, which is more than `--accept strays` accepts.
+    async fn check_late_topics(&self) -> Result<(), LinkerError> {
+        let follow = &self.link.follow;
+        let Some(alarm) = follow.late_topics_alarm() else { return Ok(()) };
+        let (late, mut ids) = (follow.late_topics(), follow.selected().await?);
+        ids.retain(|id| late.contains(&id.topic));
+        if ends(&self.link.source.client, Side::Source, &ids).await?.values().all(|end| *end == 0) {
+            return Ok(());
+        }
+        let fix = format!("{}; or pass --accept diff to leave its records on the source", alarm.fix);
+        Err(LinkerError::overridable(Risk::Diff, alarm.cause, fix))
     }
 
     /// A super user can write in spite of deny ACLs. Without them, only the quiet period shows that a slow
@@ -147,9 +163,10 @@ impl Producers {
         let ends = ends(&self.link.source.client, Side::Source, &self.link.follow.selected().await?).await?;
         let (ends, unmirrored): (Ends, Ends) =
             ends.into_iter().partition(|(id, _)| mirror.partition(id).is_some());
+        let late_topics = self.link.follow.late_topics();
         let mut left: Vec<String> = unmirrored
             .iter()
-            .filter(|(_, end)| **end > 0)
+            .filter(|(id, end)| **end > 0 && !late_topics.contains(&id.topic))
             .map(|(id, _)| format!("{id} (added later, not mirrored)"))
             .collect();
         match tokio::time::timeout(SEEN_WITHIN, mirror.reached(Side::Source, &ends)).await {

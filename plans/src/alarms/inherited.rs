@@ -7,8 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::{Alarm, AlarmKind};
 use crate::Side;
 
-const INHERITED_KINDS: [AlarmKind; 3] =
-    [AlarmKind::GroupStalled, AlarmKind::GroupStopped, AlarmKind::GroupWithoutMembers];
+/// `SimilarTopic` needs the past too, but belongs to no group.
+const INHERITED_KINDS: [AlarmKind; 4] = [
+    AlarmKind::GroupStalled,
+    AlarmKind::GroupStopped,
+    AlarmKind::GroupWithoutMembers,
+    AlarmKind::SimilarTopic,
+];
 
 impl Alarm {
     /// Whether the alarm names a topic that has lost its subscribers, in a group that has other members.

@@ -5,8 +5,8 @@
 //! link therefore attributes a change to the owner only if the source was active at both comparisons around the
 //! change, without a move in between. After a move, or without this state, the link keeps what the target has.
 //!
-//! The target's owner may also choose a longer retention than the source has. That choice lasts until the source
-//! retains as much, whatever happens on the source meanwhile.
+//! The target's owner may also choose a longer retention than the source has. From then on, no change of the source
+//! shortens the target's retention, until that owner gives the target the source's value again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -51,14 +51,18 @@ struct IntendedConfig {
     /// The clusters' values at the last comparison.
     source: String,
     target: String,
-    /// `Target` if `intended` extends the source's retention. Absent in the state of version 0.6, which did not
+    /// `Target` if its owner has extended the source's retention. Absent in the state of version 0.6, which did not
     /// notice such a choice.
     #[serde(default)]
     chosen_on: Option<Side>,
+    /// The source's shortest value since that choice. It explains why the source lacks records that a later, longer
+    /// value would have kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    shortest_on_source: Option<String>,
 }
 
 impl IntendedConfig {
-    fn is_extended(&self) -> bool {
+    fn is_chosen_on_target(&self) -> bool {
         self.chosen_on == Some(Side::Target)
     }
 
@@ -117,6 +121,7 @@ impl RetentionIntent {
                         source: source.clone(),
                         target: source.clone(),
                         chosen_on: Some(Side::Source),
+                        shortest_on_source: None,
                     },
                 );
             }
@@ -166,12 +171,17 @@ impl RetentionIntent {
         }
         let is_plain_copy = observed.is_new_copy && self.only_copy_before.is_empty();
         let may_extend = respond(Change::RetentionExtended, Side::Target, observed.phase) == Response::Local;
+        let has_longer_history = EXPIRY_CONFIGS
+            .iter()
+            .any(|key| self.configs.get(*key).is_some_and(IntendedConfig::is_chosen_on_target));
         for RetentionConfig { key, source, target, is_overridden_on_target } in observed.configs {
             let known = self.configs.get(key);
-            let was_extended = known.is_some_and(IntendedConfig::is_extended);
+            let is_changed_by_owner =
+                is_overridden_on_target && known.is_none_or(|known| known.is_choice_of_target(target));
+            let is_withdrawn = is_changed_by_owner && source == target;
+            let was_chosen = known.is_some_and(IntendedConfig::is_chosen_on_target) && !is_withdrawn;
             let is_longer_override = is_overridden_on_target && extends_retention(key, source, target);
-            let is_new_choice = may_extend && known.is_none_or(|known| known.is_choice_of_target(target));
-            let is_chosen = is_longer_override && (was_extended || is_new_choice);
+            let is_chosen = is_longer_override && (was_chosen || (may_extend && is_changed_by_owner));
             let intended = match known {
                 _ if is_chosen => target,
                 None if is_plain_copy => source,
@@ -181,7 +191,8 @@ impl RetentionIntent {
                     // An owner who only partly undoes a declined change does not ask for a deletion.
                     let was_declined = retains_less(key, &known.source, &known.intended);
                     // The source does not show its owner the records that only the target has.
-                    let must_not_shorten = was_declined || !self.only_copy_before.is_empty();
+                    let has_only_copy = has_longer_history || !self.only_copy_before.is_empty();
+                    let must_not_shorten = was_declined || was_chosen || has_only_copy;
                     if must_not_shorten && retains_less(key, source, &known.intended) {
                         &known.intended
                     } else {
@@ -193,12 +204,18 @@ impl RetentionIntent {
                 }
                 Some(known) => &known.intended,
             };
-            let is_extended = (is_chosen || was_extended) && extends_retention(key, source, intended);
+            let mut shortest_on_source = None;
+            if is_chosen || was_chosen {
+                let earlier = known.and_then(|known| known.shortest_on_source.as_deref());
+                let shorter = earlier.filter(|earlier| retains_less(key, earlier, source));
+                shortest_on_source = Some(shorter.unwrap_or(source).to_owned());
+            }
             let config = IntendedConfig {
                 intended: intended.to_owned(),
                 source: source.to_owned(),
                 target: target.to_owned(),
-                chosen_on: Some(if is_extended { Side::Target } else { Side::Source }),
+                chosen_on: Some(if is_chosen || was_chosen { Side::Target } else { Side::Source }),
+                shortest_on_source,
             };
             self.configs.insert(key.to_owned(), config);
         }
@@ -211,12 +228,14 @@ impl RetentionIntent {
 
     /// Whether the intended value is one that the target's owner has chosen, and that keeps more than the source's.
     pub fn is_extended(&self, key: &str) -> bool {
-        self.configs.get(key).is_some_and(IntendedConfig::is_extended)
+        self.configs.get(key).is_some_and(|config| {
+            config.is_chosen_on_target() && extends_retention(key, &config.source, &config.intended)
+        })
     }
 
     /// The value by which the source deletes records without surprising anybody.
     pub fn for_source_expiry(&self, key: &str) -> Option<&str> {
-        if self.is_extended(key) { self.last_on_source(key) } else { self.for_expiry(key) }
+        self.configs.get(key)?.shortest_on_source.as_deref().or_else(|| self.for_expiry(key))
     }
 
     /// The value by which the link decides that records on the target have expired. An operator may have extended
@@ -315,6 +334,40 @@ mod tests {
             [(Some(0), "7", "7"), (Some(0), "30", "7"), (Some(0), "1", "30"), (Some(0), "1", "30")];
         let intent = after("retention.ms", &comparisons);
         assert_eq!((intent.intended("retention.ms"), intent.is_extended("retention.ms")), (Some("1"), false));
+    }
+
+    #[test]
+    fn an_extension_outlasts_a_longer_retention_of_the_source() {
+        let values = [("1", "1"), ("1", "365"), ("-1", "365"), ("-1", "-1"), ("7", "-1"), ("7", "7")];
+        let comparisons = values.map(|(source, target)| (Some(0), source, target));
+        let lowered = after("retention.ms", &comparisons[..5]);
+        assert_eq!(
+            (lowered.intended("retention.ms"), lowered.for_source_expiry("retention.ms")),
+            (Some("-1"), Some("1"))
+        );
+        let withdrawn = after("retention.ms", &comparisons);
+        assert!(withdrawn.follows_source(Some(SourcePeriod(0))));
+        assert_eq!(withdrawn.for_source_expiry("retention.ms"), Some("7"));
+    }
+
+    #[test]
+    fn a_size_limit_of_the_source_does_not_shorten_an_extended_history() {
+        let mut intent = RetentionIntent::default();
+        for bytes_on_source in ["-1", "100"] {
+            let config =
+                |key, source, target| RetentionConfig { key, source, target, is_overridden_on_target: true };
+            intent.observe(RetentionObserved {
+                period: Some(SourcePeriod::BEFORE_ANY_MOVE),
+                phase: Phase::Linked,
+                is_new_copy: true,
+                configs: vec![
+                    config("retention.bytes", bytes_on_source, "-1"),
+                    config("retention.ms", "1", "365"),
+                ],
+                only_on_target_before: BTreeMap::new(),
+            });
+        }
+        assert_eq!(intent.intended("retention.bytes"), Some("-1"));
     }
 
     #[test]

@@ -106,7 +106,8 @@ impl World {
             Event::SetRetention(side, retention) => {
                 // No cluster shows a change that is undone, or followed by a move, before the next comparison.
                 let is_seen = timing == Timing::ThenCompared && self.on(side).retention() != retention;
-                if side == Target && is_seen && self.active() == Source && self.is_compared {
+                let is_longer = retention > self.on(Source).retention();
+                if side == Target && is_seen && is_longer && self.active() == Source && self.is_compared {
                     self.extension = Some(retention);
                 } else if side == Target {
                     self.extension = None;
@@ -126,11 +127,11 @@ impl World {
                 self.agreed = None;
                 self.intent = RetentionIntent::default();
                 self.moves %= 2;
-                self.extension = self.extension.filter(|_| self.is_compared);
+                let on_source = self.on(Source).retention();
+                self.extension =
+                    self.extension.filter(|retention| self.is_compared && *retention > on_source);
             }
         }
-        let on_source = self.on(Source).retention();
-        self.extension = self.extension.filter(|retention| *retention > on_source);
         self.is_compared = false;
         // A service compares the clusters when it starts.
         if timing == Timing::Unobserved && !matches!(event, Event::Restart | Event::LoseState) {
@@ -138,7 +139,8 @@ impl World {
             return true;
         }
         let mut limits = self.clusters.each_ref().map(|cluster| cluster.log_start.max(self.given_up_before));
-        if self.extension.is_some() {
+        let on_source = self.on(Source).retention();
+        if self.extension.is_some_and(|retention| retention > on_source) {
             let extended = Cluster { retention_override: self.extension, ..*self.on(Target) };
             limits[Target as usize] = extended.retained_from();
         }

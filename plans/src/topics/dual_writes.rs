@@ -23,85 +23,107 @@ pub struct SampledRecord {
     pub timestamp_ms: i64,
 }
 
-/// Direct writes whose records the other cluster has received too.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DualWrites {
-    pub topic: String,
-    /// The cluster that has the direct writes.
-    pub side: Side,
+/// How many sampled direct writes the other cluster has received too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
     equal: usize,
     sampled: usize,
 }
 
-impl DualWrites {
+impl Comparison {
     /// `others` are the records that clients wrote to the other cluster at the time of the `direct` writes. A content
     /// that occurs repeatedly on one cluster shows nothing, so it never counts as equal.
-    pub fn find(
-        topic: &str,
-        side: Side,
-        direct: &[SampledRecord],
-        others: &[SampledRecord],
-    ) -> Option<DualWrites> {
+    pub fn of(direct: &[SampledRecord], others: &[SampledRecord]) -> Comparison {
         let others = unique(others);
         let is_equal = |(hash, timestamp_ms): &(&[u8; 32], &i64)| {
             others
                 .get(*hash)
                 .is_some_and(|other_ms| other_ms.abs_diff(**timestamp_ms) <= APART_MS_MAX.unsigned_abs())
         };
-        let equal = unique(direct).iter().filter(is_equal).count();
-        let sampled = direct.len();
-        (equal >= EQUAL_MIN && 2 * equal >= sampled).then(|| DualWrites {
-            topic: topic.to_owned(),
-            side,
-            equal,
-            sampled,
-        })
+        Comparison { equal: unique(direct).iter().filter(is_equal).count(), sampled: direct.len() }
     }
 
+    pub fn shows_dual_writes(self) -> bool {
+        self.equal >= EQUAL_MIN && 2 * self.equal >= self.sampled
+    }
+
+    pub fn include(&mut self, other: Comparison) {
+        self.equal += other.equal;
+        self.sampled += other.sampled;
+    }
+
+    pub fn is_all_equal(self) -> bool {
+        self.equal == self.sampled
+    }
+}
+
+/// A topic with a sample that shows dual writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DualWrites {
+    pub topic: String,
+    /// The cluster that has the direct writes.
+    pub side: Side,
+    /// Of all samples of the topic.
+    pub comparison: Comparison,
+}
+
+/// What happens to the family's direct writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectWriteState {
+    /// The link has copied them, or copies them without a command.
+    Copied,
+    /// They wait, and the other cluster has every sampled one.
+    SampledAreEqual,
+    /// They wait, and some are not known to be on the other cluster.
+    Mixed,
+}
+
+impl DualWrites {
     pub fn cause(&self) -> String {
         format!(
             "a producer seems to write each record of {} to both clusters: {} of {} on the {} are equal to records that \
              the {} received at the same time",
             self.topic,
-            self.equal,
-            format_count(self.sampled, "sampled direct write"),
+            self.comparison.equal,
+            format_count(self.comparison.sampled, "sampled direct write"),
             self.side,
             self.side.other()
         )
     }
 
-    /// The fix while the direct writes have not been copied.
-    pub fn fix(&self, family: &str) -> String {
-        let duplicates = match self.side {
-            Side::Source => format!(
-                "copy none of them, and leave them on the source with `towpath complete {} --accept strays`",
-                shell_word(family)
-            ),
+    /// A sample cannot prove that every direct write is a duplicate. Discarding them therefore needs the owners' word,
+    /// and is not offered if a sample contradicts it.
+    pub fn fix(&self, family: &str, state: DirectWriteState) -> String {
+        let (family, side, other) = (shell_word(family), self.side, self.side.other());
+        let copy = format!(
+            "`towpath strays copy {family} --accept dual-writes`, which doubles the equal records on the {other} too"
+        );
+        let discard = match side {
+            Side::Source => {
+                format!("leave them on the source with `towpath complete {family} --accept strays`")
+            }
             Side::Target => {
-                "remove them as in docs/guides/linking.md#copying-a-topic-again, with --accept strays in \
-                             place of the copy of direct writes"
+                "remove them as in docs/guides/moving-producers.md#a-producer-that-writes-to-both-clusters"
                     .to_owned()
             }
         };
-        format!(
-            "make the producer write only to the {}; the {} has these records twice: {duplicates}",
-            self.side.other(),
-            self.side
-        )
+        let then = match state {
+            DirectWriteState::Copied => {
+                "inform the owners of the consumers, which have received these records twice".to_owned()
+            }
+            DirectWriteState::SampledAreEqual => format!(
+                "if the owners confirm that no other producer has written directly to the {side}, copy none of the direct \
+                 writes, and {discard}; otherwise run {copy}"
+            ),
+            DirectWriteState::Mixed => {
+                format!("the {other} may lack other direct writes of the family, so run {copy}")
+            }
+        };
+        format!("make the producer write only to the {other}; {then}")
     }
 
-    /// `are_copied`: the link copies direct writes without a command.
-    pub fn alarm(&self, family: &str, are_copied: bool) -> Alarm {
-        let fix = if are_copied {
-            format!(
-                "make the producer write only to the {}, and inform the owners of the consumers, which have received these \
-                 records twice",
-                self.side.other()
-            )
-        } else {
-            self.fix(family)
-        };
-        Alarm::new(AlarmKind::DualWrites, self.cause(), fix).of_topic(&self.topic)
+    pub fn alarm(&self, family: &str, state: DirectWriteState) -> Alarm {
+        Alarm::new(AlarmKind::DualWrites, self.cause(), self.fix(family, state)).of_topic(&self.topic)
     }
 }
 
@@ -138,9 +160,8 @@ mod tests {
             ("aaaaaaaa", "aaaaaaaa", 0, false),
             ("abcde", "abcdeabcde", 0, false),
         ] {
-            let found =
-                DualWrites::find("views", Side::Source, &records(direct, 0), &records(others, apart_ms));
-            assert_eq!(found.is_some(), is_dual, "{direct} {others}");
+            let comparison = Comparison::of(&records(direct, 0), &records(others, apart_ms));
+            assert_eq!(comparison.shows_dual_writes(), is_dual, "{direct} {others}");
         }
     }
 }

@@ -77,6 +77,19 @@ async fn the_copy_of_dual_writes_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_fix_discards_nothing_if_other_direct_writes_are_among_the_duplicates() {
+    let estate = cut_over(Target::Bundled).await;
+    write(&estate.target, 0..20).await;
+    write(&estate.source, 0..20).await;
+    raised(&estate.service, |alarm| is_dual(alarm) && alarm.fix.text.contains("--accept strays")).await;
+    write(&estate.source, 20..23).await;
+    let alarm =
+        raised(&estate.service, |alarm| is_dual(alarm) && !alarm.fix.text.contains("--accept strays")).await;
+    assert!(alarm.fix.text.contains("--accept dual-writes"), "{alarm}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_producer_that_has_moved_is_not_taken_for_one_that_writes_twice() {
     let estate = cut_over(Target::Bundled).await;
     write(&estate.target, 0..20).await;

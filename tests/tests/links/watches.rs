@@ -4,14 +4,17 @@ use towpath_env::Env;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_tests::estate::cluster::Cluster;
 use towpath_tests::mirroring::produce;
+use towpath_tests::wait;
 use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{
-    ConfigChange, ConfigResource, NewTopic, alter_configs, create_topic, describe_topic_configs,
+    ConfigChange, ConfigResource, NewTopic, alter_configs, create_topic, delete_records,
+    describe_topic_configs,
 };
 
 use crate::kafka_target::member::Member;
 use crate::only_copy::{KINDS, TOPIC, commit, compare, cut_over, set_retention};
 use crate::starvation::{Target, ended, partition, raised, with_moved_group};
+use crate::{FAMILY, LIMIT};
 
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
@@ -63,6 +66,18 @@ async fn a_new_source_topic_that_a_moved_groups_pattern_may_select_raises_an_ala
         let alarm = raised(&estate.service, is(AlarmKind::SimilarTopic)).await;
         assert_eq!(alarm.subject.topic.as_deref(), Some("views-eu"), "{alarm}");
         assert!(alarm.cause.contains("ranker"), "{alarm}");
+
+        let recorded = wait::until("the alarm's evidence", LIMIT, async || {
+            let evidence = estate.service.family(FAMILY)?.link.ledger.bundle().await?;
+            Ok(evidence.contains("similar_topic").then_some(()))
+        });
+        recorded.await.unwrap();
+        delete_records(&estate.source.client, &[(partition("views-eu"), 1)]).await.unwrap();
+        let estate = estate.restarted().await;
+        let link = estate.service.family(FAMILY).unwrap().link.clone();
+        raised(&estate.service, is(AlarmKind::SimilarTopic)).await;
+        link.other_topics.refresh(&link).await.unwrap();
+        assert!(link.other_topics.alarms().iter().any(is(AlarmKind::SimilarTopic)));
         member.stop().await;
         estate.stop().await;
     }

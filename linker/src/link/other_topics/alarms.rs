@@ -102,6 +102,10 @@ impl OtherTopics {
     /// are.
     pub async fn run(self: Arc<Self>, link: Arc<Link>, stop: CancellationToken) {
         let interval = Duration::from_millis(link.mirror.limits.topic_check_ms);
+        // The source may have deleted the records that showed these topics to be new.
+        let mut open = link.ledger.with_open_alarms(|open| open.all().to_vec());
+        open.retain(|alarm| alarm.kind == AlarmKind::SimilarTopic);
+        self.requests.lock().own.extend(open);
         // Separate loops, so that a source that hangs does not delay the alarm about rejected writes.
         let rejected = async {
             loop {

@@ -9,7 +9,6 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::text::named;
 use towpath_plans::alarms::{Alarm, AlarmKind};
-use towpath_plans::gates::mirror_fix;
 use towpath_plans::topics::similar_topics;
 use towpath_plans::transition::{GroupState, MoveConclusion, MoveKind};
 use towpath_wire::client::TopicPartition;
@@ -77,9 +76,21 @@ pub(super) async fn similar_topic_alarms(
              subscribes by pattern misses its records",
             named(&Vec::from_iter(groups))
         );
-        alarms.push(Alarm::new(AlarmKind::SimilarTopic, cause, mirror_fix(topic)).of_topic(topic));
+        alarms.push(Alarm::new(AlarmKind::SimilarTopic, cause, fix(link, topic)).of_topic(topic));
     }
     Ok(Some(alarms))
+}
+
+fn fix(link: &Link, topic: &str) -> String {
+    let mirror = if link.follow.adds_topics() {
+        format!("add {topic} to `topics:`")
+    } else {
+        format!("link {topic} as another family, and add it to `uses:`")
+    };
+    format!(
+        "if the group does not need {topic}, add it to `ignored_topics:`; otherwise {mirror}; link the plan again; a consumer \
+         with auto.offset.reset=latest then skips the earlier records, unless you reset its offsets in {topic} to earliest"
+    )
 }
 
 /// When each group that is on the target moved there, in milliseconds since the epoch.
