@@ -16,6 +16,9 @@ use towpath_plans::transition::{GroupState, LinkState};
 use self::cases::{Case, READ_ONLY, cases};
 use self::world::{Family, Phase, Target, World, post_routes};
 
+/// All phases together would near the time limit of a test.
+const EARLY_PHASES: usize = Phase::ALL.len() / 2;
+
 #[test]
 fn every_route_that_changes_something_has_a_case() {
     let mut covered = BTreeSet::from_iter(cases().iter().map(|case| case.route));
@@ -25,18 +28,28 @@ fn every_route_that_changes_something_has_a_case() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_can_be_repeated_in_every_phase_with_a_kafka_target() {
-    repeat_in_every_phase(Target::Kafka).await;
+async fn commands_can_be_repeated_in_the_early_phases_with_a_kafka_target() {
+    repeat_in_each(&Phase::ALL[..EARLY_PHASES], Target::Kafka).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_can_be_repeated_in_every_phase_with_the_bundled_broker() {
-    repeat_in_every_phase(Target::Bundled).await;
+async fn commands_can_be_repeated_in_the_early_phases_with_the_bundled_broker() {
+    repeat_in_each(&Phase::ALL[..EARLY_PHASES], Target::Bundled).await;
 }
 
-async fn repeat_in_every_phase(target: Target) {
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_can_be_repeated_in_the_late_phases_with_a_kafka_target() {
+    repeat_in_each(&Phase::ALL[EARLY_PHASES..], Target::Kafka).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_can_be_repeated_in_the_late_phases_with_the_bundled_broker() {
+    repeat_in_each(&Phase::ALL[EARLY_PHASES..], Target::Bundled).await;
+}
+
+async fn repeat_in_each(phases: &[Phase], target: Target) {
     let world = World::start(target).await;
-    let faults = join_all(Phase::ALL.map(|phase| Box::pin(repeat_in(&world, phase)))).await.concat();
+    let faults = join_all(phases.iter().map(|phase| Box::pin(repeat_in(&world, *phase)))).await.concat();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     world.estate.stop().await;
 }
