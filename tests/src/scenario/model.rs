@@ -55,12 +55,12 @@ fn four_minutes() -> u64 {
 /// Resolves every [`Node::Cluster`], so that the rest of the harness sees only the node that it stands for.
 fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Node>, D::Error> {
     let mut nodes = BTreeMap::<String, Node>::deserialize(deserializer)?;
-    for node in nodes.values_mut() {
+    for (name, node) in &mut nodes {
         let Node::Cluster(kind) = node else { continue };
         *node = if kind == "towpath" {
-            // The target's producer ids must not collide with the source's, so the source assigns them as
-            // Kafka does.
-            let config = Settings::from([("producer_ids_from_zero".to_owned(), Value::Bool(true))]);
+            // The source assigns producer IDs as Kafka does. A target that did so would reject the mirror.
+            let config =
+                Settings::from([("producer_ids_from_zero".to_owned(), Value::Bool(name == "legacy"))]);
             Node::Broker { brokers: None, arguments: Vec::new(), config, users: Vec::new() }
         } else if kind == "kfake" {
             Node::Kfake
