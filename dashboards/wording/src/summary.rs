@@ -102,8 +102,8 @@ impl Summary<'_> {
         if unordered > 0 {
             tone = tone.max(Tone::Caution);
             sentence.push_str(&format!(
-                " Writes to both clusters changed the order of {}.",
-                plural(unordered as i64, "key")
+                " Writes to both clusters changed the order of records with the same key {}.",
+                plural(unordered as i64, "time")
             ));
         }
         if self.alarms.open_critical > 0 {

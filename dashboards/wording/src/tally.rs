@@ -15,7 +15,7 @@ pub struct Tally {
     pub committed_lag: u64,
     /// Whether some redeliveries were not counted.
     pub has_uncounted_redeliveries: bool,
-    /// By topic, the keys that may end with an older value on either cluster.
+    /// By topic, how often a key may have ended with an older value on either cluster.
     pub unordered_keys: BTreeMap<String, u64>,
     has_lost_target: bool,
     has_ended_topic: bool,

@@ -77,8 +77,8 @@ impl Producers {
             };
             if order.uncertain > 0 && is_recent(AlarmKind::KeysUncertain) {
                 let cause = format!(
-                    "{topic}: {} may end with an older value, because producers wrote to both clusters",
-                    format_count(order.uncertain, "key")
+                    "{topic}: keys may end with an older value, because producers wrote to both clusters ({})",
+                    format_count(order.uncertain, "occurrence")
                 );
                 let fix = "finish the producers' redeploy, and have the owner check the keys at the offsets that the service \
                            has logged";
@@ -86,8 +86,9 @@ impl Producers {
             }
             if order.reordered > 0 && is_recent(AlarmKind::KeysReordered) {
                 let cause = format!(
-                    "{topic}: the clusters have the records of {} in different orders, because producers wrote to both",
-                    format_count(order.reordered, "key")
+                    "{topic}: the clusters have the records of some keys in different orders, because producers wrote to both \
+                     ({})",
+                    format_count(order.reordered, "occurrence")
                 );
                 let fix = "finish the producers' redeploy, and inform the owners of consumers that depend on the order";
                 alarms.push(Alarm::new(AlarmKind::KeysReordered, cause, fix).of_topic(&topic));

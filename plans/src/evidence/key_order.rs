@@ -23,20 +23,14 @@ pub struct TopicKeyOrder {
 impl TopicKeyOrder {
     pub fn summary(&self) -> String {
         let mut parts = Vec::new();
-        if self.reordered_keys > 0 {
-            parts.push(format!("direct writes reordered {}", format_count(self.reordered_keys, "key")));
-        }
-        if self.repaired_keys > 0 {
-            let keys = format_count(self.repaired_keys, "key");
-            parts.push(format!(
-                "the link repeated the newest record of {keys} that direct writes had reordered"
-            ));
-        }
-        if self.uncertain_keys > 0 {
-            parts.push(format!(
-                "the latest value of {} is uncertain",
-                format_count(self.uncertain_keys, "key")
-            ));
+        for (count, event) in [
+            (self.reordered_keys, "direct writes reordered the records of a key"),
+            (self.repaired_keys, "the link repeated the newest record of a reordered key"),
+            (self.uncertain_keys, "the latest value of a key became uncertain"),
+        ] {
+            if count > 0 {
+                parts.push(format!("{event} {}", format_count(count, "time")));
+            }
         }
         format!("{}: {}", self.topic, parts.join("; "))
     }

@@ -23,7 +23,7 @@ steps:
   - produce: { on: legacy, topic: prices, as: old, records: { seed: 3, count: 20, keys: 20, bytes_max: 200, now: true } }
   - produce: { on: target, topic: prices, as: new, records: { seed: 4, count: 20, keys: 20, bytes_max: 200, now: true } }
   - start: service
-  - towpath: { run: "status views", within_s: 60, says: ["prices: the link repeated the newest record of 20 keys"] }
+  - towpath: { run: "status views", within_s: 60, says: ["prices: the link repeated the newest record of a reordered key 20 times"] }
   - kill: service
   - start: service
   - await_acked: { load: late, more: 500 }

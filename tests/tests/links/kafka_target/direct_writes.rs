@@ -112,7 +112,14 @@ async fn both_sides_of_a_compacted_topic_end_with_the_newer_value() {
     }
     assert_eq!((status.key_order[0].repaired_keys, status.key_order[0].reordered_keys), (3, 0));
     // Only the timestamps show that the key `returned` went against the direction of the move.
-    assert!(status.alarms.concat().contains("1 key may end with an older value"), "{:?}", status.alarms);
+    assert!(
+        status
+            .alarms
+            .concat()
+            .contains("older value, because producers wrote to both clusters (1 occurrence)"),
+        "{:?}",
+        status.alarms
+    );
     estate.assert_equal().await;
     estate.stop().await;
 }
@@ -194,13 +201,20 @@ async fn reordered_keys_of_another_topic_are_counted_and_raise_an_alarm() {
     .await;
     let status = settled(&estate).await;
     assert_eq!((status.key_order[0].reordered_keys, status.key_order[0].repaired_keys), (7, 0));
-    assert!(status.alarms.concat().contains("7 keys in different orders"), "{:?}", status.alarms);
+    assert!(
+        status
+            .alarms
+            .concat()
+            .contains("in different orders, because producers wrote to both (7 occurrences)"),
+        "{:?}",
+        status.alarms
+    );
     assert!(!format!("{:?}", status.next).contains("different orders"), "{:?}", status.next);
     assert_eq!(ends(&estate.target.client, TOPIC).await.unwrap(), [88]);
     wait::until("the evidence", LIMIT, async || {
         let bundle = estate.service.evidence_bundle(FAMILY).await?;
         Ok(report(&bundle, &verify(&bundle, None).unwrap())
-            .contains("changed the order of 7 keys")
+            .contains("changed the order of records with the same key 7 times")
             .then_some(()))
     })
     .await
