@@ -17,8 +17,8 @@ use towpath_linker_groups::route::TargetGroup;
 use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
 use towpath_plans::Plan;
 use towpath_plans::transition::{GroupMove, GroupState, Position, ProducersMove, ProducersState};
-use towpath_wire::batch::{BatchError, RecordView, TimestampType, split};
-use towpath_wire::client::admin::{OffsetSpec, committed, describe_topic_configs, read_batches};
+use towpath_wire::batch::{BatchError, RecordView, TimestampType};
+use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, read_batches};
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::Route;
 use uuid::Uuid;
@@ -267,11 +267,8 @@ async fn records(
     let mut records = BTreeMap::new();
     let mut next = offsets.start;
     while let Some(read) = read_batches(client, id, next..offsets.end, true).await.map_err(failed())? {
-        next = split(read.records.clone())
-            .map_while(Result::ok)
-            .last()
-            .map_or(offsets.end, |it| it.next_offset());
-        for batch in committed(read.records, read.aborted).take_while(|it| it.base_offset() < offsets.end) {
+        next = read.next_offset();
+        for batch in read.into_committed().take_while(|it| it.base_offset() < offsets.end) {
             for record in batch.records(DECOMPRESSED_BYTES_MAX).map_err(undecodable)? {
                 let record = record.map_err(undecodable)?;
                 records.insert(record.offset, Fingerprint::of(&record, batch.timestamp_type()));

@@ -16,10 +16,11 @@ use towpath_plans::topics::dual_writes::{
     APART_MS_MAX, Comparison, DirectWriteState, DualWrites, SampledRecord,
 };
 use towpath_wire::batch::{RecordView, split};
-use towpath_wire::client::admin::{OffsetSpec, committed, list_offsets, read_batches};
+use towpath_wire::client::admin::{OffsetSpec, list_offsets, read_batches};
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::Producers;
+use crate::sampling::records_of;
 
 const TOPIC_CHECKS_PER_POLL: u32 = 6;
 /// Few, so that a slow producer soon fills the sample.
@@ -30,7 +31,6 @@ const SAMPLES_MAX: usize = 16;
 /// A record without a key can be in any partition of the other cluster.
 const PARTITIONS_MAX: usize = 16;
 const FETCHES_PER_PARTITION_MAX: usize = 2;
-const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 /// How long direct writes are still reported after their copy.
 const COPIED_FOR_MS: i64 = 600_000;
 
@@ -232,9 +232,7 @@ impl Producers {
             };
             let last = split(read.records.clone()).map_while(Result::ok).last();
             // The diff reports a batch that cannot be decoded.
-            let batches = committed(read.records, read.aborted);
-            let decoded = batches.filter_map(|batch| batch.records(DECOMPRESSED_BYTES_MAX).ok());
-            for record in decoded.flat_map(|records| records.map_while(Result::ok)) {
+            for record in records_of(read.into_committed()) {
                 if offsets.contains(&record.offset) && is_wanted(record.timestamp_ms) {
                     records.push((record.offset, sampled(&record)));
                 }
