@@ -189,7 +189,7 @@ impl HeldRoute {
             held,
             since_ms: 0,
             // Kafka does not report the topics that a regular expression matches.
-            topics: if member.has_regex { Vec::new() } else { member.subscribed },
+            topics: if member.regex.is_some() { Vec::new() } else { member.subscribed },
         });
         let offsets = offsets.into_iter().map(|(TopicPartition { topic, partition }, at)| GroupOffset {
             topic,

@@ -129,7 +129,7 @@ pub async fn describe_group(
 }
 
 pub fn subscription_of(member: &GroupMember) -> Subscription {
-    Subscription { has_regex: member.has_regex, ..Subscription::of(&member.subscribed) }
+    Subscription { has_regex: member.regex.is_some(), ..Subscription::of(&member.subscribed) }
 }
 
 /// Whether two members may be the same consumer before and after a rejoin.

@@ -190,7 +190,7 @@ impl Group {
             state: description.map_or(&listing.state, |description| &description.state).clone(),
             must_stop: has_members && !can_be_held && UnsupportedGroup::of(group_type).is_none(),
             has_regex: description
-                .is_some_and(|described| described.members.iter().any(|member| member.has_regex)),
+                .is_some_and(|described| described.members.iter().any(|member| member.regex.is_some())),
             is_cooperative: assignor.as_deref().is_some_and(is_cooperative),
             assignor,
             members,
@@ -210,7 +210,7 @@ impl Group {
         let mut subscribed: BTreeSet<&String> = BTreeSet::new();
         let mut is_known = self.facts.state == "Stable" && self.facts.member_count() > 0;
         for member in description.into_iter().flat_map(applications) {
-            is_known &= !member.subscribed.is_empty() && !member.has_regex;
+            is_known &= !member.subscribed.is_empty() && member.regex.is_none();
             // A KIP-848 member that subscribes by pattern lists no topic names.
             subscribed.extend(member.subscribed.iter().chain(member.assigned.iter().map(|id| &id.topic)));
         }

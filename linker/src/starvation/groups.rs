@@ -179,7 +179,7 @@ fn members(polled: &PolledMembers) -> Members {
         polled.target.iter().filter(|member| !member.held).map(|member| &member.member_id).collect();
     let forwarded: BTreeSet<&String> = polled.forwarded.iter().map(|member| &member.member_id).collect();
     let is_source_hidden =
-        polled.source.live.iter().any(|member| member.subscribed.is_empty() || member.has_regex);
+        polled.source.live.iter().any(|member| member.subscribed.is_empty() || member.regex.is_some());
     let on_target = || polled.target.iter().filter(|member| !member.held);
     let is_target_hidden = on_target().any(|member| member.topics.is_empty());
     let mut members = Members {

@@ -1,5 +1,7 @@
 //! The conditions of gates are watched after the move.
 
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use tokio::task::block_in_place;
 use towpath_env::Env;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_tests::estate::cluster::Cluster;
@@ -81,6 +83,27 @@ async fn a_new_source_topic_that_a_moved_groups_pattern_may_select_raises_an_ala
         member.stop().await;
         estate.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reported_pattern_of_a_kip_848_member_replaces_the_guess_from_names() {
+    let estate = with_moved_group(Target::Bundled).await;
+    let mut config = rdkafka::ClientConfig::new();
+    config.set("bootstrap.servers", estate.target.address.to_string()).set("group.id", "ranker");
+    let member: BaseConsumer = config.set("group.protocol", "consumer").create().unwrap();
+    member.subscribe(&["^(views|orders-.*)"]).unwrap();
+    for topic in ["views-eu", "orders-eu"] {
+        create_topic(&estate.source.client, NewTopic::new(topic, 1)).await.unwrap();
+        produce(&estate.source.client, &partition(topic), 3).await.unwrap();
+    }
+    let alarm = raised(&estate.service, is(AlarmKind::SimilarTopic)).await;
+    assert_eq!(alarm.subject.topic.as_deref(), Some("orders-eu"), "{alarm}");
+    assert!(alarm.cause.contains("the subscription pattern of ranker selects"), "{alarm}");
+    let mut alarms = estate.service.family(FAMILY).unwrap().link.other_topics.alarms();
+    alarms.retain(is(AlarmKind::SimilarTopic));
+    assert_eq!(alarms.len(), 1, "{alarms:?}");
+    block_in_place(|| drop(member));
+    estate.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::held_assignor;
 use towpath_linker_groups::seats::is_seat_member;
+use towpath_plans::model::TopicPattern;
 use towpath_plans::topics::is_same_application;
 use towpath_wire::client::admin::{GroupMember, describe_groups};
 use towpath_wire::private::TopicUse;
@@ -56,6 +57,27 @@ impl PlannedMembers {
             topics.extend(member.assigned.iter().map(|id| &id.topic));
         }
         topics
+    }
+
+    /// The patterns that the coordinator reports, and the topics of the members without such a pattern.
+    pub fn subscriptions_of(&self, group: &str) -> (Vec<TopicPattern>, BTreeSet<&String>) {
+        let mut patterns: Vec<TopicPattern> = Vec::new();
+        let mut topics = BTreeSet::new();
+        for member in self.of(group) {
+            if let Some(regex) = &member.regex {
+                if patterns.iter().any(|known| known.as_str() == regex) {
+                    continue;
+                }
+                // RE2/J has some syntax that this crate lacks.
+                if let Ok(pattern) = TopicPattern::new(regex) {
+                    patterns.push(pattern);
+                    continue;
+                }
+            }
+            topics.extend(&member.subscribed);
+            topics.extend(member.assigned.iter().map(|id| &id.topic));
+        }
+        (patterns, topics)
     }
 
     pub fn subscribers_of(&self, topic: &str) -> Vec<&String> {

@@ -1,7 +1,8 @@
-//! Finds the source's new topics that the subscription pattern of a moved group may select.
+//! Finds the source's unmirrored topics that the subscription pattern of a moved group selects, or may select.
 //!
-//! Kafka does not report when a topic was created. A topic counts as new if the source still has its first records,
-//! and all of them were written after the group's cutover.
+//! Kafka reports a pattern only if the coordinator resolves it (KIP-848). For other members, a new topic with a
+//! similar name is suspected. Kafka does not report when a topic was created, so a topic counts as new if the source
+//! still has its first records, and all of them were written after the group's cutover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,11 +40,20 @@ pub(super) async fn similar_topic_alarms(
     let members = PlannedMembers::on(Side::Target, link, listing).await?;
     let mut first_records: BTreeMap<&String, FirstRecord> = BTreeMap::new();
     let mut groups_by_topic: BTreeMap<&String, BTreeSet<&str>> = BTreeMap::new();
+    let mut selecting_by_topic: BTreeMap<&String, BTreeSet<&str>> = BTreeMap::new();
     for (group, cutover_ms) in &cutovers {
         if members.unknown.contains(group) {
             return Ok(None);
         }
-        'sets: for set in similar_topics(&members.topics_of(group), &listing.source) {
+        let (patterns, topics) = members.subscriptions_of(group);
+        for pattern in patterns {
+            for topic in listing.unmirrored.iter().filter(|topic| pattern.matches(topic)) {
+                if !link.plan.ignored_topics.contains(topic) {
+                    selecting_by_topic.entry(topic).or_default().insert(group);
+                }
+            }
+        }
+        'sets: for set in similar_topics(&topics, &listing.source) {
             let mut new_topics = Vec::new();
             for topic in set {
                 if link.plan.ignored_topics.contains(topic) {
@@ -70,6 +80,15 @@ pub(super) async fn similar_topic_alarms(
         }
     }
     let mut alarms = Vec::new();
+    for (topic, groups) in selecting_by_topic {
+        groups_by_topic.remove(topic);
+        let cause = format!(
+            "no link mirrors the source's topic {topic}, which the subscription pattern of {} selects, so its records \
+             are not consumed",
+            named(&Vec::from_iter(groups))
+        );
+        alarms.push(Alarm::new(AlarmKind::SimilarTopic, cause, fix(link, topic)).of_topic(topic));
+    }
     for (topic, groups) in groups_by_topic {
         let cause = format!(
             "no link mirrors the source's new topic {topic}, whose name resembles the topics of {}; a group that \

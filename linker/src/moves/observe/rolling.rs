@@ -77,7 +77,7 @@ pub(crate) async fn not_forwardable(cluster: &Client, group: &str, seen: &Member
         Some("the broker does not forward Kafka Streams")
     } else if !seen.live.is_empty() && !Holder::can_hold(seen) && !Seats::are_required(seen) {
         Some("the members are not ordinary consumers")
-    } else if seen.live.iter().any(|member| member.has_regex) {
+    } else if seen.live.iter().any(|member| member.regex.is_some()) {
         Some("the broker does not forward subscriptions by a regular expression of KIP-848")
     } else if Box::pin(commits_in_transactions(cluster, group)).await {
         Some("the latest offset commit was transactional, and the broker does not forward such commits")

@@ -72,8 +72,8 @@ pub struct GroupMember {
     pub client_host: String,
     /// The topics it subscribes to, sorted; empty for other protocol types than `consumer`.
     pub subscribed: Vec<String>,
-    /// Whether it subscribes by a regular expression that the coordinator resolves (KIP-848).
-    pub has_regex: bool,
+    /// The regular expression of its subscription, if the coordinator resolves it (KIP-848).
+    pub regex: Option<String>,
     /// The partitions it owned when it joined last; only of cooperative assignors.
     pub claimed: Vec<TopicPartition>,
     /// The partitions it owns, sorted; empty for other protocol types than `consumer`.
@@ -235,7 +235,7 @@ fn read_classic(group: &DescribedGroup) -> Result<GroupDescription, ClientError>
             client_id: member.client_id.to_string(),
             client_host: member.client_host.to_string(),
             subscribed: subscription.topics,
-            has_regex: false,
+            regex: None,
             claimed: subscription.owned,
             metadata: member.member_metadata.clone(),
             has_opaque_assignment: is_opaque_assignment(&group.protocol_data, &member.member_assignment),
@@ -290,7 +290,6 @@ async fn describe_consumer(
 /// The coordinator does not report which topics a regular expression matches. So a member counts as
 /// subscribed to the topics that are assigned to any member with the same expression.
 fn read_consumer_members(members: &[Member]) -> Vec<GroupMember> {
-    let regex = |member: &Member| member.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty());
     let mut matched: BTreeMap<StrBytes, BTreeSet<&str>> = BTreeMap::new();
     for member in members {
         let Some(regex) = regex(member) else { continue };
@@ -301,6 +300,10 @@ fn read_consumer_members(members: &[Member]) -> Vec<GroupMember> {
     }
     let read = |member| read_consumer_member(member, regex(member).and_then(|regex| matched.get(&regex)));
     members.iter().map(read).collect()
+}
+
+fn regex(member: &Member) -> Option<StrBytes> {
+    member.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty())
 }
 
 fn read_consumer_member(member: &Member, matched: Option<&BTreeSet<&str>>) -> GroupMember {
@@ -318,7 +321,7 @@ fn read_consumer_member(member: &Member, matched: Option<&BTreeSet<&str>>) -> Gr
         client_id: member.client_id.to_string(),
         client_host: member.client_host.to_string(),
         subscribed,
-        has_regex: matched.is_some(),
+        regex: regex(member).map(|regex| regex.to_string()),
         assigned,
         ..GroupMember::default()
     }
