@@ -9,15 +9,26 @@ use towpath_tests::cache::repository;
 use towpath_wire::versions::{BROKER_VERSIONS, is_private};
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 20] = [
+const DEPENDENCIES: [(&str, &[&str]); 21] = [
     ("towpath-acl", &[]),
+    ("towpath-commit-metadata", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
     ("towpath-wire", &["towpath-env"]),
     ("towpath-shared-log", &["towpath-env"]),
-    ("towpath-broker", &["towpath-acl", "towpath-env", "towpath-http", "towpath-wire", "towpath-shared-log"]),
+    (
+        "towpath-broker",
+        &[
+            "towpath-acl",
+            "towpath-commit-metadata",
+            "towpath-env",
+            "towpath-http",
+            "towpath-wire",
+            "towpath-shared-log",
+        ],
+    ),
     ("towpath-offset-map", &[]),
-    ("towpath-plans", &["towpath-acl"]),
+    ("towpath-plans", &["towpath-acl", "towpath-commit-metadata"]),
     ("towpath-api", &["towpath-plans"]),
     (
         "towpath-linker-base",

@@ -11,6 +11,7 @@
 //! | [`migration`]  | the order in which `migrate` moves groups, connectors and producers                      |
 //! | [`waves`]      | which groups of a family move at the same time, and how long these soak                  |
 //! | [`rollout`]    | when a group is ready to follow its redeployed members, and when it has stopped          |
+//! | [`owners`]     | whether the owner of each group and producer redeploys now, waits, or is done            |
 //! | [`alarms`]     | the kinds of alarms, what each stops, and the list that people see                       |
 //! | [`changes`]    | which cluster has changed a topic, group or user, and whether the link follows            |
 //! | [`starvation`] | which records a group cannot receive on its side, and for how long                       |
@@ -36,7 +37,6 @@
 pub mod acls;
 pub mod alarms;
 pub mod changes;
-pub mod commit_metadata;
 pub mod cost;
 pub mod diff;
 pub mod discovery;
@@ -47,6 +47,7 @@ pub mod model;
 pub mod offset_copies;
 pub mod offsets;
 mod operation_kind;
+pub mod owners;
 pub mod readiness;
 pub mod removal;
 pub mod rollout;
@@ -58,6 +59,8 @@ pub mod topic_claims;
 pub mod topics;
 pub mod transition;
 pub mod waves;
+
+pub use towpath_commit_metadata as commit_metadata;
 
 pub use model::{Plan, PlanError, PlanHash, check_plans};
 pub use operation_kind::OperationKind;

@@ -208,6 +208,8 @@ alarm_kinds! {
     "The source had a fence member that this service did not create."
     Forwarding "forwarding" Warning, Migration, Resolved;
     "The bundled broker cannot forward a group's redeployed members, or cannot do so securely."
+    CommitMetadataDropped "commit_metadata_dropped" Warning, Nothing, After(10 * MINUTE_MS), harms_records: true;
+    "The bundled broker has dropped a forwarded group's commit metadata, so a rebalance can redeliver finished records."
     MirrorBehind "mirror_behind" Warning, Migration, Resolved, starves_groups: true, follows_from: MIRROR_STOPS;
     "Redeployed instances cannot keep up, because the mirror is paused or behind."
     GroupTopicsMissing "group_topics_missing" Warning, Migration, Resolved;
@@ -243,7 +245,7 @@ alarm_kinds! {
     UnmirroredTopic "unmirrored_topic" Warning, Migration, Resolved;
     "A client uses a topic on the target that no link mirrors."
     SimilarTopic "similar_topic" Warning, Nothing, Resolved, follows_from: &[AlarmKind::UnmirroredTopic];
-    "No link mirrors a new source topic, which a moved group's subscription pattern may select."
+    "No link mirrors a source topic that a moved group's subscription pattern selects, or a new one that it may select."
     TargetOnlyChangelog "target_only_changelog" Warning, Migration, Resolved;
     "A changelog topic exists only on the target, so a rollback would lose its state."
     OtherReplicator "other_replicator" Warning, Migration, Resolved;

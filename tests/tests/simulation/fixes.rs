@@ -98,6 +98,8 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         // No record is lost or changed, and no record has a key.
         MirrorHalted | TopicRecreated | Differences | DirectWritesLost | MovesHalted | KeysUncertain
         | KeysReordered => None,
+        // No client commits metadata.
+        CommitMetadataDropped => None,
         // The clusters have no security.
         LoginRejected | MirrorDenied | MissingPermission | AccessRemoved | AccessNotCopied | DeniedLookup
         | PaddingDenied => None,

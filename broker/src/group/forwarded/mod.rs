@@ -8,6 +8,7 @@
 
 mod adoption;
 mod classic;
+mod commit_metadata;
 mod consumer;
 mod describe;
 mod eligibility;

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::try_join;
 use kafka_protocol::ResponseError as E;
 use tokio::time::timeout;
 use towpath_wire::client::TopicPartition;
@@ -20,8 +22,8 @@ use crate::group::classic::Now;
 use crate::group::state::Group;
 
 /// The member's heartbeats wait behind its commit, so this is well below the shortest session timeout.
-const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(2);
-const STALLED_FOR_MS: u64 = 4_000;
+pub(super) const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const STALLED_FOR_MS: u64 = 4_000;
 /// The default client IDs of the Java admin client. Nothing else distinguishes a reset from the commit of a
 /// consumer that uses `assign()`.
 const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
@@ -36,22 +38,9 @@ impl Forwarder<'_> {
         match side {
             Side::Target | Side::Rejoin => self.broker.groups.commit(self.group_id(), commit).await,
             Side::Source(request) => {
-                for at in &mut commit.offsets {
-                    self.drop_unconfirmed_metadata(&at.topic, &mut at.metadata);
-                }
-                let results = self.commit_source(&commit, &request).await;
+                let results = self.commit_source(&mut commit, &request).await;
                 results.unwrap_or_else(|error| vec![Err(error); commit.offsets.len()])
             }
-        }
-    }
-
-    /// After a producer cutover, the link confirms only the offsets up to a commit. Its metadata can list later
-    /// records as finished, and a direct write can give those offsets to other records on the source.
-    fn drop_unconfirmed_metadata(&self, topic: &str, metadata: &mut String) {
-        if !metadata.is_empty()
-            && self.broker.metadata.image().topic(topic).is_some_and(|topic| topic.is_written_back())
-        {
-            metadata.clear();
         }
     }
 
@@ -66,7 +55,7 @@ impl Forwarder<'_> {
         Side::Target
     }
 
-    async fn commit_source(&self, commit: &Commit, request: &InFlight) -> Result<Vec<Result<(), E>>, E> {
+    async fn commit_source(&self, commit: &mut Commit, request: &InFlight) -> Result<Vec<Result<(), E>>, E> {
         let topics: BTreeSet<String> = commit.offsets.iter().map(|at| at.topic.clone()).collect();
         let unmirrored = self.unmirrored(&topics);
         if !unmirrored.is_empty() {
@@ -75,10 +64,21 @@ impl Forwarder<'_> {
         }
         // A retriable error would keep the member from the join in which it is held.
         self.check_identical(&topics, &commit.member_id, request).map_err(|_| E::RebalanceInProgress)?;
-        self.await_confirmed(
-            commit.offsets.iter().map(|at| ((at.topic.clone(), at.partition), at.offset)).collect(),
-        )
-        .await?;
+        let offsets = commit.offsets.iter().map(|at| ((at.topic.clone(), at.partition), at.offset)).collect();
+        let unknown = self.screen_metadata(
+            commit.offsets.iter_mut().map(|at| (at.topic.as_str(), at.partition, &mut at.metadata)),
+        );
+        let ((), dropped) =
+            try_join(self.await_confirmed(offsets), self.unconfirmed_on_target(unknown).map(Ok)).await?;
+        for at in &mut commit.offsets {
+            if dropped.contains(&TopicPartition::new(at.topic.as_str(), at.partition)) {
+                at.metadata.clear();
+            }
+        }
+        // The report comes first, because a commit without a response may still be stored.
+        if let Some(id) = dropped.into_iter().next() {
+            self.report_dropped_metadata(id);
+        }
         let results = self.check_source_result(self.source.commit(commit).await).await?;
         self.update_roster(request, |roster, _| {
             roster.problems.clear(Kind::SourceDenies);
@@ -157,15 +157,25 @@ impl Forwarder<'_> {
         let Some((member_id, request)) = chosen.await else { return Ok(None) };
         self.check_identical(&topics.iter().map(|(name, _)| name.clone()).collect(), &member_id, &request)?;
         let mut found = self.check_source_result(self.source.fetch(topics, require_stable).await).await??;
-        let mut offsets = Vec::new();
+        let mut records = Vec::new();
         for (name, partitions) in &mut found.topics {
             for (index, record) in partitions {
                 let Some(record) = record else { continue };
-                self.drop_unconfirmed_metadata(name, &mut record.metadata);
-                offsets.push(((name.clone(), *index), record.offset));
+                records.push((TopicPartition::new(name.as_str(), *index), record));
             }
         }
-        self.await_confirmed(offsets).await?;
+        let offsets = records.iter().map(|(id, at)| ((id.topic.clone(), id.partition), at.offset)).collect();
+        let unknown = self.screen_metadata(
+            records.iter_mut().map(|(id, at)| (id.topic.as_str(), id.partition, &mut at.metadata)),
+        );
+        let ((), dropped) =
+            try_join(self.await_confirmed(offsets), self.unconfirmed_on_source(unknown).map(Ok)).await?;
+        for (id, record) in records {
+            if dropped.contains(&id) {
+                record.metadata.clear();
+                self.report_dropped_metadata(id);
+            }
+        }
         // Sarama now compares these offsets with the end offsets, and resets a position that is beyond them.
         // A broker that has just started has missed the last announcement.
         self.member_notice().broadcast(self.broker).await;

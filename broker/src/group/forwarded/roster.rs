@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
+use towpath_wire::client::TopicPartition;
 use towpath_wire::consumer::{Subscription, read_assignment};
-use towpath_wire::private::{ForwardingState, LinkGroupMember};
+use towpath_wire::private::{DroppedMetadata, ForwardingState, LinkGroupMember};
 
 use super::InFlight;
 use super::adoption::Freeze;
@@ -46,6 +47,10 @@ pub(in crate::group) struct Roster {
     /// Until this time, commits do not wait for the write-back, because such a wait has just timed out
     /// (monotonic ms).
     pub(super) stalled_until_ms: u64,
+    /// The same for the wait of commit metadata.
+    pub(super) metadata_stalled_until_ms: u64,
+    /// The partition and the time (monotonic ms) of the last commit metadata that was dropped and may be missed.
+    pub(super) dropped_metadata: Option<(TopicPartition, u64)>,
     /// Until then the group counts as one whose offsets are committed in transactions (monotonic ms).
     pub(super) transactional_until_ms: u64,
     pub(super) problems: Problems,
@@ -166,6 +171,11 @@ impl Group {
             not_frozen: None,
             return_obstacle: None,
             adopted_members: self.roster.adopted_members,
+            dropped_metadata: self.roster.dropped_metadata.as_ref().map(|(id, at_ms)| DroppedMetadata {
+                topic: id.topic.clone(),
+                partition: id.partition,
+                age_ms: now.mono_ms.saturating_sub(*at_ms),
+            }),
         })
     }
 

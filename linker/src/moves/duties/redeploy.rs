@@ -13,7 +13,9 @@ use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::transition::{GroupState, MoveKind, Route};
-use towpath_wire::private::{ForwardingProblem, ForwardingProblemKind, GroupForwarding, LinkGroupState};
+use towpath_wire::private::{
+    DroppedMetadata, ForwardingProblem, ForwardingProblemKind, GroupForwarding, LinkGroupState,
+};
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::owning_links::{Ends, OwningLink};
@@ -125,6 +127,8 @@ impl LinkedGroup {
             .iter()
             .map(|problem| self.forwarding_alarm(problem, is_only_shifted))
             .collect();
+        alarms
+            .extend(forwarding.dropped_metadata.as_ref().and_then(|last| self.dropped_metadata_alarm(last)));
         if !missing.is_empty() && self.record().state == GroupState::OnSource {
             let cause = format!(
                 "redeployed instances may not receive these topics of the group, which the plan lacks: {}",
@@ -144,6 +148,26 @@ impl LinkedGroup {
             alarms.push(Alarm::new(AlarmKind::MirrorBehind, cause, fix).named(owner.link.family()));
         }
         alarms
+    }
+
+    fn dropped_metadata_alarm(&self, last: &DroppedMetadata) -> Option<Alarm> {
+        let kind = AlarmKind::CommitMetadataDropped;
+        if last.age_ms >= kind.lasts_ms() {
+            return None;
+        }
+        let cause = format!(
+            "the broker has dropped commit metadata of the group, last in {}-{}, because it may refer to records that \
+             were not on both clusters; after a rebalance or a restart, records that it lists as finished are redelivered",
+            last.topic, last.partition
+        );
+        let inform = "inform the group's owner";
+        let fix = if self.record().state == GroupState::OnSource {
+            let cutover = self.rollout.move_command(MoveKind::Cutover);
+            Fix::with(cutover, |command| format!("{inform}; to prevent further drops, run {command}"))
+        } else {
+            Fix::from(inform)
+        };
+        Some(Alarm::new(kind, cause, fix))
     }
 
     /// `is_only_shifted`: all topics of the group are mirrored, but some with different offsets.

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::block_in_place;
 use towpath_api::outcome::ExecutedMove;
 use towpath_api::{Outcome, Request};
 use towpath_env::Env;
 use towpath_linker::discovery::{ScanHooks, ScanOptions, scan};
 use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
@@ -23,6 +25,7 @@ use super::transactions::{PRODUCER, append, commit_marker, five_records, with_ch
 use super::{
     Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request, serve, topic,
 };
+use crate::starvation::raised;
 
 /// The Parallel Consumer's encoding of one unfinished record, and five finished ones after it.
 const FINISHED: &str = "bgABAAU=";
@@ -154,8 +157,16 @@ async fn a_transactional_application_loses_its_metadata_only_if_the_risk_is_acce
     estate.stop().await;
 }
 
+fn commit_as(member: &BaseConsumer, offset: i64, metadata: &str) {
+    let mut offsets = TopicPartitionList::new();
+    let mut at = offsets.add_partition(TOPIC, 0);
+    at.set_offset(Offset::Offset(offset)).unwrap();
+    at.set_metadata(metadata);
+    block_in_place(|| member.commit(&offsets, CommitMode::Sync)).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_does_not_pass_to_or_from_a_forwarded_member_after_the_producer_cutover() {
+async fn a_forwarded_member_keeps_its_metadata_after_the_producer_cutover_or_an_alarm_reports_the_drop() {
     let folder = tempfile::tempdir().unwrap();
     let source = Cluster::start(&folder.path().join("source"), false).await;
     let target = Cluster::without_proxy(&folder.path().join("target"), source.forwarding_config()).await;
@@ -168,22 +179,45 @@ async fn metadata_does_not_pass_to_or_from_a_forwarded_member_after_the_producer
     produce(&estate.target.client, &partition(), 5).await.unwrap();
 
     let mut config = rdkafka::ClientConfig::new();
-    config.set("bootstrap.servers", estate.target.address.to_string()).set("group.id", GROUP);
-    let member: BaseConsumer = config.set("enable.auto.commit", "false").create().unwrap();
+    config.set("bootstrap.servers", estate.target.address.to_string());
+    let producer: BaseProducer = config.clone().set("transactional.id", "billing").create().unwrap();
+    let member: BaseConsumer =
+        config.set("group.id", GROUP).set("enable.auto.commit", "false").create().unwrap();
     member.subscribe(&[TOPIC]).unwrap();
     let poll = async || Ok(block_in_place(|| member.poll(Duration::from_millis(50))).map(|it| it.map(drop)));
     wait::until("a record", LIMIT, poll).await.unwrap().unwrap();
     let offsets = block_in_place(|| member.committed(LIMIT)).unwrap();
-    let mut at = offsets.find_partition(TOPIC, 0).unwrap();
-    assert_eq!((at.offset(), at.metadata()), (Offset::Offset(0), ""));
-
-    at.set_offset(Offset::Offset(2)).unwrap();
-    at.set_metadata(FINISHED);
-    block_in_place(|| member.commit(&offsets, CommitMode::Sync)).unwrap();
-    assert_eq!(metadata_at(&estate.source, 2).await, "");
+    let fetched = offsets.find_partition(TOPIC, 0).map(|at| (at.offset(), at.metadata().to_owned()));
     // librdkafka waits for the list, which refers to the consumer's partitions.
     drop(offsets);
-    block_in_place(|| drop(member));
+    assert_eq!(fetched, Some((Offset::Offset(0), FINISHED.to_owned())));
+    commit_as(&member, 1, FINISHED);
+    assert_eq!(metadata_at(&estate.source, 1).await, FINISHED);
+
+    // A `read_uncommitted` member can read this record, which is not written back before its transaction ends.
+    block_in_place(|| {
+        producer.init_transactions(LIMIT).unwrap();
+        producer.begin_transaction().unwrap();
+        producer.send(BaseRecord::<str, str>::to(TOPIC).partition(0).payload("invoice")).unwrap();
+        producer.flush(LIMIT).unwrap();
+    });
+    commit_as(&member, 2, FINISHED);
+    assert_eq!(metadata_at(&estate.source, 2).await, "");
+    let alarm = raised(&estate.service, |alarm| alarm.kind == AlarmKind::CommitMetadataDropped).await;
+    assert!(alarm.cause.contains("views-0") && !alarm.stops_migration(), "{alarm}");
+    assert!(alarm.fix.text.contains("towpath cutover"), "{alarm}");
+    let recorded = wait::until("the alarm's evidence", LIMIT, async || {
+        let evidence = estate.service.family(FAMILY)?.link.ledger.bundle().await?;
+        Ok(evidence.contains("commit_metadata_dropped").then_some(()))
+    });
+    recorded.await.unwrap();
+
+    block_in_place(|| producer.commit_transaction(LIMIT)).unwrap();
+    // The commit of the offset after the marker succeeds only once the link has confirmed that offset.
+    commit_as(&member, 7, "");
+    commit_as(&member, 3, FINISHED);
+    assert_eq!(metadata_at(&estate.source, 3).await, FINISHED);
+    block_in_place(|| drop((member, producer)));
     estate.stop().await;
 }
 

@@ -42,6 +42,20 @@ pub struct ForwardingState {
     /// How many members kept their partitions in the last change of the route.
     #[serde(default)]
     pub adopted_members: u32,
+    /// The last commit metadata of an unknown format that the broker has dropped, whatever the route is now.
+    #[serde(default)]
+    pub dropped_metadata: Option<DroppedMetadata>,
+}
+
+/// Commit metadata that did not pass to or from a forwarded member, because it may list unconfirmed offsets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DroppedMetadata {
+    /// The topic of the committed offset.
+    pub topic: String,
+    /// The partition of the committed offset.
+    pub partition: i32,
+    /// How long ago the broker dropped the metadata.
+    pub age_ms: u64,
 }
 
 /// Why the broker does not forward some requests of a group.

@@ -18,7 +18,9 @@ pub use describe_brokers::{
     PartitionOnBroker, PutBudgetStatus, RecordBytes, StoreStatus, TransferStatus, WalStatus,
 };
 pub use forwarded_id::{cluster_bits, is_forwarded_by};
-pub use group_forwarding::{ForwardingProblem, ForwardingProblemKind, ForwardingState, GroupForwarding};
+pub use group_forwarding::{
+    DroppedMetadata, ForwardingProblem, ForwardingProblemKind, ForwardingState, GroupForwarding,
+};
 pub use inspect_store::{
     DISK_WAL_PREFIX, InspectStoreRequest, InspectStoreResponse, KeySearch, StoreCounters, StoreDescription,
 };

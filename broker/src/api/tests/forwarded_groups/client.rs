@@ -131,8 +131,13 @@ impl Consumer {
 
     /// Commits an offset of partition 0.
     pub async fn commit(&self, offset: i64) -> Result<(), E> {
+        self.commit_with(offset, "").await
+    }
+
+    pub async fn commit_with(&self, offset: i64, metadata: &'static str) -> Result<(), E> {
         let partition = offset_commit_request::OffsetCommitRequestPartition::default()
             .with_committed_offset(offset)
+            .with_committed_metadata(Some(StrBytes::from_static_str(metadata)))
             .with_committed_leader_epoch(EPOCH);
         let topic = offset_commit_request::OffsetCommitRequestTopic::default()
             .with_name(name(self.topic))
@@ -162,6 +167,17 @@ impl Consumer {
 
     /// The committed offset, with its leader epoch.
     pub async fn committed(&self, partition: i32) -> Result<(i64, i32), E> {
+        self.fetch_offset(partition).await.map(|found| (found.committed_offset, found.committed_leader_epoch))
+    }
+
+    pub async fn committed_metadata(&self) -> String {
+        self.fetch_offset(0).await.unwrap().metadata.unwrap_or_default().to_string()
+    }
+
+    async fn fetch_offset(
+        &self,
+        partition: i32,
+    ) -> Result<offset_fetch_response::OffsetFetchResponsePartitions, E> {
         let topic = offset_fetch_request::OffsetFetchRequestTopics::default()
             .with_name(name(self.topic))
             .with_partition_indexes(vec![partition]);
@@ -178,8 +194,7 @@ impl Consumer {
         )
         .await;
         check(response.groups[0].error_code)?;
-        let found = &response.groups[0].topics[0].partitions[0];
-        Ok((found.committed_offset, found.committed_leader_epoch))
+        Ok(response.groups[0].topics[0].partitions[0].clone())
     }
 
     pub async fn list_offset(&self, timestamp: i64) -> i64 {

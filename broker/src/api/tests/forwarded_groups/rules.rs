@@ -109,6 +109,38 @@ async fn an_offset_of_a_written_back_topic_waits_until_the_link_has_confirmed_it
 }
 
 #[tokio::test]
+async fn unknown_metadata_passes_only_if_the_link_has_confirmed_the_end_of_its_authors_cluster() {
+    const FINISHED: &str = "bgABAAU=";
+    let sides = Sides::start_with(WRITTEN_BACK, |_| {}, |_| {}).await;
+    let confirm = |offset| {
+        sides.link(GroupOp::Confirm {
+            identical: vec![PartitionEnd { topic: TOPIC.into(), partition: 0, offset }],
+        })
+    };
+    produce_on_source(&sides, 9).await;
+    let direct = Consumer::new(&sides.source, "old");
+    let member = sides.owner().await;
+    confirm(4).await;
+    let (member_id, brod) = ("kgo-0b5e1c52-7f0e-4c57-9d4e-3f1b2a6c8d90", "+1/node@host/<0.1.0>");
+    for (committed, passed) in [(member_id, ""), (brod, brod)] {
+        member.commit_with(3, committed).await.unwrap();
+        assert_eq!(direct.committed_metadata().await, passed);
+        assert_eq!(member.committed_metadata().await, passed);
+    }
+    // The target is empty, but the source has direct writes that a member there may have listed.
+    member.commit_with(3, FINISHED).await.unwrap();
+    assert_eq!(direct.committed_metadata().await, FINISHED);
+    assert_eq!(sides.forwarding().await.dropped_metadata, None);
+    assert_eq!(member.committed_metadata().await, "");
+    let dropped = sides.forwarding().await.dropped_metadata.unwrap();
+    assert_eq!((dropped.topic.as_str(), dropped.partition), (TOPIC, 0));
+    assert_eq!(sides.problems().await, []);
+
+    confirm(9).await;
+    assert_eq!(member.committed_metadata().await, FINISHED);
+}
+
+#[tokio::test]
 async fn a_member_is_held_while_the_offsets_of_its_topic_are_shifted() {
     let sides = Sides::start().await;
     let mut member = sides.owner().await;

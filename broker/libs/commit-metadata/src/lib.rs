@@ -4,13 +4,17 @@
 //! the finished records by their distance from the committed offset, and an application may store absolute
 //! offsets. Beside a translated offset, either form names other records, which the client then skips. Even a
 //! constant shift breaks the second form. Without its metadata, such a client only repeats records.
+//!
+//! The plans apply these rules to moves, and the broker applies them to the commits that it forwards.
+
+#![forbid(unsafe_code)]
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 
 const UUID_LENGTH: usize = 36;
 
-/// What the metadata of a committed offset contains, judged by its format.
+/// What the metadata of a committed offset contains, according to its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetadataKind {
     /// Nothing, or a known format without offsets. It is always copied.
