@@ -111,16 +111,35 @@ pub enum Stage {
 
 /// The stages after the diff. `forwards_producers`: the target is the bundled broker.
 pub fn stages(plan: &Plan, forwards_producers: bool, until: Until) -> Vec<Stage> {
+    // The readers of a writer that has moved to a Kafka target need the producer cutover.
+    stages_with(plan, forwards_producers, until, until == Until::Producers)
+}
+
+/// As [`stages`]. Unless `writers_move_alone`, ordinary writers move to a Kafka target with the producers.
+pub fn stages_with(
+    plan: &Plan,
+    forwards_producers: bool,
+    until: Until,
+    writers_move_alone: bool,
+) -> Vec<Stage> {
     let order = plan.move_order();
-    let needs_producers =
-        |group: &GroupPlan| plan.is_written_by(group) && (group.is_application() || !forwards_producers);
+    let needs_producers = |group: &GroupPlan| {
+        let can_move_alone = if forwards_producers {
+            !group.is_application()
+        } else {
+            group.is_ordinary() && writers_move_alone
+        };
+        plan.is_written_by(group) && !can_move_alone
+    };
     let canary_waits =
         plan.waves.canary.as_deref().and_then(|name| plan.group(name)).is_some_and(needs_producers);
     let (mut first, mut joint, mut last, mut waiting) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for group in order {
         if canary_waits || needs_producers(group) || group.after.iter().any(|name| waiting.contains(name)) {
             waiting.insert(&group.name);
-            let stage = if plan.is_written_by(group) { &mut joint } else { &mut last };
+            // A writer on the source would block the producer cutover to the bundled broker.
+            let is_joint = needs_producers(group) || (forwards_producers && plan.is_written_by(group));
+            let stage = if is_joint { &mut joint } else { &mut last };
             stage.push(group.name.clone());
         } else {
             first.push(group.name.clone());
@@ -154,26 +173,35 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_to_a_target_that_would_reject_its_output() {
-        let mut plan = plan(
+    fn an_ordinary_writer_moves_before_the_producers() {
+        let plan = plan(
             "topics: [t]\nconnectors: [c]\ngroups: [{name: r}, {name: w, writes: [t]}, {name: z, after: [w]}]",
         );
-        let connectors = || Connectors(names("c"));
-        assert_eq!(
-            stages(&plan, true, Until::Producers),
-            [Groups(names("r w z")), connectors(), Producers(names(""))]
-        );
-        assert_eq!(
-            stages(&plan, false, Until::Producers),
-            [Groups(names("r")), Producers(names("w")), Groups(names("z")), connectors()]
-        );
+        let (groups, connectors) = (|| Groups(names("r w z")), || Connectors(names("c")));
+        assert_eq!(stages(&plan, true, Until::Producers), [groups(), connectors(), Producers(names(""))]);
+        assert_eq!(stages(&plan, false, Until::Producers), [groups(), Producers(names("")), connectors()]);
         assert_eq!(stages(&plan, false, Until::Consumers), [Groups(names("r"))]);
         assert_eq!(stages(&plan, false, Until::Linked), []);
-        plan.waves.canary = Some("w".into());
-        assert_eq!(
-            stages(&plan, false, Until::Producers),
-            [Producers(names("w")), Groups(names("r z")), connectors()]
+    }
+
+    #[test]
+    fn only_applications_with_state_or_transactions_move_together() {
+        let mut plan = plan(
+            "topics: [t]\ngroups: [{name: r}, {name: w, writes: [t], after: [s]}, {streams: s, writes: [t]}, \
+             {name: x, writes: [t], transactional_ids: [x-0]}]",
         );
+        let together = ["r", "w", "s", "x"].map(|group| plan.groups_moving_with(group).join(" "));
+        assert_eq!(together, ["", "", "x", "s"]);
+        let sorted = |stage: Stage| match stage {
+            Groups(names) | Producers(names) | Connectors(names) => {
+                Vec::from_iter(BTreeSet::from_iter(names)).join(" ")
+            }
+        };
+        let order =
+            |plan: &Plan| Vec::from_iter(stages(plan, false, Until::Producers).into_iter().map(sorted));
+        assert_eq!(order(&plan), ["r", "s x", "w"]);
+        plan.waves.canary = Some("s".into());
+        assert_eq!(order(&plan), ["s x", "r w"]);
     }
 
     #[test]

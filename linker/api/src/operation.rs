@@ -41,6 +41,9 @@ pub struct Request {
     /// Set by the service for the dry run of a group whose command moves all groups of the family.
     #[serde(skip)]
     pub with_family: bool,
+    /// The move is one half of a rollback drill, whose other half follows at once.
+    #[serde(skip)]
+    pub is_drill: bool,
     /// Set by the service for a drill: the move stops the group for this many milliseconds, and is then
     /// undone.
     #[serde(skip)]
@@ -67,6 +70,7 @@ impl Request {
             when_ready_ms: None,
             with_producers: false,
             with_family: false,
+            is_drill: false,
             hold_ms: None,
             accept: Vec::new(),
             accepts: Vec::new(),

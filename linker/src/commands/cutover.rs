@@ -108,8 +108,11 @@ impl Service {
         self.runner
             .spawn(verb.into(), &running.clone(), None, request.clone(), move |operation| async move {
                 operation.limit_to(Scope::Producers);
+                let writers = Box::pin(running.ready_writers(verb, &request, &operation)).await;
                 CommandResult::of(
-                    running.move_producers(verb, direct, &service.measuring, &request, &operation).await,
+                    running
+                        .move_producers(verb, &writers, direct, &service.measuring, &request, &operation)
+                        .await,
                 )
             })
             .await

@@ -129,6 +129,7 @@ impl RollbackDrill {
 
     async fn start_move(&self, verb: MoveKind, group: &str) -> Result<Arc<Operation>, LinkerError> {
         let mut request = self.drill.request.clone();
+        request.is_drill = true;
         request.reason =
             format!("rollback drill: {}", request.reason).trim_end_matches([':', ' ']).to_owned();
         self.service.move_groups(verb, self.drill.family.name(), Some(group), &request).await

@@ -176,7 +176,9 @@ fn fix_that_ends_link(family: &str, topic: &str, kind: HaltKind, phase: &Phase, 
         }),
         Phase::ClientsMoved { has_own_group: true, .. } if kind == HaltKind::CopyDamaged => {
             Fix::with(FixAction::Rollback.of(family), |command| {
-                format!("roll back the family's groups with {command}; {then_cancel}")
+                format!(
+                    "start the groups' consumers on the source, and roll back the family's groups with {command}; {then_cancel}"
+                )
             })
         }
         Phase::ClientsMoved { clients, .. } if kind == HaltKind::CopyDamaged => {

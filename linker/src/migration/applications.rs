@@ -1,4 +1,5 @@
 //! `--producers` moves the groups that write the family's topics (`writes:`) together with its producers.
+//! A group that is not ready stays behind where it can continue to run ([`Running::ready_writers`]).
 //!
 //! All their gates are checked first. Then they move in an order in which every intermediate state is safe:
 //! an application never runs on a cluster that rejects its output. So an interrupted move loses nothing, and
@@ -7,7 +8,7 @@
 //! Kafka Streams and transactional applications have no such state. The producers move while these are
 //! stopped ([`crate::producers::joint`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -16,7 +17,8 @@ use towpath_api::{Outcome, Request, exit};
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::{CommandResult, Operation};
-use towpath_plans::gates::GateName;
+use towpath_linker_base::safeguard::Safeguard;
+use towpath_plans::gates::{GateName, Verdict};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{MoveKind, Route};
 use towpath_wire::client::TopicPartition;
@@ -24,15 +26,78 @@ use towpath_wire::client::admin::OffsetSpec;
 
 use crate::family::Running;
 use crate::moves::Mover;
+use crate::producers::early::has_early_writes;
 use crate::producers::joint::Coordinator;
 use crate::producers::{Direct, Producers};
 use crate::readiness::measuring::Measuring;
 
 impl Running {
-    /// Moves the producers, and the groups of applications that are among them.
+    /// The groups that write the family's topics.
+    pub(super) fn writers(&self) -> BTreeSet<String> {
+        let plan = &self.link.plan;
+        plan.groups.iter().filter(|group| plan.is_written_by(group)).map(|group| group.name.clone()).collect()
+    }
+
+    /// Whether a group that moves with the producers has stopped, because all its instances wait on the target.
+    pub(super) fn has_stopped_application(&self) -> bool {
+        let plan = &self.link.plan;
+        let mut applications = plan.groups.iter().filter(|group| plan.moves_with_producers(group));
+        applications
+            .any(|group| self.movers.get(&group.name).is_some_and(|it| it.has_stopped(MoveKind::Cutover)))
+    }
+
+    /// The writers that `--producers` moves now. An ordinary application without instances on the destination
+    /// stays behind, because its output is copied or forwarded. While others wait for a cutover to a Kafka
+    /// target, so does any group that is blocked.
+    pub(crate) async fn ready_writers(
+        &self,
+        verb: MoveKind,
+        request: &Request,
+        operation: &Operation,
+    ) -> BTreeSet<String> {
+        let (link, mut writers) = (&self.link, self.writers());
+        let is_kafka = !link.mirror.features.forwards_producers;
+        // Nothing copies the direct writes to the source after a cutover to the bundled broker.
+        if (verb == MoveKind::Cutover && !is_kafka) || Safeguard::WriterMovesAlone.is_off() {
+            return writers;
+        }
+        let is_urgent =
+            verb == MoveKind::Cutover && (has_early_writes(link) || self.has_stopped_application());
+        let request = Request { with_producers: true, ..request.clone() };
+        let mut left_behind = BTreeSet::new();
+        for group in link.plan.move_order().into_iter().filter(|group| writers.contains(&group.name)) {
+            let Some(mover) = self.movers.get(&group.name) else { continue };
+            if !(is_urgent || group.is_ordinary()) {
+                continue;
+            }
+            let Some(gates) = Box::pin(mover.gates(verb, &request)).await else { continue };
+            let lacks_members = gates.refusing().iter().any(|gate| gate.name == GateName::MembersReady);
+            let stays = if verb == MoveKind::Cutover && group.after.iter().any(|it| left_behind.contains(it))
+            {
+                true
+            } else if is_urgent {
+                // If only this group waits, the command must fail with the cause.
+                gates.verdict != Verdict::Pass && (has_early_writes(link) || !mover.has_stopped(verb))
+            } else {
+                lacks_members && !gates.has(GateName::ExactlyOnce)
+            };
+            if stays {
+                operation.step(
+                    Some(&group.name),
+                    format!("the group is not ready, and stays on the {}", verb.leaving()),
+                );
+                left_behind.insert(group.name.clone());
+            }
+        }
+        writers.retain(|name| !left_behind.contains(name));
+        writers
+    }
+
+    /// Moves the producers together with these `writers`.
     pub(crate) async fn move_producers(
         &self,
         verb: MoveKind,
+        writers: &BTreeSet<String>,
         mut direct: Direct,
         measuring: &Arc<Measuring>,
         request: &Request,
@@ -43,7 +108,7 @@ impl Running {
             measuring.update_scorecard(link.family()).await?;
         }
         let mut groups = plan.move_order();
-        groups.retain(|group| plan.is_written_by(group));
+        groups.retain(|group| writers.contains(&group.name));
         if verb == MoveKind::Rollback {
             groups.reverse();
         }

@@ -1,5 +1,6 @@
-//! Cuts the producers over before the last group, if a redeployed service already writes to a Kafka target
-//! ([`crate::producers::early`]). The groups on the source would lack its records until their own moves.
+//! Cuts the producers over before their turn, in two cases. A redeployed service already writes to a Kafka target
+//! ([`crate::producers::early`]), and the groups on the source would lack its records until their own moves. Or
+//! all instances of an application that moves with the producers already wait on the target.
 //!
 //! The groups do not wait for this cutover, because its gates may never pass.
 
@@ -8,7 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use towpath_linker_base::error::Side;
 use towpath_linker_base::operation::Scope;
+use towpath_linker_base::safeguard::Safeguard;
+use towpath_linker_base::state::Part;
 use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::migration::Until;
 
@@ -19,25 +23,46 @@ use crate::producers::early::has_early_output;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+impl Running {
+    pub(super) fn needs_producers_early(&self) -> bool {
+        self.link.mirror.origin() == Side::Source
+            && (has_early_output(&self.link) || self.has_stopped_application())
+    }
+
+    /// The groups that an early cutover waits for. On a Kafka target, every group can follow later.
+    pub(super) fn awaited_writers(&self) -> BTreeSet<String> {
+        if self.link.mirror.features.forwards_producers || Safeguard::WriterMovesAlone.is_off() {
+            self.writers()
+        } else {
+            BTreeSet::new()
+        }
+    }
+}
+
 impl ArmedMove {
-    pub(super) async fn run_group_stage(&self, running: &Arc<Running>, groups: Vec<String>) {
+    /// Moves the groups of a stage, and beside them the producers if that cannot wait.
+    pub(super) async fn run_group_stage(&self, running: &Arc<Running>, scope: Scope, groups: Vec<String>) {
         let stage_ended = CancellationToken::new();
         let names = BTreeSet::from_iter(groups);
+        // The stage of the producers would only compete with an early cutover that waits for the same groups.
+        let is_redundant =
+            scope == Scope::Producers && names.is_subset(&running.awaited_writers()) && !names.is_empty();
         let moving = async {
-            ArmedGroups::new(self, running.clone(), Scope::Family).run(&names).await;
+            ArmedGroups::new(self, running.clone(), scope).run(&names).await;
             stage_ended.cancel();
         };
-        let early = self.cut_over_early(running, &stage_ended);
+        let early = async {
+            if !is_redundant {
+                self.cut_over_early(running, &stage_ended).await;
+            }
+        };
         tokio::join!(Box::pin(moving), Box::pin(early));
     }
 
     async fn cut_over_early(&self, running: &Arc<Running>, stage_ended: &CancellationToken) {
         let link = &running.link;
-        if link.mirror.features.forwards_producers {
-            return;
-        }
         let may_move_producers = || self.options().is_some_and(|options| options.until == Until::Producers);
-        while !(has_early_output(link) && may_move_producers()) {
+        while !(running.needs_producers_early() && may_move_producers()) {
             if stage_ended
                 .run_until_cancelled(link.mirror.polls.next(Poll::Memory, POLL_INTERVAL))
                 .await
@@ -46,10 +71,21 @@ impl ArmedMove {
                 return;
             }
         }
-        let step = format!("a producer already writes to {}, so the producers move early", link.target.name);
-        self.operation.step(None, step);
-        let writers = link.plan.groups.iter().filter(|group| link.plan.is_written_by(group));
-        let writers: BTreeSet<String> = writers.map(|group| group.name.clone()).collect();
-        ArmedGroups::early_producers(self, running.clone(), stage_ended.clone()).run(&writers).await;
+        let reason =
+            if has_early_output(link) { "a producer already writes to" } else { "an application waits on" };
+        self.operation.step(None, format!("{reason} {}, so the producers move early", link.target.name));
+        ArmedGroups::early_producers(self, running.clone(), stage_ended.clone())
+            .run(&running.awaited_writers())
+            .await;
+    }
+
+    /// Whether an early cutover may begin now. Applications wait for it, so neither the window nor the rollback
+    /// of a group delays it.
+    pub(super) fn may_cut_over_early(&self, running: &Running) -> bool {
+        let was_rolled_back = self
+            .migrations
+            .journal
+            .with(|recorded| recorded.rolled_back_in(&self.armed.family).contains(&Part::Producers));
+        !was_rolled_back && self.may_follow(running) && self.are_alarms_clear(running)
     }
 }

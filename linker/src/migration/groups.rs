@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{join_all, select_all};
@@ -12,22 +13,23 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, Wait, exit};
 use towpath_env::retry::RetryPolicy;
-use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::{CommandResult, Scope};
 use towpath_linker_base::state::Part;
-use towpath_plans::gates::{Verdict, shell_option};
+use towpath_plans::gates::{GateReport, Verdict, shell_option};
 use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::rollout::{Counts, Quorum};
 use towpath_plans::transition::MoveKind;
 
 use super::ArmedMove;
+use super::follow::Claim;
 use super::pacing::{Pacing, Slot, Slots};
 use super::waves::Waves;
 use crate::family::{Running, mover_of};
 use crate::moves::{Blocked, Mover};
 use crate::producers::Direct;
-use crate::producers::early::{has_early_output, has_early_writes};
+use crate::producers::early::{has_early_writes, is_early_write};
 use crate::runner::requested;
 
 /// The delays until gates that block a move are evaluated again.
@@ -42,7 +44,8 @@ const PREVIEW_INTERVAL: Duration = Duration::from_secs(15);
 /// How many groups have their gates evaluated at the same time.
 const EVALUATIONS_MAX: usize = 16;
 /// The delays after failed attempts.
-const ATTEMPT_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(2), Duration::from_secs(600));
+pub(super) const ATTEMPT_RETRIES: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_secs(2), Duration::from_secs(600));
 /// An attempt that is undone has paused the consumers. After this many, the move waits until it has none to
 /// pause.
 const UNDONE_MAX: u32 = 3;
@@ -58,6 +61,8 @@ pub(super) struct ArmedGroups<'a> {
     scope: Scope,
     /// The migration's `--until` when this stage began; `None` for any other armed move.
     until: Option<Until>,
+    /// [`ArmedMove::returns`] when this stage began.
+    returns: u32,
     waves: Waves,
     pacing: Arc<Pacing>,
     evaluations: Semaphore,
@@ -92,6 +97,7 @@ impl Unit {
 struct Permits<'a> {
     _place: SemaphorePermit<'a>,
     _turn: SemaphorePermit<'a>,
+    _claim: Claim<'a>,
     slot: Slot<'a>,
 }
 
@@ -110,6 +116,7 @@ impl<'a> ArmedGroups<'a> {
             running,
             scope,
             until: armed_move.options().map(|it| it.until),
+            returns: armed_move.returns.load(Ordering::Relaxed),
             evaluations: Semaphore::new(EVALUATIONS_MAX),
             last_check: Mutex::default(),
             stage_ended: None,
@@ -138,6 +145,11 @@ impl<'a> ArmedGroups<'a> {
         } else {
             groups.into_iter().map(|group| BTreeMap::from([group])).collect()
         };
+        // An earlier move in the other direction may have left its results.
+        self.running
+            .blockers
+            .lock()
+            .retain(|part, _| !matches!(part, Part::Group(name) if names.contains(name)));
         let (mut moving, mut waits) = (Vec::new(), Vec::new());
         for groups in units {
             let wait = CancellationToken::new();
@@ -166,7 +178,7 @@ impl<'a> ArmedGroups<'a> {
                 () = wait.cancelled() => return self.has_arrived(&names),
                 permits = Box::pin(self.ready(&mut unit)) => permits,
             };
-            let result = CommandResult::of(permits.slot.run(Box::pin(self.attempt(group))).await);
+            let result = CommandResult::of(permits.slot.run(Box::pin(self.attempt(group, &names))).await);
             permits.slot.release(unit.groups.values().filter_map(|mover| mover.take_load()).max());
             if result.exit_code == exit::DONE {
                 return true;
@@ -201,7 +213,9 @@ impl<'a> ArmedGroups<'a> {
                 .step(group, format!("attempt {} failed, and {next}: {cause}", unit.failures));
             let part = group.map_or(Part::Producers, |group| Part::Group(group.to_owned()));
             let fix = result.problem.and_then(|problem| problem.fix()).unwrap_or_default();
-            self.running.blockers.lock().insert(part, vec![Wait::new("the next attempt", cause, fix)]);
+            // The last attempts wait for all members, so their owners must not be told to wait.
+            let retry = Wait { group: names.first().cloned(), ..Wait::new("the next attempt", cause, fix) };
+            self.running.blockers.lock().insert(part, vec![retry]);
         }
     }
 
@@ -253,7 +267,7 @@ impl<'a> ArmedGroups<'a> {
             if !self.gates_pass(unit, &request, gate_slots).await {
                 unit.preview_at = Some(env.elapsed() + PREVIEW_INTERVAL);
             } else if let Some(place) = self.waves.place().await
-                && (self.skips_soak(unit) || self.armed_move.soak(&self.waves).await)
+                && (self.skips_soak() || self.armed_move.soak(&self.waves).await)
                 && let Ok(turn) = self.armed_move.turns.acquire_many(turns).await
             {
                 // The gates of a soak could fail during a wait in the queue.
@@ -268,8 +282,10 @@ impl<'a> ArmedGroups<'a> {
                     && self.may_move()
                     && !self.is_interrupted()
                     && !self.has_arrived(&Vec::from_iter(unit.groups.keys().cloned()))
+                    && let Some(claim) =
+                        self.armed_move.claims.claim(Vec::from_iter(unit.groups.keys().cloned()))
                 {
-                    return Permits { _place: place, _turn: turn, slot };
+                    return Permits { _place: place, _turn: turn, _claim: claim, slot };
                 }
                 blocked = 0;
             }
@@ -286,7 +302,9 @@ impl<'a> ArmedGroups<'a> {
             match self.has_quorum(unit, since) {
                 Some(true) => return,
                 // A gate that would block the move is reported now, before a redeploy depends on it.
-                Some(false) if unit.preview_at.is_some_and(|at| at <= env.elapsed()) => {
+                Some(false)
+                    if unit.preview_at.is_some_and(|at| at <= env.elapsed()) || !self.has_result(unit) =>
+                {
                     let _evaluation = self.evaluations.acquire().await;
                     // A preview does not queue for a slot, because the members may arrive meanwhile.
                     if let Some(mut slot) = self.pacing.previews.try_acquire() {
@@ -300,6 +318,12 @@ impl<'a> ArmedGroups<'a> {
             }
             select_all(marks.iter_mut().map(|mark| Box::pin(mark.polled()))).await;
         }
+    }
+
+    /// Owners wait until the gates have a result. The end of another armed move of the same group removes that result.
+    fn has_result(&self, unit: &Unit) -> bool {
+        let blockers = self.running.blockers.lock();
+        unit.groups.keys().any(|name| blockers.contains_key(&Part::Group(name.clone())))
     }
 
     /// `None`: a group has not been polled after `since`, or another command is in progress.
@@ -391,7 +415,10 @@ impl<'a> ArmedGroups<'a> {
 
     async fn evaluate_gates(&self, unit: &mut Unit, request: &Request) -> bool {
         for (name, mover) in self.pending(unit) {
-            let blocked = mover.blocked(self.armed_move.armed.verb, request).await;
+            let mut blocked = mover.blocked(self.armed_move.armed.verb, request).await;
+            if blocked.is_none() && self.would_write_early(&name, &mover) {
+                blocked = Blocked::by_gates(PRODUCERS, Box::pin(self.producer_gates(unit, request)).await);
+            }
             if !self.publish(unit, Part::Group(name), blocked, request) {
                 return false;
             }
@@ -399,33 +426,46 @@ impl<'a> ArmedGroups<'a> {
         if !self.producers_remain() {
             return true;
         }
-        let (running, verb) = (&self.running, self.armed_move.armed.verb);
-        let polled = Box::pin(async {
-            if verb == MoveKind::Cutover {
-                self.armed_move.migrations.measuring.measure_if_due(running, &mut unit.measured).await?;
-            }
-            if verb == MoveKind::Cutover && self.is_migration() {
-                running.movers.values().try_for_each(|mover| mover.check_progress())?;
-            }
-            let mut direct = self.direct();
-            running.declare_writers(verb, &mut direct).await?;
-            let report =
-                running.producers.poll_gates(verb, &direct, request, &self.armed_move.operation).await?;
-            // If MirrorMaker 2 is the early writer, the cutover would make its records circulate. Its alarm
-            // stops the migration, but the periodic check may not have raised that alarm yet.
-            if self.is_migration() && report.verdict == Verdict::Pass && has_early_writes(&running.link) {
-                running.link.other_topics.refresh(&running.link).await?;
-            }
-            Ok::<_, LinkerError>(report)
-        });
-        let blocked = Blocked::by_gates(PRODUCERS, polled.await);
+        let blocked = Blocked::by_gates(PRODUCERS, Box::pin(self.producer_gates(unit, request)).await);
         self.publish(unit, Part::Producers, blocked, request)
+    }
+
+    /// Whether the group still works on the source, and its readers would need an early cutover of the producers
+    /// after its move. The group then waits until the gates of that cutover pass.
+    fn would_write_early(&self, name: &str, mover: &Mover) -> bool {
+        let (link, plan) = (&self.running.link, &self.running.link.plan);
+        self.is_migration()
+            && !self.is_joint()
+            && is_early_write(link, Side::Target)
+            && plan.group(name).is_some_and(|group| plan.is_written_by(group))
+            && !mover.has_stopped(MoveKind::Cutover)
+    }
+
+    async fn producer_gates(&self, unit: &mut Unit, request: &Request) -> Result<GateReport, LinkerError> {
+        let (running, verb) = (&self.running, self.armed_move.armed.verb);
+        if verb == MoveKind::Cutover {
+            self.armed_move.migrations.measuring.measure_if_due(running, &mut unit.measured).await?;
+        }
+        // The early cutover to a Kafka target stops nobody, and readers wait for it.
+        let is_urgent = !self.is_joint() || (self.stage_ended.is_some() && unit.groups.is_empty());
+        if verb == MoveKind::Cutover && self.is_migration() && !is_urgent {
+            running.movers.values().try_for_each(|mover| mover.check_progress())?;
+        }
+        let mut direct = self.direct();
+        running.declare_writers(verb, &mut direct).await?;
+        let report = running.producers.poll_gates(verb, &direct, request, &self.armed_move.operation).await?;
+        // If MirrorMaker 2 is the early writer, the cutover would make its records circulate. Its alarm
+        // stops the migration, but the periodic check may not have raised that alarm yet.
+        if self.is_migration() && report.verdict == Verdict::Pass && has_early_writes(&running.link) {
+            running.link.other_topics.refresh(&running.link).await?;
+        }
+        Ok(report)
     }
 
     /// Shows the result of the gates in the steps and in the status. Returns whether they pass.
     fn publish(&self, unit: &mut Unit, part: Part, blocked: Option<Blocked>, request: &Request) -> bool {
         let Some(Blocked { kind, sentence, mut waits }) = blocked else {
-            self.running.blockers.lock().remove(&part);
+            self.running.blockers.lock().insert(part, Vec::new());
             return true;
         };
         let state =
@@ -446,8 +486,11 @@ impl<'a> ArmedGroups<'a> {
 
     /// Only a migration has conditions besides the gates.
     fn may_move(&self) -> bool {
+        if self.stage_ended.is_some() {
+            return self.running.needs_producers_early() && self.armed_move.may_cut_over_early(&self.running);
+        }
         !self.is_migration()
-            || ((!self.producers_remain() || self.are_producers_due())
+            || ((!self.producers_remain() || self.running.readers_before_producers().is_empty())
                 && self.armed_move.may_migrate(&self.running))
     }
 
@@ -466,17 +509,32 @@ impl<'a> ArmedGroups<'a> {
         may_move
     }
 
-    /// The groups on the source would lack the early writes for as long as the soak lasts.
-    fn skips_soak(&self, unit: &Unit) -> bool {
-        self.stage_ended.is_some() && unit.groups.is_empty()
+    /// Applications would wait for an early cutover for as long as the soak lasts.
+    fn skips_soak(&self) -> bool {
+        self.stage_ended.is_some()
     }
 
-    fn are_producers_due(&self) -> bool {
-        if self.stage_ended.is_some() {
-            has_early_output(&self.running.link)
-        } else {
-            self.running.readers_before_producers().is_empty()
+    /// The groups that move with the producers, if the attempt has waited for the groups `names`.
+    async fn writers(&self, names: &[String]) -> BTreeSet<String> {
+        let (running, ArmedMove { armed, operation, .. }) = (&self.running, self.armed_move);
+        if !self.is_migration() || running.link.mirror.features.forwards_producers {
+            return running.writers();
         }
+        if self.stage_ended.is_none() || !names.is_empty() {
+            return BTreeSet::from_iter(names.iter().cloned());
+        }
+        // Ordinary groups move by themselves, and a migration moves no group without redeployed members.
+        let mut writers = Box::pin(running.ready_writers(armed.verb, &armed.request, operation)).await;
+        let plan = &running.link.plan;
+        writers.retain(|name| {
+            plan.group(name).is_some_and(|group| !group.is_ordinary())
+                && running
+                    .movers
+                    .get(name)
+                    .and_then(|it| it.counts(armed.verb, Duration::ZERO))
+                    .is_some_and(|it| it.meet(Quorum::Half))
+        });
+        writers
     }
 
     fn producers_remain(&self) -> bool {
@@ -492,7 +550,7 @@ impl<'a> ArmedGroups<'a> {
     }
 
     /// Moves one group, or else the producers with their groups, as the command without `--when-ready` does.
-    async fn attempt(&self, group: Option<&str>) -> Result<CommandResult<()>, LinkerError> {
+    async fn attempt(&self, group: Option<&str>, names: &[String]) -> Result<CommandResult<()>, LinkerError> {
         let ArmedMove { migrations, operation, armed, results, .. } = self.armed_move;
         let (link, verb, request) = (&self.running.link, armed.verb, &armed.request);
         // The evidence attributes a move to the latest request, and other people may have made requests since
@@ -501,9 +559,10 @@ impl<'a> ArmedGroups<'a> {
         let triggered = requested(verb.into(), group, &Request { reason, ..request.clone() }, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), triggered).await?;
         let Some(group) = group else {
+            let writers = self.writers(names).await;
             let result = self
                 .running
-                .move_producers(verb, self.direct(), &migrations.measuring, request, operation)
+                .move_producers(verb, &writers, self.direct(), &migrations.measuring, request, operation)
                 .await?;
             return Ok(result.wrap(|outcome| results.lock().joint = outcome));
         };
@@ -535,6 +594,7 @@ impl<'a> ArmedGroups<'a> {
     fn is_interrupted(&self) -> bool {
         self.armed_move.is_interrupted(&self.running)
             || self.armed_move.options().map(|it| it.until) != self.until
+            || self.armed_move.returns.load(Ordering::Relaxed) != self.returns
             || self.stage_ended.as_ref().is_some_and(CancellationToken::is_cancelled)
     }
 }

@@ -4,7 +4,7 @@
 //! plan. This file arms, resumes and ends it, and [`groups`] moves each group when the group is ready.
 //!
 //! A migration (`towpath migrate`) is an armed move with several [`stages`]; [`start`] creates it.
-//! Beside a stage of groups, it may cut the producers over [`early`].
+//! Beside its stages, it may cut the producers over [`early`], and lets a group [`follow`] its instances.
 //! The CLI links the plans first, in `linker/cli/src/commands/migrate.rs`. A migration never runs `complete`.
 //!
 //! [`waves`] schedules the groups of every move of a whole family, armed or not. [`pacing`] limits the
@@ -13,6 +13,7 @@
 mod applications;
 mod connectors;
 mod early;
+mod follow;
 mod groups;
 mod pacing;
 mod soak;
@@ -22,6 +23,7 @@ pub(crate) mod waves;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -38,6 +40,7 @@ use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
+use self::follow::Claims;
 use self::groups::{ArmedGroups, TURNS};
 use self::pacing::Pacing;
 use self::waves::Waves;
@@ -199,6 +202,8 @@ impl Migrations {
             armed,
             results: Mutex::default(),
             turns: Semaphore::new(TURNS as usize),
+            claims: Claims::default(),
+            returns: AtomicU32::new(0),
         };
         // If the service stops, the operation does not end: its clients follow it in the next service.
         self.tasks.spawn(async move {
@@ -251,6 +256,9 @@ struct ArmedMove {
     /// The attempt of a group takes one permit and that of the producers takes all, so that an [`early`] cutover
     /// does not reverse the mirror during a group's pause.
     turns: Semaphore,
+    claims: Claims,
+    /// How often a group has followed its instances to the source. Each time, the stage begins again.
+    returns: AtomicU32,
 }
 
 #[derive(Default)]
@@ -355,8 +363,8 @@ impl ArmedMove {
             .get(&self.armed.family)
             .ok()
             .filter(|it| it.next_stage(Until::Producers).is_none());
-        let waits = running.iter().flat_map(|running| running.completion_waits(&status::family(running)));
-        waits.map(|wait| format!("do not deny access on the source yet; {wait}")).collect()
+        let waits = running.iter().flat_map(|running| running.remaining_work(&status::family(running)));
+        waits.map(|wait| wait.sentence()).collect()
     }
 
     /// The current options, if this is a migration.

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, Wait, exit};
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::LinkerError;
@@ -19,7 +21,7 @@ use towpath_plans::migration::{Stage, Until};
 use towpath_plans::transition::MoveKind;
 
 use super::ArmedMove;
-use super::groups::{ArmedGroups, GATES_RETRIES};
+use super::groups::GATES_RETRIES;
 use super::waves::Waves;
 use crate::family::Running;
 use crate::family::next_step::describe;
@@ -43,18 +45,28 @@ enum ConnectorStage {
 impl ArmedMove {
     /// Returns whether the migration has finished all stages up to `--until`.
     pub(super) async fn run_stages(&self, running: &Arc<Running>) -> bool {
-        tokio::select! {
-            biased;
-            has_finished = Box::pin(self.advance(running)) => has_finished,
-            () = self.report_waits(running) => false,
-        }
+        let (is_compared, ended) = (AtomicBool::new(false), CancellationToken::new());
+        let stages = async {
+            let has_finished = tokio::select! {
+                biased;
+                has_finished = Box::pin(self.advance(running, &is_compared)) => has_finished,
+                () = self.report_waits(running) => false,
+            };
+            ended.cancel();
+            has_finished
+        };
+        let (has_finished, ()) =
+            tokio::join!(stages, Box::pin(self.follow_instances(running, &is_compared, &ended)));
+        // A group may have followed its instances to the source meanwhile.
+        has_finished && running.next_stage(self.options().unwrap_or_default().until).is_none()
     }
 
-    async fn advance(&self, running: &Arc<Running>) -> bool {
+    async fn advance(&self, running: &Arc<Running>, is_compared: &AtomicBool) -> bool {
         tokio::select! {
             () = Box::pin(self.compare(running)) => {}
             () = self.until(|| self.is_interrupted(running)) => return false,
         }
+        is_compared.store(true, Ordering::Relaxed);
         let (mut announced, mut delays) = (None, GATES_RETRIES.delays(&running.link.env));
         let next_stage = || running.next_stage(self.options().unwrap_or_default().until);
         while !self.is_interrupted(running) {
@@ -79,7 +91,7 @@ impl ArmedMove {
 
     async fn run_stage(&self, running: &Arc<Running>, stage: Stage) {
         match stage {
-            Stage::Groups(groups) => self.run_group_stage(running, groups).await,
+            Stage::Groups(groups) => self.run_group_stage(running, Scope::Family, groups).await,
             Stage::Connectors(names) => _ = self.move_connectors(running, &names).await,
             Stage::Producers(groups) => {
                 // On a Kafka target, a sink that moves while producers write to both sides may receive
@@ -87,9 +99,7 @@ impl ArmedMove {
                 if self.move_connectors(running, &running.link.plan.connectors).await
                     == ConnectorStage::AllMoved
                 {
-                    ArmedGroups::new(self, running.clone(), Scope::Producers)
-                        .run(&BTreeSet::from_iter(groups))
-                        .await;
+                    self.run_group_stage(running, Scope::Producers, groups).await;
                 }
             }
         }
@@ -222,20 +232,25 @@ impl ArmedMove {
 
     /// Whether a move may begin now, as far as people's decisions and the alarms are concerned.
     pub(super) fn may_migrate(&self, running: &Running) -> bool {
-        if !running.interventions().is_empty() {
-            return false;
-        }
-        // A rollback or a drill has no journal entry until its first move begins.
+        running.interventions().is_empty() && !self.is_opposed() && self.are_alarms_clear(running)
+    }
+
+    /// A rollback or a drill has no journal entry until its first move begins.
+    pub(super) fn is_opposed(&self) -> bool {
         let opposing = self.migrations.operations.map_of(&self.armed.family, |it| {
             it.exit_code.is_none() && !it.request.dry_run && it.verb.opposes_migration()
         });
+        opposing.contains(&true)
+    }
+
+    pub(super) fn are_alarms_clear(&self, running: &Running) -> bool {
         // After a restart, a group's alarms are known only once the group has been polled.
         let is_polled = running.movers.values().all(|mover| {
             mover.with_last_poll(|status| status.observed_ms > 0) == Some(true) || mover.state().is_over()
         });
         // The same holds for starvation, whose alarms are not stored.
         let are_alarms_known = is_polled && running.starvation.is_checked();
-        !opposing.contains(&true) && are_alarms_known && !running.alarms().iter().any(Alarm::stops_migration)
+        are_alarms_known && !running.alarms().iter().any(Alarm::stops_migration)
     }
 
     async fn pause(&self, why: &str) {

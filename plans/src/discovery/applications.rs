@@ -32,7 +32,7 @@ pub(super) fn companions_of(
     companions(&consumer, topics, &consumers_of)
 }
 
-/// The topics of its family that a group writes according to their names.
+/// The topics of its family that a group may write according to their names.
 pub(super) fn implied_outputs(
     inventory: &Inventory,
     family: &ProposedFamily,

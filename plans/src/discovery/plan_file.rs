@@ -12,6 +12,7 @@ use super::redeploy::held_because;
 use crate::gates::{UnsupportedGroup, is_internal_topic, is_thread_transactional_id};
 use crate::model::{format_count, format_rounded, is_plain};
 use crate::topics::is_per_cluster;
+use crate::topics::{Companion, CompanionKind};
 
 const COMMENT_COLUMNS: usize = 110;
 /// The most sentences about edges in one plan.
@@ -245,10 +246,18 @@ fn group(
     let sinks = inventory.connectors().filter(|sink| sink.group.as_ref() == Some(&group.name));
     let dead_letters = sinks.flat_map(|sink| &sink.writes).filter(|topic| !group.writes.contains(topic));
     let implied = implied_outputs(inventory, family, group);
-    for companion in &implied {
-        file.comment("    ", &format!("{} has the name of {}.", companion.topic, companion.role));
+    // The name of a dead letter topic fits every reader of its input, so it proves no writer.
+    let mut own = Vec::new();
+    for Companion { topic, kind, role } in &implied {
+        if *kind == CompanionKind::State || is_internal_topic(&group.name, topic) {
+            file.comment("    ", &format!("{topic} has the name of {role}."));
+            own.push(topic);
+        } else {
+            let advice = "If this group writes it, and its order matters, list it under `writes`.";
+            file.comment("    ", &format!("{topic} has the name of {role}. {advice}"));
+        }
     }
-    let others = dead_letters.chain(implied.iter().map(|companion| &companion.topic));
+    let others = dead_letters.chain(own);
     file.list("writes", group.writes.iter().chain(internal_topics).chain(others));
     if group.streams.is_some() && group.writes.is_empty() {
         file.comment("    ", "Sink topics cannot be found if the producer is not idempotent, which is the default before Kafka 3.0.");

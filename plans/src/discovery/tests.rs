@@ -199,7 +199,7 @@ fn transactions_connectors_and_narrow_principals_join_families() {
 }
 
 #[test]
-fn an_application_is_one_family_and_its_plan_lists_what_the_framework_writes() {
+fn an_application_is_one_family_and_only_a_state_topic_is_proven_by_its_name() {
     let groups = [
         ("billing", "orders"),
         ("billing-retry", "orders-retry"),
@@ -214,7 +214,7 @@ fn an_application_is_one_family_and_its_plan_lists_what_the_framework_writes() {
     assert!(proposal.families.iter().any(|family| family.name == "v"));
     let plans = plans(&inventory, &proposal);
     let writes = |name| plans.iter().find_map(|file| file.plan.group(name)).unwrap().writes.join(" ");
-    assert_eq!(["billing", "audit", "q"].map(writes), ["orders-dlt orders-retry", "", "changelog__q--v--n"]);
+    assert_eq!(["billing", "audit", "q"].map(writes), ["", "", "changelog__q--v--n"]);
 }
 
 #[test]

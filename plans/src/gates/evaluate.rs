@@ -25,8 +25,9 @@ pub struct GateContext<'a> {
     pub is_share: bool,
 }
 
-/// Evaluates every gate of a move. Members, the rollback window, the diff and the lag never block a rollback.
-/// It requires only what its steps need, and that the source is not known to deny the consumers.
+/// Evaluates the gates of a move. The rollback window, the diff and the lag never block a rollback. It requires
+/// only what its steps need, and that the source is not known to deny the consumers. Its gate `members-ready`
+/// is evaluated separately.
 pub fn evaluate(context: &GateContext<'_>, seen: &Observations) -> GateReport {
     let judge = Evaluator { context: *context, limits: &context.plan.gates };
     let mut gates = vec![
@@ -459,6 +460,9 @@ impl Evaluator<'_> {
         let now = Observed { value: (), at_ms: self.context.now_ms };
         self.gate(GateName::After, limit, Some(&now), |()| {
             match after.iter().find(|group| !seen.moved.get(*group).copied().unwrap_or(false)) {
+                Some(group) if seen.has_left => Finding::pass(format!(
+                    "{group} has not moved, but all instances already wait on the target"
+                )),
                 Some(group) => {
                     let fix = format!("cut over {group} first");
                     Finding::fail(
@@ -540,6 +544,8 @@ impl Evaluator<'_> {
             for topic in written.iter().filter(|topic| plan.mirrors(topic) || plan.uses.contains(topic)) {
                 let family = seen.mirrored.get(topic).unwrap_or(&plan.family);
                 let (why, fix) = match (verb, seen.outputs.get(topic)) {
+                    // Kafka accepts the output, and an early producer cutover copies it to the source.
+                    (MoveKind::Cutover, Some(O::OneWay)) if group.is_ordinary() && !seen.writers_wait => continue,
                     (MoveKind::Rollback, Some(O::Promoted)) | (MoveKind::Cutover, Some(O::OneWay)) => {
                         ("whose producers are still on the cluster that the group leaves", format!("towpath {verb} {family} --producers"))
                     }

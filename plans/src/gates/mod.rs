@@ -58,7 +58,7 @@ pub use quiet_period::{
 };
 pub use readiness::evaluate_readiness;
 pub use risk::{Acceptance, GatedCommand, RISKS, Risk, RiskSpec};
-pub use rolling::{ReturnObserved, evaluate_return};
+pub use rolling::{HeldReturnObserved, ReturnObserved, evaluate_held_return, evaluate_return};
 pub use schemas::{SchemasObserved, TopicSchemas, evaluate_schemas};
 pub use seats::{Obstacle, SeatsObserved};
 pub use shell::{shell_option, shell_word};
@@ -162,13 +162,14 @@ pub enum GateName {
     /// Compares the number of members that are held on the target with the number that are active on the
     /// source. Without held members, the group consumes nothing after the switch.
     ///
-    /// - Applies to: cutover.
+    /// - Applies to: cutover, rollback.
     /// - Limit: at least as many held members as active members; with `--partitions`, at least one. With
     ///   `redeploy: rolling`, at least half of the instances must connect through the target. Each topic that the
-    ///   active members subscribe to needs such a member. `gates.members_ready: false` disables the limit. The gate
-    ///   also blocks the rollback of a rolling group if its instances can be neither forwarded nor replaced.
-    /// - Fix: Start consumers with the target's `bootstrap.servers`, or accept the outage with
-    ///   `--accept members-ready`.
+    ///   active members subscribe to needs such a member. `gates.members_ready: false` disables the limit. The
+    ///   rollback of a running group needs one member on the source. That of a rolling group needs instances that
+    ///   can be forwarded or replaced.
+    /// - Fix: Start consumers with the destination's `bootstrap.servers`, or let `--when-ready` wait for them. Or
+    ///   accept the outage with `--accept members-ready`.
     MembersReady,
     /// Checks that every member can be made to give up its partitions and commit. Otherwise the move would
     /// remove members while they consume, and their uncommitted records would be redelivered. The gate also

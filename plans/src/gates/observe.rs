@@ -312,6 +312,13 @@ pub struct Observations {
     pub settings: Vec<String>,
     /// Whether each group of `after` is on the target.
     pub moved: BTreeMap<String, bool>,
+    /// Whether all instances wait on the destination, so that the group consumes nothing until it moves.
+    #[serde(default)]
+    pub has_left: bool,
+    /// Whether even an ordinary application needs the producer cutover of its output first. Only the
+    /// simulation sets this.
+    #[serde(default)]
+    pub writers_wait: bool,
     /// The topics of `writes` that a running link mirrors.
     #[serde(default)]
     pub outputs: BTreeMap<String, OutputObserved>,

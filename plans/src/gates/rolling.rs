@@ -1,8 +1,9 @@
-//! The gate `members-ready` for a group with `redeploy: rolling`.
+//! The gate `members-ready` for a group with `redeploy: rolling`, and for each rollback.
 
 use super::evaluate::{Evaluator, Finding, first_names, lacking_topics};
 use super::observe::Observations;
 use super::{Gate, GateName, Obstacle, Risk, Verdict};
+use crate::alarms::FixCommand;
 use crate::model::format_count;
 
 impl Evaluator<'_> {
@@ -36,6 +37,37 @@ impl Evaluator<'_> {
         gate.accepted = self.context.accepted.contains(&Risk::MembersReady) && gate.verdict != Verdict::Pass;
         gate
     }
+}
+
+/// The members of a running group that is not forwarded, before its rollback.
+#[derive(Clone, Copy, Debug)]
+pub struct HeldReturnObserved {
+    pub on_source: usize,
+    pub on_target: usize,
+    /// A fence rejects the instances on the source, so they cannot be counted.
+    pub is_fenced: bool,
+}
+
+/// `rollback` is the command that the gate blocks.
+pub fn evaluate_held_return(seen: HeldReturnObserved, rollback: FixCommand) -> Gate {
+    let observed = format!("{} on the target, {} held on the source", seen.on_target, seen.on_source);
+    let armed = FixCommand { when_ready: true, ..rollback };
+    let fix = format!(
+        "run `{armed}`, which waits until the consumers are redeployed with the source's bootstrap.servers; or pass \
+         --accept members-ready"
+    );
+    let finding = if seen.is_fenced {
+        let reason =
+            "the application stops unless it has an instance on the source, where the fence hides them";
+        Finding::fail(observed, reason, fix).offering(Risk::MembersReady)
+    } else if seen.on_source == 0 {
+        // An instance that has just been started, or was removed by the cutover, joins within seconds.
+        let reason = "the application would stop, because it has no instance on the source";
+        Finding::catching_up(observed, reason, fix).offering(Risk::MembersReady)
+    } else {
+        Finding::pass(observed)
+    };
+    finding.gate(GateName::MembersReady, "a running group has a member on the source".into())
 }
 
 /// The instances of a rolling group before its rollback.

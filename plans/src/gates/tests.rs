@@ -584,6 +584,8 @@ fn order_and_writing_groups_are_refused_by_name() {
     plan.groups[0].after = vec!["archive".into()];
     let mut seen = well();
     assert!(refusing(&plan, &seen).fix.contains("cut over archive first"));
+    let stopped = Observations { has_left: true, ..well() };
+    assert_eq!(judge(MoveKind::Cutover, &plan, &stopped).verdict, Verdict::Pass);
     seen.moved.insert("archive".into(), true);
     assert_eq!(judge(MoveKind::Cutover, &plan, &seen).verdict, Verdict::Pass);
     plan.groups[0].writes = vec!["alerts".into()];
@@ -596,7 +598,7 @@ fn order_and_writing_groups_are_refused_by_name() {
         (O::NotForwarded, [false, true, false]),
         (O::Forwarded, [true, true, false]),
         (O::Promoted, [true, false, false]),
-        (O::OneWay, [false, true, false]),
+        (O::OneWay, [true, true, false]),
         (O::BothWays, [true, true, true]),
     ] {
         seen.outputs.insert("views".into(), output);

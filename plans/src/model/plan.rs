@@ -8,6 +8,7 @@ use super::selector::TopicSelector;
 use crate::gates::{internal_topics_pattern, is_internal_topic, is_thread_transactional_id};
 use crate::readiness::{Domain, FailureKind};
 use crate::start::Start;
+use crate::topics::is_state_topic;
 
 /// A family's topics and consumer groups, the order in which the groups move, and the limits of the gates.
 ///
@@ -306,8 +307,8 @@ pub struct GroupPlan {
     /// be redelivered. `latest`: at the high watermark before the move, so older records are skipped. `none`:
     /// no offset is committed, and each consumer's `auto.offset.reset` applies.
     pub uncommitted: Uncommitted,
-    /// Topics that the group's application also produces to. If the family mirrors one of them, the group
-    /// also moves with a producer cutover or producer rollback.
+    /// Topics that the group's application also produces to. A move copies its earlier output first, so that
+    /// the output stays in order. If the family mirrors one of them, `--producers` also moves the group.
     pub writes: Vec<String>,
     /// Confirms that the group's Kafka Streams application has no sink topic.
     // Left out of the canonical form unless it is set, so that existing plans keep their hash.
@@ -471,6 +472,11 @@ impl GroupPlan {
     /// Whether the plan declares Kafka Streams or transactions.
     pub fn is_application(&self) -> bool {
         self.is_streams() || !self.transactional_ids.is_empty()
+    }
+
+    /// Whether the plan declares neither transactions nor state that is kept in topics.
+    pub fn is_ordinary(&self) -> bool {
+        !self.is_application() && !self.writes.iter().any(|topic| is_state_topic(&self.name, topic))
     }
 
     /// How the members are stopped, if they are to stay and wait. `None`: the plan asks for the fence.
@@ -719,10 +725,24 @@ pub enum RecordContents {
 }
 
 impl Plan {
-    /// Whether the application of `group` writes one of the plan's own topics, and so moves with their
-    /// producers.
+    /// Whether the application of `group` writes one of the plan's own topics.
     pub fn is_written_by(&self, group: &GroupPlan) -> bool {
         group.streams.is_some() || group.writes.iter().any(|topic| self.mirrors(topic))
+    }
+
+    /// Whether `group` has state or transactions in the plan's own topics, and so moves with their producers.
+    pub fn moves_with_producers(&self, group: &GroupPlan) -> bool {
+        self.is_written_by(group) && !group.is_ordinary()
+    }
+
+    /// The other groups that move together with this one, because the producers of a family move as a whole.
+    /// Empty for an ordinary application.
+    pub fn groups_moving_with(&self, group: &str) -> Vec<String> {
+        if !self.group(group).is_some_and(|it| self.moves_with_producers(it)) {
+            return Vec::new();
+        }
+        let others = self.groups.iter().filter(|it| it.name != group && self.moves_with_producers(it));
+        others.map(|it| it.name.clone()).collect()
     }
 
     /// A plan with every default, for tests and for `plan init`.

@@ -293,6 +293,22 @@ impl Rollout {
         Counts { topics_without_member, ..self.counts_at(verb, self.latest.at) }
     }
 
+    /// Whether all instances have left the active side, and wait on the destination of `verb`.
+    pub fn has_left(&self, verb: MoveKind) -> bool {
+        let counts = self.counts(verb);
+        self.stay.as_ref().is_some_and(|stay| stay.side == verb.leaving() && !stay.is_memberless)
+            && counts.forwarded == 0
+            && counts.remaining() == 0
+            && counts.meet(Quorum::Half)
+    }
+
+    /// Whether the owner has undone a redeploy, so that `verb` should undo the last move. The instances on the
+    /// destination may never have been stopped. So those of the active side must have run, because a person may
+    /// have moved the group ahead of them, and they must have been absent for longer than a rejoin takes.
+    pub fn has_returned(&self, verb: MoveKind) -> bool {
+        self.has_left(verb) && self.had_members() && self.stopped(verb, false).is_some()
+    }
+
     /// Whether the group has stopped, so that only `verb` lets it continue. `is_fenced`: the destination
     /// rejects members.
     pub fn stopped(&self, verb: MoveKind, is_fenced: bool) -> Option<Stopped> {

@@ -3,10 +3,13 @@
 //! A record does not name its application. But a held group has nothing to process, so a service writes its output
 //! to the target only once its group consumes there.
 
+use std::collections::BTreeSet;
+
+use super::{Consumer, companions};
 use crate::model::GroupPlan;
 use crate::transition::GroupMove;
 
-/// Fewer direct writes may be a person's test, unless a plan declares their writer.
+/// Fewer direct writes may be a person's test, unless a plan or the topic's name suggests their writer.
 const OUTPUT_OFFSETS_MIN: i64 = 5;
 
 /// Whether `offsets` direct writes to `topic` may be the output of this group's application.
@@ -17,6 +20,13 @@ pub fn may_be_output_of(group: &GroupPlan, record: &GroupMove, topic: &str, offs
     if group.writes.iter().any(|written| written == topic) {
         return true;
     }
-    let consumes_topic = record.cutover_finals().iter().any(|at| at.topic == topic);
-    !consumes_topic && offsets >= OUTPUT_OFFSETS_MIN
+    let finals = record.cutover_finals();
+    let inputs = BTreeSet::from_iter(finals.iter().map(|at| at.topic.as_str()));
+    if !inputs.contains(topic) && offsets >= OUTPUT_OFFSETS_MIN {
+        return true;
+    }
+    // Dead letters are rare, and their reader must not wait for the fifth.
+    let topics = Vec::from_iter(BTreeSet::from_iter(inputs.iter().copied().chain([topic])));
+    let consumer = Consumer { group: &group.name, inputs: Vec::from_iter(inputs), client_ids: Vec::new() };
+    companions(&consumer, &topics, &|_| Vec::new()).iter().any(|it| it.topic == topic)
 }

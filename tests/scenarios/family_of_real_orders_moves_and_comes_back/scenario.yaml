@@ -23,7 +23,7 @@ steps:
   # Before the rollback, or they would resume after their successors, and expect_delivered lists consumers in order.
   - stop_consumer: { name: popularity }
   - stop_consumer: { name: inventory }
-  - towpath: { run: "rollback orders --json", json: { exit_code: 0 } }
+  - towpath: { run: "rollback orders --accept members-ready --json", json: { exit_code: 0 } }
   - consume: { on: legacy, topics: [orders], as: popularity_again, group: popularity }
   - consume: { on: legacy, topics: [orders], as: inventory_again, group: inventory, client: java }
   - await_consumer: { name: popularity_again, more: 50 }

@@ -32,7 +32,7 @@ steps:
   - towpath: { run: "status inventory --json", within_s: 30, json: { groups: [{ alarms: [] }] } }
   - produce: { on: legacy, topic: prices, as: later, background: true, rate: 40, records: { seed: 3, bytes_max: 2000 } }
   - await_consumer: { name: t1, more: 100 }
-  - towpath: { run: "rollback inventory --group shelf --json", json: { exit_code: 0 } }
+  - towpath: { run: "rollback inventory --group shelf --accept members-ready --json", json: { exit_code: 0 } }
   - stop_consumer: { name: s1 }
   - consume: { on: legacy, topics: [stock, prices], as: s2, group: shelf }
   - await_consumer: { name: s2, assigned: 5, more: 50 }

@@ -19,13 +19,13 @@ steps:
   - towpath: { run: "cutover views --group ranker" }
   - consume: { on: target, topics: [views], as: t1, group: ranker, assignor: cooperative-sticky, commit: auto }
   - await_consumer: { name: t1, received: 20 }
-  - towpath: { run: "rollback views --group ranker --dry-run --json", exit: 3, says: ["raise group.max.size on the brokers to 10"] }
-  - towpath: { run: "rollback views --group ranker --accept orderly-stop", as: back, exit: 1, says: ["enough", "group.max.size is 4", "are redelivered: t1 at"] }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --dry-run --json", exit: 3, says: ["raise group.max.size on the brokers to 10"] }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --accept orderly-stop", as: back, exit: 1, says: ["enough", "group.max.size is 4", "are redelivered: t1 at"] }
   - shell: { run: "test -e evicted", within_s: 60 }
   - towpath: { run: "abort --reason enough" }
   - await_command: { name: back }
   - await_consumer: { name: t1, more: 200 }
-  - towpath: { run: "rollback views --group ranker --accept orderly-stop", exit: 1, says: ["pause_max", "are redelivered: t1 at"] }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --accept orderly-stop", exit: 1, says: ["pause_max", "are redelivered: t1 at"] }
   - await_consumer: { name: t1, more: 200 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, t1], loads: [load], renumbered: true, repeats: uncommitted }

@@ -20,7 +20,7 @@ steps:
   - await_consumer: { name: t1, assigned: 2, more: 20 }
   - await_consumer: { name: t2, assigned: 2, more: 20 }
   - stop_consumer: { name: s1, kill: true }
-  - towpath: { run: "rollback views --group ranker --json", json: { exit_code: 0 } }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --json", json: { exit_code: 0 } }
   - consume: { on: legacy, topics: [views], as: s2, group: ranker, protocol: consumer }
   - await_consumer: { name: s2, assigned: 4, more: 20 }
   - finish: { load: load }

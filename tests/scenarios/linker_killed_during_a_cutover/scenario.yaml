@@ -32,7 +32,7 @@ steps:
         - await_command: { name: killed }
         - towpath: { run: "cutover views --group ranker --accept members-ready" }
         - await_consumer: { name: target, more: 10 }
-        - towpath: { run: "rollback views --group ranker" }
+        - towpath: { run: "rollback views --group ranker --accept members-ready" }
         - await_consumer: { name: source, more: 10 }
   - finish: { load: load }
   - expect_delivered: { consumers: [source, target], loads: [load], repeats: uncommitted, evicted: [source, target] }

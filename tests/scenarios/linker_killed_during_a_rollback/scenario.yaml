@@ -27,12 +27,12 @@ steps:
         - kill: service
         - environment: { of: service, set: { TOWPATH_FAILPOINT: "${point}" } }
         - start: service
-        - shell: { run: "$TOWPATH rollback views --group ranker --service http://${service.http} || true", as: killed }
+        - shell: { run: "$TOWPATH rollback views --group ranker --accept members-ready --service http://${service.http} || true", as: killed }
         - await_exit: { node: service }
         - environment: { of: service }
         - start: service
         - await_command: { name: killed }
-        - towpath: { run: "rollback views --group ranker" }
+        - towpath: { run: "rollback views --group ranker --accept members-ready" }
         - await_consumer: { name: source, more: 10 }
         - towpath: { run: "cutover views --group ranker --accept members-ready" }
         - await_consumer: { name: target, more: 10 }

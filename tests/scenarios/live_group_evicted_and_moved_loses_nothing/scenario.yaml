@@ -28,7 +28,7 @@ steps:
   - await_consumer: { name: t2, assigned: 2, more: 50 }
   - await_consumer: { name: t3, assigned: 2, more: 50 }
   - await_acked: { load: load, more: 200 }
-  - towpath: { run: "rollback views --group ranker --json", json: { exit_code: 0 } }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --json", json: { exit_code: 0 } }
   - stop_consumer: { name: s1 }
   - stop_consumer: { name: s2 }
   - stop_consumer: { name: s3 }

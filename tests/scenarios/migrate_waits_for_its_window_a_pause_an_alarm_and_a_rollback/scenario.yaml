@@ -44,9 +44,9 @@ steps:
   - towpath: { run: "migrate views.yaml --until consumers", as: migration, says: ["group ranker was rolled back"] }
   - *ranker_stays
   - towpath: { run: "status views --json", json: { groups: [{ record: { attempt: 2 } }, { held_members: 1, record: { attempt: 0 } }] } }
-  # The only cure for this alarm is the cutover, so it must not stop the migration.
+  # A group whose instances have all gone does not wait for the person.
   - stop_consumer: { name: a1 }
-  - towpath: { run: "status views", within_s: 30, says: ["audit: the group has stopped"] }
+  - await_consumer: { name: a2, more: 10 }
   - towpath: { run: "cutover views --group ranker" }
   - await_command: { name: migration }
   - towpath: { run: "migrate views --detach" }

@@ -27,7 +27,7 @@ steps:
   - towpath: { run: "cutover views --json", json: { exit_code: 0 } }
   - await_consumer: { name: t1, assigned: 2, more: 50 }
   - await_consumer: { name: t2, assigned: 2, more: 50 }
-  - towpath: { run: "rollback views --json", json: { exit_code: 0 } }
+  - towpath: { run: "rollback views --accept members-ready --json", json: { exit_code: 0 } }
   - stop_consumer: { name: s1 }
   - stop_consumer: { name: s2 }
   - consume: { on: legacy, topics: [views], as: s3, group: ranker, login: *ranker }

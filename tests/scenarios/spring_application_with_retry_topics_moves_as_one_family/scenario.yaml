@@ -24,7 +24,7 @@ steps:
   - start_processors: { on: "${target}", kind: spring }
   - towpath: { run: "cutover orders ${options} --dry-run", within_s: 90 }
   - towpath: { run: "cutover orders ${options}" }
-  # `--producers` leaves the group of the dead letters, which writes nothing.
+  # `--producers` leaves the groups, because their plan lists no output.
   - towpath: { run: "cutover orders" }
   - shell: { run: "seq 21 40 | kcat -b ${${target}.bootstrap} -P -t orders" }
   - shell: { run: "grep -x 'dead 40' processors-on-${target}.log", within_s: 60 }

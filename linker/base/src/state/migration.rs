@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
-use towpath_plans::migration::{Stage, Until, Window, stages};
+use towpath_plans::migration::{Stage, Until, Window, stages, stages_with};
 use towpath_plans::transition::{ConnectorPhase, GroupState, MoveKind, ProducersState};
 
 use super::{Armed, Entry, FamilyRecord, Recorded};
+use crate::safeguard::Safeguard;
 
 /// The options of a migration. A person can change them while it runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +64,12 @@ impl FamilyRecord {
     }
 
     pub fn next_stage(&self, forwards_producers: bool, until: Until) -> Option<Stage> {
-        self.remaining(stages(&self.linked.plan, forwards_producers, until)).into_iter().next()
+        let all = if Safeguard::WriterMovesAlone.is_on() {
+            stages(&self.linked.plan, forwards_producers, until)
+        } else {
+            stages_with(&self.linked.plan, forwards_producers, until, false)
+        };
+        self.remaining(all).into_iter().next()
     }
 }
 

@@ -74,7 +74,8 @@ pub enum Entry {
     Disarmed { id: String },
     /// The new options of a migration.
     Migration { id: String, options: Migration },
-    /// The group's latest rollback was part of a drill, and not a decision against its cutover.
+    /// The group's latest rollback was part of a drill, or followed its instances. It is no decision against
+    /// its cutover.
     Rehearsed { family: String, group: String },
     /// A decision about a table. Versions without tables reject a journal that has one.
     Table { table: String, change: Box<TableChange> },

@@ -309,9 +309,11 @@ impl Filling<'_> {
         }
     }
 
+    /// A stopped group outweighs a subscriber that may not exist, and that each step checks for anyway.
     fn waits_for_patterns(&self, topic: &Topic, others: &OtherGroups) -> bool {
         let until_ms = topic.since_ms + PATTERNS_RESOLVED_MS;
-        let waits = *others == OtherGroups::HaveMembers && self.link.env.now_ms() < until_ms;
+        let is_awaited = self.link.filling.0.lock().awaited.contains(&topic.name);
+        let waits = *others == OtherGroups::HaveMembers && self.link.env.now_ms() < until_ms && !is_awaited;
         self.link.filling.0.lock().waits_until_ms = if waits { until_ms } else { 0 };
         waits
     }

@@ -45,8 +45,17 @@ struct Reported {
     written: u64,
     /// The end of the wait for consumers that subscribe by pattern.
     waits_until_ms: i64,
+    /// The topics for which a stopped group waits on the target.
+    awaited: BTreeSet<String>,
     /// By topic.
     alarms: BTreeMap<String, Alarm>,
+}
+
+impl FillingReport {
+    /// A group has stopped until this topic is mirrored.
+    pub(crate) fn mark_awaited(&self, topic: String) {
+        self.0.lock().awaited.insert(topic);
+    }
 }
 
 impl Link {

@@ -63,10 +63,18 @@ impl Readers {
                 "stop their consumers until the filling has ended, and delete their committed offsets of this topic there",
             ));
         }
-        let has_members =
-            others.groups.iter().any(|it| matches!(it.activity, Activity::Members | Activity::UnknownTopics));
+        // A group that has moved here would have consumed the topic on the source if its pattern matched, and
+        // could not have moved without the topic.
+        let has_members = others.groups.iter().any(|it| {
+            matches!(it.activity, Activity::Members | Activity::UnknownTopics) && !has_moved(link, &it.group)
+        });
         Ok(if has_members { OtherGroups::HaveMembers } else { OtherGroups::Idle })
     }
+}
+
+fn has_moved(link: &Link, group: &str) -> bool {
+    let clusters = [link.source.id.as_str(), link.target.id.as_str()];
+    link.journal.with(|recorded| recorded.has_group_moved(group, clusters))
 }
 
 /// The `groups` whose members a link holds on the target.

@@ -142,6 +142,19 @@ impl Topics {
         changelogs.filter(|topic| is_one_way(topic)).collect()
     }
 
+    /// The written topics that a Kafka target receives only through the mirror so far. The application's new
+    /// output would overtake the records that are not mirrored yet.
+    pub fn one_way_outputs(&self, group: &GroupPlan) -> Vec<String> {
+        let mut written = self.written(group);
+        written.retain(|topic| {
+            let owning_link = self.owning_link_of(&TopicPartition::new(topic.as_str(), 0));
+            owning_link.is_some_and(|(OwningLink { link, .. }, _)| {
+                link.mirror.is_early_write(Side::Target, &link.journal)
+            })
+        });
+        written
+    }
+
     /// Every partition that is mirrored now and that a group may read, whether it has committed there or not.
     pub fn may_commit_in(&self) -> Vec<TopicPartition> {
         let owning_links = self.owning_links().into_iter();

@@ -50,6 +50,7 @@ pub(crate) use towpath_linker_base::cluster::OFFSETS_TOPIC;
 use towpath_linker_base::cluster::{GroupSettings, offsets};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::files;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::holder::{Holder, opaque_assignor};
 use towpath_linker_groups::instances::GroupTopics;
 use towpath_linker_groups::memberless::GroupCommits;
@@ -249,8 +250,14 @@ impl Observer<'_> {
         let changelogs =
             if verb == MoveKind::Cutover { self.topics.changelogs(self.group) } else { Vec::new() };
         let drained = [topics.as_slice(), &changelogs].concat();
+        let mut awaited = drained.clone();
+        if verb == MoveKind::Cutover {
+            awaited.extend(self.topics.one_way_outputs(self.group));
+        }
         let mut seen = Observations {
             replaced_members: 0,
+            has_left: false,
+            writers_wait: Safeguard::WriterMovesAlone.is_off(),
             positions,
             rebalance_delay_ms: group_settings.and_then(|settings| settings.rebalance_delay_ms),
             rebalance_delay_failure: group_settings.and_then(|settings| settings.failure.clone()),
@@ -265,7 +272,7 @@ impl Observer<'_> {
                     None
                 }
             },
-            lag: self.lag(&drained, &self.topics.placed_of(&drained)),
+            lag: self.lag(&awaited, &self.topics.placed_of(&awaited)),
             diff: Some(self.now(self.compared(&drained))),
             transactions,
             members,
@@ -274,7 +281,7 @@ impl Observer<'_> {
             application,
             dirty_read: None,
             unobservable: Vec::new(),
-            paused: self.paused(verb, &drained),
+            paused: self.paused(verb, &awaited),
             mirrored: self.topics.mirrored(),
             target_hides_acls: permissions.as_ref().is_some_and(|seen| seen.value.target_hides_acls),
             permissions: permissions

@@ -1,6 +1,7 @@
 //! The gate `topics`: the state of the mirror of each topic that the group's application seems to need.
 
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_plans::gates::{Gate, NeededState, NeededTopic, TopicsObserved, evaluate_topics};
 use towpath_plans::topics::CompanionKind;
 
@@ -51,7 +52,12 @@ impl Observer<'_> {
             return Ok(NeededState::Ready);
         }
         if matches!(need.kind, Some(CompanionKind::Output | CompanionKind::State)) {
-            let is_writable = (with_producers && family == own.family())
+            // Kafka accepts any output, and an early producer cutover copies it to the source.
+            let may_write_early = need.kind == Some(CompanionKind::Output)
+                && !link.mirror.features.forwards_producers
+                && Safeguard::WriterMovesAlone.is_on();
+            let is_writable = may_write_early
+                || (with_producers && family == own.family())
                 || link.mirrors_both_ways()
                 || forwards(&link, topic).await?;
             return Ok(if is_writable { NeededState::Ready } else { NeededState::UndeclaredOutput });

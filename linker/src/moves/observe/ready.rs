@@ -8,7 +8,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::{GateName, GateReport, Risk};
 use towpath_plans::model::FenceMode;
 use towpath_plans::rollout::{Counts, Quorum};
-use towpath_plans::transition::{Event, MoveKind, transition};
+use towpath_plans::transition::{Event, GroupMove, MoveKind, transition};
 
 use crate::moves::Mover;
 use crate::moves::duties::rollout::{ArmedMark, QueueMark, is_fenced, topic_names};
@@ -48,7 +48,12 @@ impl Blocked {
             };
             names.push(name);
             sentences.push(format!("{name} {}: {} (fix: {})", gate.verdict, gate.reason, gate.fix));
-            waits.push(Wait { overrides: gate.overrides.clone(), ..Wait::new(who, &gate.reason, &gate.fix) });
+            let group = (gate.name == GateName::MembersReady).then(|| subject.to_owned());
+            waits.push(Wait {
+                overrides: gate.overrides.clone(),
+                group,
+                ..Wait::new(who, &gate.reason, &gate.fix)
+            });
         }
         (!names.is_empty()).then(|| Blocked { kind: names.join(" "), sentence: sentences.join("; "), waits })
     }
@@ -58,6 +63,40 @@ impl Mover {
     /// The group's members, if they were polled after `since` and no command is in progress.
     pub fn counts(&self, verb: MoveKind, since: Duration) -> Option<Counts> {
         if self.is_idle() { self.group.rollout.counts(verb, since) } else { None }
+    }
+
+    /// Whether all instances wait on the destination of `verb`, as of the last poll.
+    pub fn has_left(&self, verb: MoveKind) -> bool {
+        self.is_idle() && self.group.rollout.has_left(verb)
+    }
+
+    /// Whether the group consumes nothing until `verb`, even if the sessions of its old instances are still listed.
+    pub fn has_stopped(&self, verb: MoveKind) -> bool {
+        self.group.rollout.has_left(verb) || self.group.rollout.has_stopped(verb)
+    }
+
+    /// See [`towpath_plans::rollout::Rollout::has_returned`].
+    pub fn has_returned(&self, verb: MoveKind) -> bool {
+        self.is_idle() && self.group.rollout.has_returned(verb)
+    }
+
+    /// Evaluates the gates once, including `members-ready`. `None` if the group cannot be observed, or cannot
+    /// begin this move.
+    pub async fn gates(&self, verb: MoveKind, request: &Request) -> Option<GateReport> {
+        let request = Request { when_ready_ms: None, ..request.clone() };
+        let record = self.begun(verb, &request).ok()?;
+        Box::pin(Preflight::new(&request).evaluate(&self.group, &record)).await.ok()
+    }
+
+    /// The record with which the move would begin, or why it cannot.
+    fn begun(&self, verb: MoveKind, request: &Request) -> Result<GroupMove, String> {
+        let link = &self.group.link;
+        let (actor, reason) = (request.actor.name.clone(), request.reason.clone());
+        let begin = Event::Begin { verb, actor, reason, plan_hash: link.plan_hash, share: None };
+        match transition(&self.record(), &begin, link.env.now_ms()) {
+            Ok(next) => Ok(next.record),
+            Err(rejected) => Err(format!("the group is {}; fix: {}", rejected.state, rejected.fix)),
+        }
     }
 
     /// Names the topics that have no member on the destination of `verb`, as of the last poll.
@@ -89,6 +128,11 @@ impl Mover {
         self.group.rollout.has_only_offset_requests()
     }
 
+    /// Whether the group has committed offsets, and has never been seen with a member.
+    pub fn is_job(&self) -> bool {
+        self.group.observer().commits.lock().is_job()
+    }
+
     /// How many members an armed move waits for.
     pub fn quorum(&self, verb: MoveKind, request: &Request) -> Quorum {
         let group = &self.group.group;
@@ -107,18 +151,14 @@ impl Mover {
 
     /// Evaluates the gates once. A dry run omits the conditions on the number of members.
     pub async fn blocked(&self, verb: MoveKind, request: &Request) -> Option<Blocked> {
-        let (group, link) = (&*self.group, &self.group.link);
+        let group = &*self.group;
         let blocked = |kind: &str, sentence: String| {
             let waits = vec![Wait::new(format!("group {}", group.name()), &sentence, "")];
             Some(Blocked { kind: kind.to_owned(), sentence, waits })
         };
-        let (actor, reason) = (request.actor.name.clone(), request.reason.clone());
-        let begin = Event::Begin { verb, actor, reason, plan_hash: link.plan_hash, share: None };
-        let record = match transition(&self.record(), &begin, link.env.now_ms()) {
-            Ok(next) => next.record,
-            Err(rejected) => {
-                return blocked("state", format!("the group is {}; fix: {}", rejected.state, rejected.fix));
-            }
+        let record = match self.begun(verb, request) {
+            Ok(record) => record,
+            Err(sentence) => return blocked("state", sentence),
         };
         let mut preflight = Preflight::new(request);
         let report = Box::pin(preflight.evaluate(group, &record)).await;
@@ -127,10 +167,12 @@ impl Mover {
         }
         // The move would wait for them without a limit, and block the group's other commands meanwhile.
         if preflight.cannot_hold && group.group.fence == FenceMode::Wait && !request.dry_run {
-            return blocked(
+            let mut unheld = blocked(
                 "unheld",
                 "its members cannot be held, so all of them must be redeployed first".into(),
-            );
+            )?;
+            unheld.waits.iter_mut().for_each(|wait| wait.group = Some(group.name().to_owned()));
+            return Some(unheld);
         }
         None
     }

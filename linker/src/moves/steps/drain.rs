@@ -133,7 +133,10 @@ impl Drain<'_> {
         ends.extend(at_stop.required);
         self.drain_direct_writes(side, &ends).await?;
         match side {
-            Side::Source => self.drain_forward(run, &ends).await?,
+            Side::Source => {
+                self.drain_one_way_outputs().boxed().await?;
+                self.drain_forward(run, &ends).await?;
+            }
             Side::Target => self.drain_back(run, ends).await?,
         }
         Ok(at_stop.high_watermarks)
@@ -249,6 +252,20 @@ impl Drain<'_> {
         }
         // Without this wait, the move redelivers records and reports that, so a failure is no error.
         let _ = tokio::time::timeout(self.optional_wait_max(), join_all(mappings)).await;
+        Ok(())
+    }
+
+    /// Keeps the order of an application that moves to a Kafka target before the producers of its output.
+    async fn drain_one_way_outputs(&self) -> Result<(), LinkerError> {
+        let written = self.topics.partitions_of(&self.topics.one_way_outputs(self.group))?;
+        if written.is_empty() {
+            return Ok(());
+        }
+        // The output may lie after another producer's open transaction.
+        let ends = ends(&self.link.source.client, Side::Source, &written).await?;
+        for (owning_link, ends) in self.topics.by_owning_link(&ends)? {
+            mirrored(&owning_link.link.mirror, Side::Source, &ends).await?;
+        }
         Ok(())
     }
 

@@ -8,17 +8,21 @@ use futures::FutureExt;
 use towpath_api::Request;
 use towpath_linker_base::cluster::GroupSettings;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::text::named;
 use towpath_linker_groups::route::positions_of;
+use towpath_plans::alarms::FixAction;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{
-    DEFAULT_REBALANCE_DELAY_MS, GateContext, GateName, GateReport, HeldProducers, Risk, Verdict, evaluate,
+    DEFAULT_REBALANCE_DELAY_MS, GateContext, GateName, GateReport, HeldProducers, HeldReturnObserved, Risk,
+    Verdict, evaluate, evaluate_held_return,
 };
-use towpath_plans::model::{GroupPlan, format_duration};
+use towpath_plans::model::{FenceMode, GroupPlan, format_duration};
 use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::{To, TopicPartition};
 
 use super::redelivery::committing_assignments;
+use crate::moves::duties::rollout::is_fenced;
 use crate::moves::group::LinkedGroup;
 use crate::moves::observe::Snapshot;
 use crate::moves::run::Run;
@@ -43,6 +47,8 @@ pub struct Preflight {
     /// See [`Request::when_ready_ms`].
     is_armed: bool,
     is_dry_run: bool,
+    /// See [`Request::is_drill`].
+    is_drill: bool,
     /// See [`Request::hold_ms`].
     pub(super) hold: Option<Duration>,
     /// Whether the side that the group leaves has members that cannot be held.
@@ -72,6 +78,7 @@ impl Preflight {
             with_family: request.with_family,
             is_armed: request.when_ready_ms.is_some(),
             is_dry_run: request.dry_run,
+            is_drill: request.is_drill,
             hold: request.hold_ms.map(Duration::from_millis),
             ..Preflight::default()
         }
@@ -235,6 +242,7 @@ impl Preflight {
         self.has_no_members = seen.members.as_ref().is_some_and(|seen| seen.value.live == 0);
         self.extra_pause = self.extra_pause(group, verb);
         seen.extra_pause_ms = self.extra_pause.unwrap_or_default().as_millis() as u64;
+        seen.has_left = group.rollout.has_left(verb) || group.rollout.has_stopped(verb);
         self.cannot_hold =
             seen.members.as_ref().is_some_and(|seen| seen.value.cannot_stay && seen.value.live > 0);
         if self.is_armed {
@@ -272,6 +280,10 @@ impl Preflight {
         if verb == MoveKind::Rollback && group.group.is_rolling() && seen.members.is_some() {
             report = report.with(Box::pin(group.observer().returning_members(&self.topics)).await?);
         }
+        if verb == MoveKind::Rollback && !group.group.is_rolling() {
+            let on_target = seen.members.as_ref().map_or(0, |members| members.value.live);
+            report = self.with_held_return(group, record, report, on_target as usize).boxed().await?;
+        }
         self.committing_assignments.clear();
         if seen.members.is_some() && !self.cannot_hold && !self.has_no_members {
             let may_adopt =
@@ -303,6 +315,37 @@ impl Preflight {
         }
         report = report.accepting_all(&self.accepted);
         Ok(self.report.insert(report).clone())
+    }
+
+    /// Adds the gate `members-ready` to the rollback of a running group. A drill returns the group by itself.
+    async fn with_held_return(
+        &self,
+        group: &LinkedGroup,
+        record: &GroupMove,
+        report: GateReport,
+        on_target: usize,
+    ) -> Result<GateReport, LinkerError> {
+        let is_required = group.link.plan.gates.members_ready && Safeguard::RollbackNeedsMembers.is_on();
+        // Such a move stops nobody, but waits until the owner has stopped the members.
+        let waits_for_owner =
+            group.group.fence == FenceMode::Wait && (self.cannot_hold || group.group.held().is_none());
+        if !is_required || on_target == 0 || waits_for_owner || self.is_drill || self.hold.is_some() {
+            return Ok(report);
+        }
+        let on_source = match group.source.describe_group().await {
+            Ok(members) => members.live.len(),
+            // The other gates explain what is wrong with the source.
+            Err(_) if report.verdict != Verdict::Pass => return Ok(report),
+            Err(error) => return Err(error),
+        };
+        let rollback = if self.with_producers {
+            FixAction::RollbackProducers.of(group.link.family())
+        } else {
+            FixAction::Rollback.of(group.link.family()).for_group(group.name())
+        };
+        let seen =
+            HeldReturnObserved { on_source, on_target, is_fenced: is_fenced(record, MoveKind::Rollback) };
+        Ok(report.with(evaluate_held_return(seen, rollback)))
     }
 }
 

@@ -244,7 +244,10 @@ const CASES: &[(GateName, Fault)] = &[
     (GateName::Writes, |w| w.application().outputs.push(OTHER.into())),
     (GateName::Writes, |w| w.application().unsearched.push(OTHER.into())),
     (GateName::Writes, |w| writing(w, OutputObserved::NotForwarded)),
-    (GateName::Writes, |w| writing(w, OutputObserved::OneWay)),
+    (GateName::Writes, |w| {
+        writing(w, OutputObserved::OneWay);
+        w.add("groups[ranker].transactional_ids", "loop");
+    }),
     (GateName::Streams, |w| w.application().streams = Some(StreamsObserved::default())),
     (GateName::Streams, |w| {
         writing(w, OutputObserved::Forwarded);

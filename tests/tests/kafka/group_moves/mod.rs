@@ -7,7 +7,7 @@ mod positions;
 mod transactions;
 mod way_back;
 
-use crate::estate::{EVICT, Group, KafkaMigration, request};
+use crate::estate::{EVICT, Group, KafkaMigration, request, without_successors};
 use serde_json::Value;
 use towpath_api::exit;
 use towpath_plans::transition::{GroupState, LinkState, MoveKind};
@@ -37,8 +37,8 @@ async fn a_live_group_is_evicted_moved_and_rolled_back(version: &str, settings: 
         assert_eq!(early.first_delivered(partition), at["target_offset"].as_i64(), "{at}");
     }
 
-    estate.wait_for_gates(MoveKind::Rollback).await;
-    let back = estate.run(MoveKind::Rollback).await;
+    estate.dry_run(MoveKind::Rollback, exit::DONE).await;
+    let back = estate.execute(MoveKind::Rollback, without_successors()).await.outcome["moves"][0].clone();
     assert_eq!(back["result"], "moved", "{back:#}");
     assert!(back["pause_ms"].is_u64(), "{back:#}");
     let mut late = early;

@@ -1,5 +1,6 @@
 //! Links to a target that numbers records itself, as a Kafka cluster does. No JVM runs.
 
+mod alone;
 mod batches;
 mod cluster_values;
 mod configs;

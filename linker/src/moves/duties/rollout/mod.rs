@@ -16,6 +16,7 @@ use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use towpath_linker_base::error::Side;
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::instances::{GroupTopics, TargetMembers, describe_subscriber};
 use towpath_linker_groups::members::{Members, subscription_of};
 use towpath_linker_groups::positions::{Committed, to_positions};
@@ -229,6 +230,8 @@ impl RolloutWatch {
             }
             self.changed.send_replace(());
         }
+        drop(watched);
+        self.hurry_fillings();
     }
 
     /// The members for an armed move, if a poll was requested after `since`.
@@ -236,6 +239,42 @@ impl RolloutWatch {
         let (record, now) = (self.journal.record(), self.link.env.elapsed());
         let watched = self.polls.lock();
         (watched.is_current(&record, now) && watched.requested >= since).then(|| watched.rollout.counts(verb))
+    }
+
+    /// See [`Rollout::has_left`].
+    pub fn has_left(&self, verb: MoveKind) -> bool {
+        self.currently(|rollout| rollout.has_left(verb))
+    }
+
+    /// See [`Rollout::has_returned`].
+    pub fn has_returned(&self, verb: MoveKind) -> bool {
+        self.currently(|rollout| rollout.has_returned(verb))
+    }
+
+    /// Whether the alarm asks for `verb`.
+    pub fn has_stopped(&self, verb: MoveKind) -> bool {
+        self.currently(|rollout| rollout.stopped(verb, false).is_some())
+    }
+
+    /// False if the latest poll is outdated.
+    fn currently(&self, holds: impl FnOnce(&Rollout) -> bool) -> bool {
+        let active = self.journal.with_record(consuming_side);
+        let watched = self.polls.lock();
+        self.link.env.elapsed() < watched.requested + POLL_AGE_MAX
+            && active.is_some_and(|side| watched.rollout.active() == Some(side))
+            && holds(&watched.rollout)
+    }
+
+    /// Ends the filling's wait for the topics of a group that has stopped, which the mirror would follow.
+    fn hurry_fillings(&self) {
+        if !self.has_left(MoveKind::Cutover) {
+            return;
+        }
+        for topic in self.subscribed_topics() {
+            if let Some((owner, _)) = self.topics.owning_link_of(&TopicPartition::new(topic.as_str(), 0)) {
+                owner.link.filling.mark_awaited(topic);
+            }
+        }
     }
 
     /// Whether the group has stopped, and only the sessions of static members are left on the side that
@@ -301,9 +340,12 @@ impl RolloutWatch {
                 )
             }
         };
-        let fix = match stopped {
-            Stopped::NoMembers => Fix::run(command),
-            Stopped::NoCommits | Stopped::Fenced => Fix::with(command, |command| {
+        let fix = match (stopped, self.joint_condition(verb)) {
+            (_, Some(condition)) => Fix::with(command, |command| {
+                format!("redeploy its consumers to {from} again; or, once {condition}, run {command}")
+            }),
+            (Stopped::NoMembers, None) => Fix::run(command),
+            (Stopped::NoCommits | Stopped::Fenced, None) => Fix::with(command, |command| {
                 format!("if its consumers were redeployed to {to}, run {command}")
             }),
         };
@@ -365,14 +407,37 @@ impl RolloutWatch {
     /// Whether the group's output is writable on the destination only after the family's producers have
     /// moved.
     fn moves_with_producers(&self, verb: MoveKind) -> bool {
-        let link = &self.link;
-        let is_writable = match (verb, link.mirror.features.forwards_producers) {
-            (MoveKind::Cutover, forwards) => forwards || link.mirrors_both_ways(),
-            (MoveKind::Rollback, forwards) => !forwards,
+        let (link, group) = (&self.link, &self.group);
+        let can_move_alone = match (verb, link.mirror.features.forwards_producers) {
+            (MoveKind::Cutover, true) => !group.is_application(),
+            (MoveKind::Rollback, true) => false,
+            (MoveKind::Cutover, false) if link.mirrors_both_ways() => !group.is_application(),
+            (MoveKind::Cutover, false) => group.is_ordinary() && Safeguard::WriterMovesAlone.is_on(),
+            // The link copies in both directions, so the other applications need not return too.
+            (MoveKind::Rollback, false) => {
+                !group.is_application() || !link.plan.groups_moving_with(&group.name).is_empty()
+            }
         };
-        link.plan.is_written_by(&self.group)
-            && link.mirror.origin() == verb.leaving()
-            && (self.group.is_application() || !is_writable)
+        link.plan.is_written_by(group) && link.mirror.origin() == verb.leaving() && !can_move_alone
+    }
+
+    /// What other teams must do before the group can move with the producers of the bundled broker.
+    fn joint_condition(&self, verb: MoveKind) -> Option<String> {
+        let (link, plan) = (&self.link, &self.link.plan);
+        if !link.mirror.features.forwards_producers || !self.moves_with_producers(verb) {
+            return None;
+        }
+        if verb == MoveKind::Cutover {
+            return Some(format!(
+                "all other applications that write the family's topics connect to {}",
+                link.target.name
+            ));
+        }
+        let others =
+            plan.groups.iter().filter(|it| it.name != self.group.name && plan.moves_with_producers(it));
+        let others = Vec::from_iter(others.map(|it| it.name.as_str()));
+        (!others.is_empty())
+            .then(|| format!("{} has instances of {} too", link.source.name, others.join(", ")))
     }
 }
 
