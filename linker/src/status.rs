@@ -46,8 +46,9 @@ pub(crate) fn family_with(running: &Running, open_files: Option<Alarm>) -> Famil
     let mut throttled = running.producers.throttled();
     throttled.extend(throttling::own_clients(&link.source, now_ms));
     throttled.extend(throttling::own_clients(&link.target, now_ms));
-    let status = FamilyStatus {
+    let mut status = FamilyStatus {
         next: None,
+        owners: Vec::new(),
         family: link.family().to_owned(),
         plan_hash: link.plan_hash.to_string(),
         source: (&link.source).into(),
@@ -61,6 +62,7 @@ pub(crate) fn family_with(running: &Running, open_files: Option<Alarm>) -> Famil
         producer_redeploy: running.producers.redeploy(),
         source_writes: running.producers.source_writes(),
         target_writes: running.producers.target_writes(),
+        source_watch: None,
         key_order: running.producers.key_order(),
         offsets,
         throttled,
@@ -74,7 +76,9 @@ pub(crate) fn family_with(running: &Running, open_files: Option<Alarm>) -> Famil
         alarm_details: alarms,
         observed_ms: now_ms,
     };
-    FamilyStatus { next: Some(running.next_step(&status)), ..status }
+    status.owners = running.owner_answers(&status);
+    status.next = Some(running.next_step(&status));
+    status
 }
 
 /// A source that has not responded for two long polls and a check is not known to be quiet.
@@ -116,6 +120,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         target: seen(&linked.plan.target, &linked.target_cluster_id),
         link,
         next: None,
+        owners: Vec::new(),
         topics: Vec::new(),
         groups: record.groups.into_values().map(GroupStatus::unobserved).collect(),
         unplanned: None,
@@ -124,6 +129,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         producer_redeploy: None,
         source_writes: None,
         target_writes: None,
+        source_watch: None,
         key_order: Vec::new(),
         offsets: None,
         throttled: Vec::new(),

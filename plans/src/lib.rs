@@ -51,6 +51,7 @@ pub mod owners;
 pub mod readiness;
 pub mod removal;
 pub mod rollout;
+pub mod source_watch;
 pub mod start;
 pub mod starvation;
 pub mod steps;

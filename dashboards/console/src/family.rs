@@ -145,13 +145,13 @@ impl Family {
 
     /// Whether the producers are cut over, and none writes to the source any more.
     pub fn have_producers_moved(&self) -> bool {
-        self.producers() == Side::Target && self.status.source_writes.is_none()
+        self.producers() == Side::Target && self.status.source_writer().is_none()
     }
 
-    /// The rate and the time of the direct writes, while producers may still write to the source after their
+    /// The rate, time and topics of the direct writes, while a producer still writes to the source after the
     /// cutover.
     pub fn source_writes(&self) -> Option<String> {
-        self.status.source_writes.as_ref().map(|writes| writes.summary(self.status.observed_ms))
+        self.status.source_writer().map(|writes| writes.observed(self.status.observed_ms))
     }
 
     pub fn moved_groups(&self) -> usize {
@@ -173,7 +173,9 @@ impl Family {
             "halted" => (Tone::Bad, "Halted"),
             "paused" => (Tone::Caution, "Paused"),
             _ if self.is_moving() => (Tone::Active, "Moving"),
-            _ if self.next_stage.is_none() && self.status.source_writes.is_none() => (Tone::Active, "Moved"),
+            _ if self.next_stage.is_none() && self.status.source_writer().is_none() => {
+                (Tone::Active, "Moved")
+            }
             _ if has_begun || self.producers() == Side::Target => (Tone::Active, "Partly moved"),
             _ => (Tone::Active, "Mirroring"),
         };

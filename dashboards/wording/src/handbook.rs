@@ -7,9 +7,14 @@ use towpath_api::Handbook;
 use towpath_plans::discovery::printable;
 use towpath_plans::gates::{UnsupportedGroup, quoted};
 use towpath_plans::model::{format_count, format_duration};
+use towpath_plans::owners::OwnerAnswer;
 use towpath_plans::transition::GroupState;
 
+use crate::owners::merged;
 use crate::{COLUMNS_MAX, sanitized};
+
+/// The different answers that a page lists.
+const ANSWERS_MAX: usize = 20;
 
 /// A Kafka client library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -111,8 +116,9 @@ pub fn page(facts: &Handbook, named: Option<Library>) -> String {
     let Handbook { group, source, target, .. } = facts;
     let mut parts = vec![
         format!("# Moving consumer group {} from {} to {}", printable(group), source.name, target.name),
+        current_answers(&facts.owners),
         wrapped("", &page.summary(named.is_some())),
-        format!("## What to change, and when\n\n{}", numbered(&page.steps())),
+        format!("## What to change\n\n{}", numbered(&page.steps())),
         format!("## What your application will see\n\n{}", bullets(&page.effects())),
         format!("## How to check\n\n{}", page.checks()),
     ];
@@ -123,7 +129,27 @@ pub fn page(facts: &Handbook, named: Option<Library>) -> String {
     sanitized(&parts.join("\n\n"))
 }
 
-/// What the owner of a consumer group must know. A step begins with `**When:**`, and backticks enclose code.
+/// The only part of a page that says when to redeploy.
+fn current_answers(answers: &[OwnerAnswer]) -> String {
+    if answers.is_empty() {
+        return "The linking service is too old to say when to redeploy, so ask the migration lead."
+            .to_owned();
+    }
+    let shared = merged(answers);
+    let mut lines = Vec::new();
+    for one in shared.iter().take(ANSWERS_MAX) {
+        let reason = &one.answer.reason;
+        let text =
+            format!("**{}: {}.** Reason: {}.", one.subject(), one.answer.instruction(), printable(reason));
+        lines.push(text);
+    }
+    if shared.len() > ANSWERS_MAX {
+        lines.push("`--json` lists the other answers.".to_owned());
+    }
+    bullets(&lines)
+}
+
+/// What the owner of a consumer group must know. A step begins with `**Subject:**`, and backticks enclose code.
 pub struct Advice {
     pub steps: Vec<String>,
     pub effects: Vec<String>,
@@ -152,12 +178,6 @@ impl Page<'_> {
         facts.is_memberless || (facts.target_is_kafka && facts.is_fenced && facts.is_transactional)
     }
 
-    fn is_redeployed(&self) -> bool {
-        let redeploy = self.facts.redeploy.as_ref();
-        redeploy
-            .is_some_and(|redeploy| redeploy.instances > 0 && redeploy.through_target == redeploy.instances)
-    }
-
     fn is_cooperative(&self) -> bool {
         self.facts.assignor == "cooperative-sticky"
     }
@@ -166,15 +186,16 @@ impl Page<'_> {
         let Handbook { family, state, source, target, client_ids, assignor, .. } = self.facts;
         let now = match state {
             GroupState::OnSource if self.facts.is_rolling => format!("is coordinated by {}", source.name),
-            GroupState::OnTarget if self.facts.is_rolling => format!("has moved to {}", target.name),
             GroupState::OnSource | GroupState::Cancelled => format!("consumes from {}", source.name),
             GroupState::SourceOnly => format!("has returned to {}, because the target was lost", source.name),
-            GroupState::OnTarget => format!("has moved to {}, so only the last step applies", target.name),
+            GroupState::OnTarget => format!("has moved to {}", target.name),
             GroupState::Completing | GroupState::Completed => format!("is permanently on {}", target.name),
             _ => "is moving right now".to_owned(),
         };
         let members = match (client_ids.len(), assignor.as_str()) {
-            _ if !self.facts.unsupported_type.is_empty() => "Its members are not observed.".to_owned(),
+            _ if *state == GroupState::Completed || !self.facts.unsupported_type.is_empty() => {
+                "Its members are not observed.".to_owned()
+            }
             (0, _) => "It has no members now, so its client and assignor could not be observed.".to_owned(),
             (count, "") => format!("It has {}, and is rebalancing.", format_count(count, "member")),
             (count, _) => format!("It has {} with the assignor `{assignor}`.", format_count(count, "member")),
@@ -194,20 +215,10 @@ impl Page<'_> {
         if matches!(facts.state, GroupState::Completing | GroupState::Completed) {
             return vec![format!("**From now on:** use only {target}. A rollback is no longer possible.")];
         }
-        if self.is_redeployed() {
-            return vec![format!("**Nothing to change:** every running instance connects to {target}.")];
-        }
         let setting = self.library.map_or("`bootstrap.servers`", Library::bootstrap_setting);
         let id = if facts.is_streams { "`application.id`" } else { "group ID" };
-        let action = if facts.is_rolling {
-            "**At any time:** roll out a configuration change, as you usually do"
-        } else if self.is_fenced() {
-            "**Now:** prepare a second deployment"
-        } else {
-            "**Now:** prepare a configuration change"
-        };
         let mut prepare = format!(
-            "{action}. Set {setting} to `{}`, or to the listener of {target} that the \
+            "**Configuration:** set {setting} to `{}`, or to the listener of {target} that the \
              migration lead names. Keep the {id}, the topic names and the code.",
             facts.target.bootstrap
         );
@@ -239,7 +250,10 @@ impl Page<'_> {
             false => format!(" If {target} requires a login, request credentials and ACLs for it."),
         };
         if facts.is_rolling {
-            return vec![prepare];
+            return vec![
+                prepare,
+                "**Rollout:** redeploy as you usually do. You can stop halfway.".to_owned(),
+            ];
         }
         let instances = match facts.client_ids.len() {
             0 => "as many consumers as usual".to_owned(),
@@ -267,15 +281,16 @@ impl Page<'_> {
                 "New instances wait without partitions until half are new, so a readiness probe must not wait for partitions."
             };
             steps.extend([
-                format!("**Once the migration lead has armed the cutover:** do a rolling redeploy. {rollout}"),
+                format!("**Rollout:** do a rolling redeploy. {rollout}"),
                 "**During the cutover:** do nothing. The group moves by itself.".to_owned(),
-                format!("**After the cutover:** if an instance still connects to {source}, redeploy it. To revert, have the lead arm a rollback, and redeploy with the old address."),
+                "**To revert:** ask the migration lead for a rollback. This page then gives the old address."
+                    .to_owned(),
             ]);
             return steps;
         }
         if !self.starts_late() {
             steps.push(format!(
-                "**Before the cutover:** start the second deployment, with {instances}. They wait without partitions."
+                "**Rollout:** start a second deployment, with {instances}. They wait without partitions."
             ));
         }
         steps.push(match facts.stops_at_once {
@@ -296,7 +311,7 @@ impl Page<'_> {
         });
         if self.starts_late() {
             steps.push(format!(
-                "**Right after the cutover:** start the second deployment, with {instances}, and not earlier."
+                "**Right after the cutover:** start a second deployment, with {instances}, and not earlier."
             ));
         }
         steps.push(format!(
@@ -308,8 +323,7 @@ impl Page<'_> {
     fn rolling_effects(&self) -> Vec<String> {
         let (source, target) = (&self.facts.source.name, &self.facts.target.name);
         vec![
-            "Until the cutover, old and new instances share the partitions, with the rebalances of any other rollout. You can \
-             stop halfway, or revert."
+            "Until the cutover, old and new instances share the partitions, with the rebalances of any other rollout."
                 .into(),
             format!(
                 "The cutover and a rollback need nothing from you. Each pauses the group for at most {}. No record is skipped.",
@@ -342,6 +356,9 @@ impl Page<'_> {
 
     fn effects(&self) -> Vec<String> {
         let Handbook { source, target, .. } = self.facts;
+        if self.facts.state == GroupState::Completed {
+            return vec![format!("A consumer on {} receives no new records.", source.name)];
+        }
         let mut effects =
             if self.facts.is_rolling { self.rolling_effects() } else { self.held_or_fenced_effects() };
         if self.facts.omits_history {
@@ -514,7 +531,7 @@ mod tests {
         facts.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let page = page(&serde_json::from_value(facts).unwrap(), named);
         let advice = page.split("\n\n## Freshness").next().unwrap();
-        assert!(advice.lines().count() <= 40 && page.lines().all(|line| line.len() <= 100), "{page}");
+        assert!(advice.lines().count() <= 42 && page.lines().all(|line| line.len() <= 100), "{page}");
         page.split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
@@ -541,12 +558,25 @@ mod tests {
     }
 
     #[test]
-    fn the_page_does_not_ask_for_a_finished_redeploy() {
-        for (instances, is_finished) in [(0, false), (2, true)] {
-            let redeploy = json!({ "instances": instances, "through_target": instances, "on_source": [] });
-            let page = text(json!({ "is_rolling": true, "redeploy": redeploy }), None);
-            assert_eq!(page.contains("Nothing to change"), is_finished, "{page}");
-            assert_ne!(page.contains("roll out"), is_finished, "{page}");
+    fn the_page_begins_with_the_answer_and_names_no_other_time() {
+        for (answer, instruction) in [
+            ("redeploy", "redeploy now with bootstrap.servers=modern:9092"),
+            ("wait", "wait, and do not redeploy yet"),
+        ] {
+            let owners = json!([{
+                "client": "group", "name": "ranker", "answer": answer, "side": "target", "bootstrap": "modern:9092",
+                "reason": "the group has stopped", "together_with": [],
+            }]);
+            for is_rolling in [false, true] {
+                let page = text(json!({ "owners": owners, "is_rolling": is_rolling }), None);
+                let start =
+                    format!("to modern - **group ranker: {instruction}.** Reason: the group has stopped.");
+                assert!(page.contains(&start), "{page}");
+                assert!(
+                    !["prepare", "**Now", "any time", "has armed"].iter().any(|it| page.contains(it)),
+                    "{page}"
+                );
+            }
         }
     }
 

@@ -11,6 +11,7 @@ mod failed_checks;
 pub mod freshness;
 pub mod handbook;
 mod moves;
+pub mod owners;
 pub mod report;
 pub mod scorecard;
 pub mod sentence;

@@ -1,8 +1,11 @@
 //! The producers that still write to the cluster that they are leaving.
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::gates::QUIET_MS_MIN;
 use towpath_plans::model::{format_count, format_rounded};
 use utoipa::ToSchema;
+
+use crate::redeploy::listed;
 
 /// The direct writes to the cluster that the producers are leaving, since their cutover or rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -16,6 +19,9 @@ pub struct RemainingWrites {
     /// When the last direct write was observed, in milliseconds since the epoch; null if there was none.
     #[schema(required)]
     pub last_write_ms: Option<i64>,
+    /// The topics that were written in the minute before that write, sorted by name.
+    #[serde(default)]
+    pub topics: Vec<String>,
     /// The least time that the quiet period still lasts, in milliseconds; null if the source cannot be
     /// observed.
     #[schema(required)]
@@ -23,9 +29,13 @@ pub struct RemainingWrites {
 }
 
 impl RemainingWrites {
-    /// For example `50 records/s, the last direct write was 1.0 s ago; the quiet period lasts at least 59.0 s
-    /// more`.
-    pub fn summary(&self, now_ms: i64) -> String {
+    /// Whether there was a direct write in the last minute.
+    pub fn is_recent(&self, now_ms: i64) -> bool {
+        self.last_write_ms.is_some_and(|at_ms| now_ms - at_ms < QUIET_MS_MIN)
+    }
+
+    /// For example `50 records/s, the last direct write was 1.0 s ago, to views`.
+    pub fn observed(&self, now_ms: i64) -> String {
         let rate = self
             .records_per_s
             .map(|rate| format!("{}/s, ", format_count(rate, "record")))
@@ -39,9 +49,16 @@ impl RemainingWrites {
             }
             None => "no direct write observed since the move".to_owned(),
         };
+        writes.extend(listed(&self.topics).map(|topics| format!(", to {topics}")));
         if self.uncopied_offsets > 0 {
             writes.push_str(&format!(", {} not copied yet", format_count(self.uncopied_offsets, "offset")));
         }
+        writes
+    }
+
+    /// [`RemainingWrites::observed`], and what remains of the quiet period.
+    pub fn summary(&self, now_ms: i64) -> String {
+        let writes = self.observed(now_ms);
         match self.quiet_remaining_ms {
             Some(ms) => format!("{writes}; the quiet period lasts at least {} more", format_rounded(ms)),
             None => format!("{writes}; the end of the quiet period is not known"),

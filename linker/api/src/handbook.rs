@@ -1,6 +1,7 @@
 //! What the owners of a consumer group, or of producers, need to know about their move.
 
 use serde::{Deserialize, Serialize};
+use towpath_plans::owners::OwnerAnswer;
 use towpath_plans::readiness::history::FreshnessSummary;
 use towpath_plans::transition::GroupState;
 use utoipa::{IntoParams, ToSchema};
@@ -24,13 +25,17 @@ pub struct Handbook {
     pub family: String,
     /// Consumer group ID.
     pub group: String,
+    /// Whether the owner redeploys now, waits, or is done: the group's entry of the family's status.
+    #[serde(default)]
+    pub owners: Vec<OwnerAnswer>,
     /// The state of the group's move.
     pub state: GroupState,
     /// The cluster that the group leaves.
     pub source: HandbookCluster,
     /// The cluster that the group moves to.
     pub target: HandbookCluster,
-    /// Whether the target is a Kafka cluster, which assigns its own offsets, and not the bundled broker.
+    /// Whether the target is a Kafka cluster, which assigns its own offsets, and not the bundled broker. False
+    /// after the completion.
     pub target_is_kafka: bool,
     /// Whether the plan sets `offsets: identical`.
     #[serde(default)]
@@ -100,16 +105,23 @@ pub struct ProducerHandbook {
     pub family: String,
     /// The mirrored topics.
     pub topics: Vec<String>,
+    /// Whether the producers of each topic are redeployed now, wait, or are done.
+    #[serde(default)]
+    pub owners: Vec<OwnerAnswer>,
     /// The plan's consumer groups, each of which has its own page.
     pub groups: Vec<String>,
     /// The cluster that the producers leave.
     pub source: HandbookCluster,
     /// The cluster that the producers move to.
     pub target: HandbookCluster,
-    /// Whether the target is a Kafka cluster, so that producers are redeployed only after their cutover.
+    /// Whether the target is a Kafka cluster, so that producers are redeployed only after their cutover. False
+    /// after the completion.
     pub target_is_kafka: bool,
     /// Whether the producer cutover has happened.
     pub is_cut_over: bool,
+    /// Whether the migration is completed.
+    #[serde(default)]
+    pub is_completed: bool,
     /// Whether the link copies ACLs, SCRAM users and quotas.
     pub copies_security: bool,
 }

@@ -79,6 +79,11 @@ impl Wait {
     pub fn new(who: impl Into<String>, reason: impl Into<String>, fix: impl Into<String>) -> Wait {
         Wait { who: who.into(), reason: reason.into(), fix: fix.into(), overrides: Vec::new(), group: None }
     }
+
+    /// The wait with its fix.
+    pub fn sentence(&self) -> String {
+        if self.fix.is_empty() { self.to_string() } else { format!("{self}; fix: {}", self.fix) }
+    }
 }
 
 impl fmt::Display for Wait {

@@ -93,7 +93,7 @@ fn share(part: usize, all: &str) -> String {
     format!("{part} of {all} {verb} through the target")
 }
 
-fn listed(names: &[String]) -> Option<String> {
+pub(crate) fn listed(names: &[String]) -> Option<String> {
     match names.split_at(names.len().min(NAMES_MAX)) {
         ([], _) => None,
         (first, []) => Some(first.join(", ")),

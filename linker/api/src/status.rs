@@ -7,13 +7,14 @@ use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, FixCommand};
 use towpath_plans::evidence::TopicKeyOrder;
 use towpath_plans::gates::{Permission, Verdict};
+use towpath_plans::owners::OwnerAnswer;
 use towpath_plans::transition::{GroupMove, LinkRecord, LinkState, ProducersMove};
 use utoipa::ToSchema;
 
 use crate::outcome::DiffReport;
 use crate::{
     CatchUp, EstateProgress, GroupRedeploy, NameSwitch, NextStep, OffsetsStatus, ProducerRedeploy,
-    RemainingWrites, TableStatus, ThrottledClient, UnderWay, UnplannedGroups, WorkerStatus,
+    RemainingWrites, SourceWatch, TableStatus, ThrottledClient, UnderWay, UnplannedGroups, WorkerStatus,
 };
 
 /// The status of every family of a service.
@@ -71,6 +72,10 @@ pub struct FamilyStatus {
     /// What happens next; absent unless the family is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NextStep>,
+    /// Whether each owner redeploys now, waits, or is done: one entry for each group, and then one for the
+    /// producers of each topic.
+    #[serde(default)]
+    pub owners: Vec<OwnerAnswer>,
     /// Mirrored topics, sorted by name.
     pub topics: Vec<TopicStatus>,
     /// Groups, in the order in which the plan moves them.
@@ -97,6 +102,9 @@ pub struct FamilyStatus {
     /// The same for a Kafka target, after a producer rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_writes: Option<RemainingWrites>,
+    /// What protects a completed family from clients that still use the source; absent once that watch has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_watch: Option<SourceWatch>,
     /// The topics in which direct writes have reordered keys; absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<TopicKeyOrder>,
@@ -131,6 +139,13 @@ pub struct FamilyStatus {
     pub alarm_details: Vec<Alarm>,
     /// When the status was assembled, in milliseconds since the epoch.
     pub observed_ms: i64,
+}
+
+impl FamilyStatus {
+    /// The direct writes of a producer that still uses the source after the producer cutover, if one is observed.
+    pub fn source_writer(&self) -> Option<&RemainingWrites> {
+        self.source_writes.as_ref().filter(|writes| writes.is_recent(self.observed_ms))
+    }
 }
 
 /// A newer service may have kinds and commands that this version lacks. The list is then empty, and a client

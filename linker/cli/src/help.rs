@@ -291,7 +291,8 @@ Complete a group when you no longer need to roll it back. Completion cannot be u
 Without --group, the command ends the migration of the whole family: its groups and producers stay
 on the target, and its mirror topics become regular topics. The command first compares both
 clusters up to their end offsets, and is blocked by groups that are in no plan. A dry run
-lists everything that blocks the completion. (For tab completion, see `towpath completion`.)
+lists everything that blocks the completion. Afterwards, the service keeps the groups stopped on the
+source, and copies a forgotten producer's records. (For tab completion, see `towpath completion`.)
 
   towpath complete product-views --group session-ranker --dry-run
   towpath complete product-views --group session-ranker
@@ -316,9 +317,12 @@ group's remaining consumers from consuming there.
   towpath fence list product-views";
 
 pub const FENCE_RELEASE: &str = "\
-The command fails while the group is on the target and depends on the fence.
+The command fails while the group is on the target and depends on the fence. After `complete`,
+the service keeps the groups stopped on the source, and watches its topics. End that watch before
+you use the source for tests.
 
-  towpath fence release product-views --group session-ranker";
+  towpath fence release product-views --group session-ranker
+  towpath fence release product-views        end the watch of a completed family's source";
 
 pub const STRAYS_LIST: &str = "\
 A producer that still connects to the source after the producer cutover writes records that the
@@ -404,7 +408,8 @@ The connector resumes on the source where it has stopped on the target.
   towpath connectors rollback product-views --connector views-to-s3";
 
 pub const HANDBOOK: &str = "\
-The page says what to change and when, what the client will log, and how to check. It is Markdown.
+The page begins with the owner's answer: redeploy now, wait, or done. It then says what to change,
+what the client will log, and how to check. It is Markdown. With --json, `owners` has the answer.
 
   towpath handbook product-views
   towpath handbook product-views --group ranker

@@ -1,18 +1,34 @@
 //! The facts for `towpath handbook`.
 
+use std::time::Duration;
+
 use towpath_api::{Handbook, HandbookCluster, ProducerHandbook};
-use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::holder::Holder;
 use towpath_linker_groups::members::{self, Members};
 use towpath_linker_groups::seats::{Seats, is_seat_member};
+use towpath_plans::Plan;
 use towpath_plans::gates::{SeatsObserved, UnsupportedGroup, is_internal_topic};
 use towpath_plans::model::{FenceMode, Offsets, Security, StopMode};
-use towpath_plans::transition::Route;
+use towpath_plans::owners::{Client, OwnerAnswer};
+use towpath_plans::transition::{GroupState, LinkState, Route};
 use towpath_wire::client::admin::{GroupType, list_groups};
 
 use crate::family::{Running, mover_of};
 use crate::service::Service;
+use crate::status;
+
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn of_group(mut answers: Vec<OwnerAnswer>, group: &str) -> Vec<OwnerAnswer> {
+    answers.retain(|answer| answer.client == Client::Group && answer.name == group);
+    answers
+}
+
+fn of_producers(mut answers: Vec<OwnerAnswer>) -> Vec<OwnerAnswer> {
+    answers.retain(|answer| answer.client == Client::Producers);
+    answers
+}
 
 impl Service {
     /// Describes a group on the side where it consumes. Changes nothing.
@@ -20,6 +36,9 @@ impl Service {
     /// # Errors
     /// The family or group is not known, or the group cannot be described.
     pub async fn handbook(&self, family: &str, group: &str) -> Result<Handbook, LinkerError> {
+        if let Some(handbook) = self.completed_handbook(family, group) {
+            return Ok(handbook);
+        }
         let running = self.family(family)?;
         let record = mover_of(&running, group)?.record();
         let (side, cluster) = match record.route() {
@@ -35,6 +54,9 @@ impl Service {
         }
         let exists = members.exists();
         let mut handbook = self.handbook_of(&running, group, members, seats)?;
+        // A service that has just started would only answer that the group has not been observed.
+        let _ = tokio::time::timeout(FIRST_POLL_TIMEOUT, mover_of(&running, group)?.first_poll()).await;
+        handbook.owners = of_group(status::family(&running).owners, group);
         let history = self.measuring().freshness_history(family, group);
         handbook.freshness = history.map(|history| history.summaries()).unwrap_or_default();
         // Only ListGroups shows a group of another type.
@@ -50,8 +72,8 @@ impl Service {
         Ok(handbook)
     }
 
-    /// The same without a request, from the last poll of the group on the source; `None` before the first
-    /// poll.
+    /// The same without a request and without `owners`, from the last poll of the group on the source; `None` before
+    /// the first poll.
     pub fn polled_handbook(&self, running: &Running, group: &str) -> Option<Handbook> {
         self.handbook_of(running, group, running.movers.get(group)?.members()?.source.clone(), None).ok()
     }
@@ -59,27 +81,87 @@ impl Service {
     /// # Errors
     /// The family is not known.
     pub fn producer_handbook(&self, family: &str) -> Result<ProducerHandbook, LinkerError> {
+        if let Some((plan, owners)) = self.completed_answers(family) {
+            let owners = of_producers(owners);
+            return Ok(ProducerHandbook {
+                family: family.to_owned(),
+                topics: owners.iter().map(|answer| answer.name.clone()).collect(),
+                owners,
+                groups: plan.groups.iter().map(|group| group.name.clone()).collect(),
+                source: self.addresses(&plan.source),
+                target: self.addresses(&plan.target),
+                target_is_kafka: false,
+                is_cut_over: true,
+                is_completed: true,
+                copies_security: plan.security == Security::Copy,
+            });
+        }
         let running = self.family(family)?;
         let link = &running.link;
         Ok(ProducerHandbook {
             family: family.to_owned(),
+            owners: of_producers(status::family(&running).owners),
             topics: Vec::from_iter(link.mirror.topics()),
             groups: link.plan.groups.iter().map(|group| group.name.clone()).collect(),
-            source: self.addresses(&link.source),
-            target: self.addresses(&link.target),
+            source: self.addresses(&link.source.name),
+            target: self.addresses(&link.target.name),
             target_is_kafka: !link.mirror.features.forwards_producers,
             is_cut_over: link.mirror.origin() == Side::Target,
+            is_completed: false,
             copies_security: link.plan.security == Security::Copy,
         })
     }
 
-    fn addresses(&self, cluster: &Cluster) -> HandbookCluster {
-        let registry =
-            self.config.clusters.get(&cluster.name).and_then(|config| config.schema_registry.as_ref());
+    /// A deployment pipeline that tests its answer must continue to work after `complete`.
+    fn completed_answers(&self, family: &str) -> Option<(Plan, Vec<OwnerAnswer>)> {
+        let plan = self.journal().with(|recorded| {
+            let record =
+                recorded.families.get(family).filter(|record| record.link.state == LinkState::Completed)?;
+            Some(record.linked.plan.clone())
+        })?;
+        Some((plan, self.ended_family(family, &self.outages())?.owners))
+    }
+
+    /// The facts about a move are false or empty, because the group no longer moves.
+    fn completed_handbook(&self, family: &str, group: &str) -> Option<Handbook> {
+        let (plan, owners) = self.completed_answers(family)?;
+        let planned = plan.group(group)?;
+        Some(Handbook {
+            family: family.to_owned(),
+            group: group.to_owned(),
+            owners: of_group(owners, group),
+            state: GroupState::Completed,
+            source: self.addresses(&plan.source),
+            target: self.addresses(&plan.target),
+            target_is_kafka: false,
+            has_identical_offsets: plan.offsets == Offsets::Identical,
+            omits_history: false,
+            client_ids: Vec::new(),
+            assignor: String::new(),
+            uses_consumer_protocol: false,
+            is_streams: planned.is_streams(),
+            is_fenced: false,
+            stops_at_once: false,
+            pause_max_ms: planned.pause_max_ms,
+            writes: planned.writes.clone(),
+            is_transactional: !planned.transactional_ids.is_empty(),
+            keeps_idle_producers: planned.keep_idle_producers,
+            is_memberless: false,
+            unsupported_type: String::new(),
+            copies_security: plan.security == Security::Copy,
+            is_rolling: planned.is_rolling(),
+            redeploy: None,
+            producer_redeploy: None,
+            freshness: Vec::new(),
+        })
+    }
+
+    fn addresses(&self, cluster: &str) -> HandbookCluster {
+        let config = self.config.clusters.get(cluster);
         HandbookCluster {
-            name: cluster.name.clone(),
-            bootstrap: cluster.config.bootstrap.join(","),
-            schema_registry: registry.map(|registry| registry.url.clone()),
+            name: cluster.to_owned(),
+            bootstrap: config.map(|config| config.bootstrap.clone()).unwrap_or_default(),
+            schema_registry: config.and_then(|config| Some(config.schema_registry.as_ref()?.url.clone())),
         }
     }
 
@@ -123,9 +205,10 @@ impl Service {
         Ok(Handbook {
             family: family.to_owned(),
             group: group.to_owned(),
+            owners: Vec::new(),
             state: record.state,
-            source: self.addresses(&link.source),
-            target: self.addresses(&link.target),
+            source: self.addresses(&link.source.name),
+            target: self.addresses(&link.target.name),
             target_is_kafka: !link.mirror.features.keeps_offsets,
             has_identical_offsets: link.plan.offsets == Offsets::Identical,
             omits_history,

@@ -22,19 +22,4 @@ impl Running {
             obstacle.fix,
         ))
     }
-
-    /// The instruction to redeploy, or why the owners must not follow it yet.
-    pub(super) fn once_admitted(&self, instruction: String) -> String {
-        let target = &self.link.target.name;
-        let Some(admission) = self.admission() else {
-            return format!("do not redeploy yet: the users and ACLs of {target} have not been checked");
-        };
-        if admission.obstacle.is_some() {
-            return format!("do not redeploy yet: {target} lacks users or ACLs of this family");
-        }
-        match admission.caution() {
-            Some(caution) => format!("{instruction}; {caution}"),
-            None => instruction,
-        }
-    }
 }

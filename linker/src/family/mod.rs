@@ -7,6 +7,7 @@ pub(crate) mod capacity;
 pub(crate) mod locks;
 pub mod name_switch;
 pub mod next_step;
+pub(crate) mod owners;
 mod redeploys;
 mod registry;
 mod rollback_window;
@@ -58,7 +59,7 @@ pub struct Running {
     pub(crate) survey: Arc<GroupSurvey>,
     /// The groups outside any plan that had members on the target at the latest survey.
     pub(crate) unplanned_on_target: parking_lot::Mutex<Vec<String>>,
-    /// What the armed moves last found to block each part.
+    /// What the armed moves last found to block each part. A part has no entry until its gates have been evaluated.
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
     pub(crate) starvation: Arc<StarvationWatch>,
     pub(crate) alarm_starts: parking_lot::Mutex<StartTimes>,

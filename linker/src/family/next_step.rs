@@ -1,26 +1,28 @@
 //! What happens next in a family, and who it is waiting for. A migration obeys the same reasons that the
 //! status shows.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use towpath_api::{FamilyStatus, GroupStatus, NextStep, Wait};
+use towpath_api::{FamilyStatus, NextStep, Wait};
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::outage::{named, second};
 use towpath_linker_base::state::{Armed, Part};
+use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, FixAction};
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
-use towpath_plans::transition::{GroupState, MoveKind};
+use towpath_plans::owners::{Answer, Client, OwnerAnswer};
+use towpath_plans::transition::MoveKind;
 use towpath_plans::waves::soaks_until_ms;
 
+use super::owners::instances_of;
 use crate::family::Running;
 use crate::producers::early::has_early_output;
 
 const OPERATOR: &str = "an operator";
-/// The status explains a quiet period that lasts longer than this. That of a busy topic is shorter.
-const LONG_QUIET_MS: u64 = 2 * 60 * 60_000;
+const PRODUCERS_OWNERS: &str = "the producers' owners";
 
 /// The most severe alarm that stops a migration.
 pub(crate) fn alarm_wait(alarms: &[Alarm]) -> Option<Wait> {
@@ -54,6 +56,7 @@ impl Running {
                 advice = None;
             }
         }
+        let redeploy = redeploy_before_completion(status);
         match &stage {
             Some(stage) => {
                 // An armed move reports its own gates, and may have accepted this one.
@@ -71,19 +74,13 @@ impl Running {
                     ));
                 }
                 if is_early {
-                    waiting_for.extend(self.early_cutover_waits(status));
+                    waiting_for.extend(self.early_cutover_waits());
                 }
                 waiting_for.extend(self.stage_waits(stage, status));
-                if self.is_migrating() && !self.starvation.is_checked() {
-                    waiting_for.push(Wait::new(
-                        "the check that records reach every group",
-                        "it has no result yet",
-                        "",
-                    ));
-                }
+                waiting_for.extend(self.starvation_wait());
             }
-            None if status.source_writes.is_some() => {
-                action = format!("redeploy the producers that still write to {}", status.source.name);
+            None if redeploy.is_some() => {
+                action = redeploy.unwrap_or(action);
                 waiting_for.extend(self.completion_waits(status));
             }
             None => {
@@ -133,6 +130,8 @@ impl Running {
         if self.link.is_paused() {
             waits.push(Wait::new(OPERATOR, "the mirror is paused", format!("towpath resume {family}")));
         }
+        let mut unredeployed = self.link.journal.with(|recorded| recorded.rolled_back_in(name));
+        unredeployed.retain(|part| self.needs_redeploy(part));
         self.link.journal.with(|recorded| {
             for armed in recorded.armed_in(name).filter(|it| it.verb == MoveKind::Rollback) {
                 let reason =
@@ -177,7 +176,8 @@ impl Running {
                     continue;
                 }
                 let reason = format!("{what} rolled back, and only a person repeats that cutover");
-                waits.push(Wait::new(OPERATOR, reason, format!("towpath {command}")));
+                let option = if unredeployed.contains(part) { " --when-ready" } else { "" };
+                waits.push(Wait::new(OPERATOR, reason, format!("towpath {command}{option}")));
             }
             let Some(options) = recorded.migration_of(name).and_then(|armed| armed.migration.as_ref()) else {
                 return;
@@ -196,11 +196,34 @@ impl Running {
         waits
     }
 
+    /// Whether a cutover of this part would be blocked until its owners redeploy. After a rollback, they are told to do
+    /// that only once the cutover is armed.
+    fn needs_redeploy(&self, part: &Part) -> bool {
+        let is_mostly_on_source = |group: &String| {
+            let instances = self.movers.get(group).and_then(|mover| mover.with_last_poll(instances_of));
+            instances.is_some_and(|instances| instances.on_source > instances.on_target)
+        };
+        let plan = &self.link.plan;
+        match part {
+            Part::Group(group) => is_mostly_on_source(group),
+            Part::Producers => {
+                plan.groups.iter().any(|group| plan.is_written_by(group) && is_mostly_on_source(&group.name))
+                    || self.producers.redeploy().is_some_and(|it| !it.direct_topics.is_empty())
+            }
+            Part::Connector(_) => false,
+        }
+    }
+
     pub(super) fn is_migrating(&self) -> bool {
         self.link.journal.with(|recorded| recorded.migration_of(self.link.family()).is_some())
     }
 
-    fn comparison_wait(&self, status: &FamilyStatus) -> Option<Wait> {
+    pub(super) fn starvation_wait(&self) -> Option<Wait> {
+        (self.is_migrating() && !self.starvation.is_checked())
+            .then(|| Wait::new("the check that records reach every group", "it has no result yet", ""))
+    }
+
+    pub(super) fn comparison_wait(&self, status: &FamilyStatus) -> Option<Wait> {
         if let Some(offsets) = status.offsets.as_ref().filter(|offsets| offsets.filling.is_some()) {
             return Some(Wait::new("the mirror", &offsets.summary, ""));
         }
@@ -235,18 +258,8 @@ impl Running {
                 waits.extend(names.iter().cloned().map(Part::Connector).flat_map(blocking))
             }
             Stage::Groups(names) | Stage::Producers(names) => {
-                // The other owners must not be urged to redeploy before the canary has moved, because their
-                // groups could stop.
-                let canary = plan
-                    .waves
-                    .canary
-                    .as_ref()
-                    .filter(|it| matches!(stage, Stage::Groups(_)) && names.contains(it));
-                let due: BTreeSet<&String> =
-                    canary.map_or_else(|| names.iter().collect(), |it| BTreeSet::from([it]));
-                waits.extend(due.iter().map(|name| Part::Group((*name).clone())).flat_map(blocking));
-                let groups = status.groups.iter().filter(|it| due.contains(&it.record.group));
-                waits.extend(groups.filter_map(|group| self.redeploy_wait(group, stage)));
+                waits.extend(names.iter().cloned().map(Part::Group).flat_map(blocking));
+                waits.extend(self.redeploy_waits(status, names));
             }
         }
         if let Stage::Producers(_) = stage {
@@ -270,7 +283,7 @@ impl Running {
                 // The gate is more current than the count of the last minute.
                 None if self.armed_for(Some(stage)).is_some() => {}
                 None => waits.extend(
-                    direct.map(|it| Wait::new("the producers' owners", it.to_string(), self.redeploy_fix())),
+                    direct.filter_map(|it| producers_wait(status, &it.direct_topics, it.to_string())),
                 ),
             }
         }
@@ -282,7 +295,7 @@ impl Running {
     }
 
     /// What delays the producer cutover that early writes need before the groups have moved.
-    fn early_cutover_waits(&self, status: &FamilyStatus) -> Vec<Wait> {
+    fn early_cutover_waits(&self) -> Vec<Wait> {
         let (link, plan) = (&self.link, &self.link.plan);
         let until = link
             .journal
@@ -296,113 +309,65 @@ impl Running {
             )];
         }
         let mut waits = self.blockers.lock().get(&Part::Producers).cloned().unwrap_or_default();
-        for group in &status.groups {
-            let name = &group.record.group;
-            if plan.group(name).is_some_and(|planned| plan.is_written_by(planned)) {
-                waits.extend(
-                    self.blockers.lock().get(&Part::Group(name.clone())).cloned().unwrap_or_default(),
-                );
-                waits.extend(self.redeploy_wait(group, &Stage::Producers(Vec::new())));
+        let writers = plan.groups.iter().filter(|group| plan.is_written_by(group));
+        for group in writers {
+            waits.extend(
+                self.blockers.lock().get(&Part::Group(group.name.clone())).cloned().unwrap_or_default(),
+            );
+        }
+        waits
+    }
+
+    /// The owners of these groups who have something to do before their cutover.
+    fn redeploy_waits(&self, status: &FamilyStatus, names: &[String]) -> Vec<Wait> {
+        let answers = group_answers(status);
+        let groups = BTreeMap::from_iter(status.groups.iter().map(|group| (&group.record.group, group)));
+        let is_mirrored = self.comparison_wait(status).is_none();
+        let mut waits = Vec::new();
+        for name in names {
+            let (Some(answer), Some(group)) = (answers.get(name), groups.get(name)) else { continue };
+            let instances = instances_of(group);
+            let is_awaited = match answer.answer {
+                Answer::Redeploy => {
+                    answer.side == Side::Target && (instances.on_source > 0 || instances.on_target == 0)
+                }
+                // No armed move sees such a group, so its owner and the lead agree on a time.
+                Answer::Wait => is_mirrored && group.record.state.is_at_rest() && self.is_memberless(group),
+                Answer::Done => false,
+            };
+            if is_awaited {
+                waits.push(Wait { group: Some(name.clone()), ..owners_wait(answer) });
             }
         }
         waits
     }
 
-    fn redeploy_fix(&self) -> String {
-        self.once_admitted(format!("redeploy with the bootstrap.servers of {}", self.link.target.name))
+    /// What remains to be done when everything has moved. Right after their cutover, producers that must be redeployed
+    /// have not made a direct write yet.
+    pub(crate) fn remaining_work(&self, status: &FamilyStatus) -> Vec<Wait> {
+        let mut waits = self.completion_waits(status);
+        if status.source_writer().is_none() {
+            let answers = status
+                .owners
+                .iter()
+                .filter(|it| it.client == Client::Producers && it.answer == Answer::Redeploy);
+            let topics = Vec::from_iter(answers.map(|it| it.name.clone()));
+            let reason = format!("producers have written to {} on {}", listed(&topics), status.source.name);
+            waits.extend(producers_wait(status, &topics, reason));
+        }
+        waits
     }
 
-    fn redeploy_wait(&self, group: &GroupStatus, stage: &Stage) -> Option<Wait> {
-        let name = &group.record.group;
-        let direct = group.source_members - group.forwarded_members();
-        let instances = group.source_members + group.held_members + group.target_members;
-        let scope = if matches!(stage, Stage::Producers(_)) {
-            "--producers".to_owned()
-        } else {
-            shell_option("--group", name)
-        };
-        let is_only_requested = self.movers.get(name).is_some_and(|mover| mover.has_only_offset_requests());
-        if group.observed_ms == 0 || !group.record.state.is_at_rest() {
-            return None;
-        }
-        let wait = |reason, fix| Wait {
-            group: Some(name.clone()),
-            ..Wait::new(format!("{name}'s owners"), reason, fix)
-        };
-        if group.record.state == GroupState::OnSource
-            && group.held_members + group.forwarded_members() > 0
-            && let Some(topics) =
-                self.movers.get(name).and_then(|it| it.topics_without_member(MoveKind::Cutover))
-        {
-            let target = &self.link.target.name;
-            return Some(wait(
-                format!("no instance on {target} is known to subscribe to {topics}"),
-                self.once_admitted(format!(
-                    "redeploy the consumers of {topics} with the bootstrap.servers of {target}"
-                )),
-            ));
-        }
-        let (reason, fix) = match (direct, instances) {
-            (_, 0) => {
-                let fix = format!(
-                    "start a consumer on {}, unless it uses assign(); or, once they confirm that it will start there, run `towpath cutover {} {scope}`",
-                    self.link.target.name,
-                    shell_word(self.link.family())
-                );
-                ("the group has no member on either cluster".to_owned(), self.once_admitted(fix))
-            }
-            (0, _) if is_only_requested => {
-                let target = &self.link.target.name;
-                let reason = format!(
-                    "a client waits for the group's offsets on {target}, but it may be a lag monitor"
-                );
-                let fix = format!(
-                    "once they confirm that the application runs only on {target}, run `towpath cutover {} {scope}`",
-                    shell_word(self.link.family())
-                );
-                (reason, self.once_admitted(fix))
-            }
-            (0, _) => return None,
-            _ if group.forwarded_members() == 0
-                && group.held_members >= direct
-                && self.link.plan.group(name).is_some_and(|it| it.held().is_some()) =>
-            {
-                return None;
-            }
-            _ => {
-                let verb = if direct == 1 { "connects" } else { "connect" };
-                (
-                    format!("{direct} of {} still {verb} to the source", format_count(instances, "instance")),
-                    self.redeploy_fix(),
-                )
-            }
-        };
-        Some(wait(reason, fix))
-    }
-
-    pub(crate) fn completion_waits(&self, status: &FamilyStatus) -> Vec<Wait> {
+    fn completion_waits(&self, status: &FamilyStatus) -> Vec<Wait> {
         let mut waits = self.other_readers(false);
-        for group in status.groups.iter().filter(|it| it.observed_ms > it.record.since_ms) {
-            let left = group.source_members - group.forwarded_members();
-            if left > 0 {
-                let reason =
-                    format!("the source still has {}, without partitions", format_count(left, "instance"));
-                waits.push(Wait::new(
-                    format!("{}'s owners", group.record.group),
-                    reason,
-                    "stop or redeploy them",
-                ));
-            }
-        }
-        if let Some(writes) = &status.source_writes {
-            let fix = format!("{} (`towpath handbook {}`)", self.redeploy_fix(), shell_word(&status.family));
-            let mut reason = writes.summary(status.observed_ms);
-            if writes.quiet_remaining_ms.is_some_and(|ms| ms > LONG_QUIET_MS) {
-                reason.push_str(
-                    ", because the source's records do not rule out a rare job, such as a nightly one",
-                );
-            }
-            waits.push(Wait::new("the producers' owners", reason, fix));
+        let answers = group_answers(status);
+        waits.extend(
+            held_on_source(status).into_iter().filter_map(|name| answers.get(name)).map(|it| owners_wait(it)),
+        );
+        if let Some(writes) = status.source_writer() {
+            let reason = writes.observed(status.observed_ms);
+            let wait = producers_wait(status, &writes.topics, reason.clone());
+            waits.push(wait.unwrap_or_else(|| Wait::new(PRODUCERS_OWNERS, reason, "")));
         }
         waits
     }
@@ -455,6 +420,43 @@ impl Running {
             waits
         })
     }
+}
+
+fn group_answers(status: &FamilyStatus) -> BTreeMap<&String, &OwnerAnswer> {
+    status.owners.iter().filter(|it| it.client == Client::Group).map(|it| (&it.name, it)).collect()
+}
+
+fn owners_wait(answer: &OwnerAnswer) -> Wait {
+    let fix = if answer.answer == Answer::Redeploy { answer.instruction() } else { String::new() };
+    Wait::new(format!("{}'s owners", answer.name), &answer.reason, fix)
+}
+
+/// `None` unless the producers of one of these topics are told to redeploy.
+fn producers_wait(status: &FamilyStatus, topics: &[String], reason: String) -> Option<Wait> {
+    let mut answers =
+        status.owners.iter().filter(|it| it.client == Client::Producers && topics.contains(&it.name));
+    let answer = answers.find(|it| it.answer == Answer::Redeploy && it.side == Side::Target)?;
+    Some(Wait::new(PRODUCERS_OWNERS, reason, answer.instruction()))
+}
+
+/// The groups that have had instances on the source since their cutover.
+fn held_on_source(status: &FamilyStatus) -> Vec<&String> {
+    let observed = status.groups.iter().filter(|group| group.observed_ms > group.record.since_ms);
+    observed.filter(|group| instances_of(group).on_source > 0).map(|group| &group.record.group).collect()
+}
+
+/// The step of a moved family whose completion would be blocked by a client on the source.
+fn redeploy_before_completion(status: &FamilyStatus) -> Option<String> {
+    let source = &status.source.name;
+    if let Some(writes) = status.source_writer() {
+        return Some(format!(
+            "redeploy the producers that still write to {} on {source}",
+            listed(&writes.topics)
+        ));
+    }
+    let groups = Vec::from_iter(held_on_source(status).into_iter().cloned());
+    (!groups.is_empty())
+        .then(|| format!("redeploy or stop the consumers of {} that still wait on {source}", listed(&groups)))
 }
 
 pub(crate) fn describe(stage: &Stage) -> String {

@@ -6,7 +6,7 @@ use axum::extract::{Path, Query, State};
 use towpath_api::{Handbook, HandbookQuery, ProducerHandbook};
 
 use super::Shared;
-use super::families::running;
+use super::families::known;
 use super::problem::Refusal;
 
 /// `GET /v1/families/{family}/handbook/producers`.
@@ -14,7 +14,7 @@ pub async fn producers(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<ProducerHandbook>, Refusal> {
-    running(&shared, &family)?;
+    known(&shared, &family)?;
     Ok(Json(shared.service.producer_handbook(&family)?))
 }
 
@@ -25,6 +25,6 @@ pub async fn facts(
     query: Result<Query<HandbookQuery>, QueryRejection>,
 ) -> Result<Json<Handbook>, Refusal> {
     let Query(query) = query?;
-    running(&shared, &family)?;
+    known(&shared, &family)?;
     Ok(Json(shared.service.handbook(&family, &query.group).await?))
 }

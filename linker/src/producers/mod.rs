@@ -21,6 +21,7 @@ mod forwarded;
 mod history;
 pub mod joint;
 mod kafkajs;
+mod late_writes;
 mod moved;
 mod observe;
 mod permissions;
@@ -28,6 +29,7 @@ mod redeploy;
 mod remaining_writes;
 mod route;
 mod strays;
+mod topic_writes;
 mod transactional;
 
 use std::collections::BTreeMap;
@@ -76,6 +78,7 @@ pub struct Producers {
     command_lock: tokio::sync::Mutex<()>,
     remaining_writes: parking_lot::Mutex<remaining_writes::Observed>,
     redeploy: parking_lot::Mutex<Option<ProducerRedeploy>>,
+    topic_writes: parking_lot::Mutex<topic_writes::TopicWrites>,
     throttled: parking_lot::Mutex<Vec<ThrottledClient>>,
     /// Whether the source has a `client_bootstrap`. Direct writes are then listed even if no producer has
     /// reached the target.
@@ -87,6 +90,7 @@ pub struct Producers {
     kafkajs: parking_lot::Mutex<kafkajs::KnownProducers>,
     forwarded: forwarded::ForwardedOffsets,
     quiet: parking_lot::Mutex<direct::Quiet>,
+    late_writes: late_writes::LateWrites,
     unwritten: evidence::Unwritten,
 }
 
@@ -141,12 +145,14 @@ impl Producers {
             follows_name,
             forwarded: forwarded::ForwardedOffsets::new(link.clone(), store),
             quiet: Default::default(),
+            late_writes: Default::default(),
             unwritten: evidence::Unwritten::at_start(&link),
             link,
             diff,
             command_lock: tokio::sync::Mutex::default(),
             remaining_writes: Default::default(),
             redeploy: Default::default(),
+            topic_writes: Default::default(),
             throttled: Default::default(),
             transaction_alarms: Default::default(),
             durability_alarms: Default::default(),
@@ -200,7 +206,7 @@ impl Producers {
     ) -> Result<CommandResult<ProducersReport>, LinkerError> {
         let _held = self.hold()?;
         let _own = self.link.use_own_connections();
-        let (record, to) = (self.record(), destination(verb));
+        let (mut record, to) = (self.record(), destination(verb));
         let ended = |result| Ended { result, because: String::new(), ends: Vec::new(), pause: None };
         if record.side() == to {
             return Ok(CommandResult::done(self.document(
@@ -238,9 +244,12 @@ impl Producers {
                 _ => self.refused(&report).with(document),
             });
         }
-        if verb == MoveKind::Rollback {
+        let _copying = self.late_writes.copying.lock().await;
+        let is_gated = !direct.accept && !direct.deny && self.link.mirror.features.forwards_producers;
+        match verb {
+            MoveKind::Cutover => record.quiet_periods = is_gated.then(|| self.quiet.lock().running.clone()),
             // Both sides end at the same offsets only when each has the other's records.
-            self.copy_direct_writes(Some(request.actor.clone())).await?;
+            MoveKind::Rollback => drop(self.copy_direct_writes(Some(request.actor.clone())).await?),
         }
         let mut begin = self.begin(verb, denied, request).await?;
         let stopped = match &mut joint {
@@ -425,16 +434,29 @@ impl Producers {
         record: &ProducersMove,
         event: &ProducersEvent,
     ) -> Result<ProducersMove, LinkerError> {
+        let next = self.next_record(record, event)?;
+        self.append_until_confirmed(Entry::Producers(Box::new(next.clone()))).await?;
+        Ok(next)
+    }
+
+    fn next_record(
+        &self,
+        record: &ProducersMove,
+        event: &ProducersEvent,
+    ) -> Result<ProducersMove, LinkerError> {
+        producers_transition(record, event, self.link.env.now_ms())
+            .ok_or_else(|| LinkerError::Bug(format!("{event:?} of producers that are {}", record.state)))
+    }
+
+    async fn append_until_confirmed(&self, entry: Entry) -> Result<(), LinkerError> {
         let Link { env, journal, .. } = &*self.link;
-        let next = producers_transition(record, event, env.now_ms())
-            .ok_or_else(|| LinkerError::Bug(format!("{event:?} of producers that are {}", record.state)))?;
         let mut delays = RetryPolicy::FOREVER.delays(env);
-        while let Err(error) = journal.append_with_others(Entry::Producers(Box::new(next.clone()))).await {
+        while let Err(error) = journal.append_with_others(entry.clone()).await {
             journal.check_ownership()?;
-            tracing::info!(family = record.family, %error, "cannot write the journal; retrying");
+            tracing::info!(family = self.link.family(), %error, "cannot write the journal; retrying");
             delays.wait().await;
         }
-        Ok(next)
+        Ok(())
     }
 
     async fn begin(

@@ -50,14 +50,31 @@ impl Producers {
                 Some(topics) => {
                     let ends = watch.partitions.iter().map(|(id, writes)| (id.clone(), writes.end)).collect();
                     Box::pin(self.forwarded.update(&topics, &ends, &ends_of(&self.record()))).await;
-                    Box::pin(watch.observe(link, &topics, self.follows_name)).await
+                    let redeploy = Box::pin(watch.observe(link, &topics, self.follows_name)).await;
+                    self.record_writes(&watch, &topics);
+                    redeploy
                 }
                 None => {
                     watch = Watch::default();
+                    if link.mirror.origin() == Side::Source {
+                        self.topic_writes.lock().interrupt(link.env.now_ms());
+                    }
                     None
                 }
             };
             *self.redeploy.lock() = redeploy;
+        }
+    }
+
+    fn record_writes(&self, watch: &Watch, topics: &[LinkTopicState]) {
+        let mut seen = self.topic_writes.lock();
+        for (id, writes) in watch.partitions.iter().filter(|(_, writes)| writes.direct_ms > 0) {
+            seen.record(&id.topic, Side::Source, writes.direct_ms);
+        }
+        for topic in topics {
+            for producer in &topic.producers {
+                seen.record(&topic.topic, Side::Target, producer.last_write_ms);
+            }
         }
     }
 }

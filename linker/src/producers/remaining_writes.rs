@@ -9,7 +9,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::strays::LastDirectWrite;
-use towpath_plans::gates::{QUIET_MS_MIN, Risk};
+use towpath_plans::gates::{DIRECT_WRITES_MS, QUIET_MS_MIN, Risk, TopicQuietPeriod};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
 
@@ -57,12 +57,12 @@ impl CopyRate {
 
 impl Producers {
     /// After a rollback, the bundled broker forwards what it receives, so no producer can remain there.
-    fn last_move(&self) -> Option<ProducersMove> {
+    pub(super) fn last_move(&self) -> Option<ProducersMove> {
         self.recorded().filter(|record| record.side() == Side::Target || self.link.mirrors_both_ways())
     }
 
     /// By topic, the time of the last direct write since the move.
-    fn last_writes(&self, moved: &ProducersMove) -> BTreeMap<String, i64> {
+    pub(super) fn last_writes(&self, moved: &ProducersMove) -> BTreeMap<String, i64> {
         let now_ms = self.link.env.now_ms();
         let source_ends = ends_of(moved);
         let left = moved.side().other();
@@ -97,7 +97,45 @@ impl Producers {
                 last_writes.entry(topic.clone()).or_insert(moved.since_ms);
             }
         }
+        for (topic, period) in moved.quiet_periods.iter().flatten() {
+            last_writes.entry(topic.clone()).or_insert(period.since_ms);
+        }
         last_writes
+    }
+
+    /// The length of a topic's quiet period, if the cutover has recorded it or the topic has been sampled since.
+    fn quiet_length_ms(&self, topic: &str, moved: &ProducersMove) -> Option<i64> {
+        let recorded = moved.quiet_periods.as_ref().and_then(|periods| periods.get(topic));
+        recorded.map(|period| period.length_ms).or_else(|| self.known_period_ms(topic, moved.since_ms))
+    }
+
+    async fn sample_length_ms(&self, topic: &str, moved: &ProducersMove) -> Result<i64, LinkerError> {
+        if let Some(length_ms) = self.quiet_length_ms(topic, moved) {
+            return Ok(length_ms);
+        }
+        let mut ends = ends_of(moved);
+        ends.retain(|id, _| id.topic == topic);
+        let sampled = self.period_ms(topic, &ends, moved.since_ms).await;
+        sampled.map_err(LinkerError::cluster(Side::Source, "sample the direct writes"))
+    }
+
+    /// The quiet period of each topic after the cutover. A topic that cannot be sampled has the longest one.
+    pub async fn quiet_periods(&self) -> BTreeMap<String, TopicQuietPeriod> {
+        let moved = self.record();
+        let quiet_since = self.quiet_since(&moved, self.last_writes(&moved));
+        let mut periods = BTreeMap::new();
+        for topic in self.link.mirror.topics() {
+            let since_ms = quiet_since.get(&topic).copied().unwrap_or(moved.since_ms);
+            let length_ms = Box::pin(self.sample_length_ms(&topic, &moved)).await.unwrap_or(DIRECT_WRITES_MS);
+            periods.insert(topic, TopicQuietPeriod { since_ms, length_ms });
+        }
+        periods
+    }
+
+    /// By topic, the last direct write to the source since the cutover.
+    pub(super) fn last_source_writes(&self) -> BTreeMap<String, i64> {
+        let moved = self.last_move().filter(|moved| moved.side() == Side::Target);
+        moved.map(|moved| self.last_writes(&moved)).unwrap_or_default()
     }
 
     /// `None` before the cutover, and once the source has been without direct writes for the quiet period.
@@ -137,9 +175,11 @@ impl Producers {
         let moved = self.last_move().filter(|moved| moved.side() != left)?;
         let (now_ms, last_writes) = (self.link.env.now_ms(), self.last_writes(&moved));
         let last_write_ms = last_writes.values().max().copied();
+        let latest = last_writes.iter().filter(|(_, at_ms)| last_write_ms < Some(**at_ms + QUIET_MS_MIN));
+        let topics = latest.map(|(topic, _)| topic.clone()).collect();
         let (mut remaining_ms, mut is_known) = (0, true);
         for (topic, since_ms) in self.quiet_since(&moved, last_writes) {
-            let length_ms = self.known_period_ms(&topic, moved.since_ms);
+            let length_ms = self.quiet_length_ms(&topic, &moved);
             is_known &= length_ms.is_some();
             remaining_ms = (since_ms + length_ms.unwrap_or(QUIET_MS_MIN) - now_ms).max(remaining_ms);
         }
@@ -160,6 +200,7 @@ impl Producers {
             records_per_s: is_copying.then_some(rate),
             uncopied_offsets,
             last_write_ms,
+            topics,
             quiet_remaining_ms: (remaining_ms > 0).then_some(remaining_ms.unsigned_abs()),
         })
     }
@@ -174,13 +215,8 @@ impl Producers {
     /// Determines the length of each quiet period that has lasted for the minimum.
     async fn sample_periods(&self, moved: &ProducersMove) -> Result<(), LinkerError> {
         for (topic, since_ms) in self.quiet_since(moved, self.last_writes(moved)) {
-            if self.link.env.now_ms() - since_ms >= QUIET_MS_MIN
-                && self.known_period_ms(&topic, moved.since_ms).is_none()
-            {
-                let mut ends = ends_of(moved);
-                ends.retain(|id, _| id.topic == topic);
-                let sampled = self.period_ms(&topic, &ends, moved.since_ms).await;
-                sampled.map_err(LinkerError::cluster(Side::Source, "sample the direct writes"))?;
+            if self.link.env.now_ms() - since_ms >= QUIET_MS_MIN {
+                self.sample_length_ms(&topic, moved).await?;
             }
         }
         Ok(())
@@ -209,6 +245,7 @@ impl Producers {
                 // The first sample precedes the first wait, because the rate omits the copies before it.
                 let copied = self.link.mirror.continuously_copied();
                 self.remaining_writes.lock().copy_rate.sample(env.now_ms(), copied);
+                self.sample_topic_writes();
                 self.link.mirror.polls.next(Poll::Sample, SAMPLE_INTERVAL).await;
             }
         };

@@ -5,6 +5,7 @@ use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::Alarm;
 
 use super::Service;
+use crate::family::owners::recorded_answers;
 use crate::status::{family_with, recorded_family};
 
 /// The status of everything that is linked, as of now.
@@ -46,15 +47,17 @@ pub fn status(service: &Service) -> ServiceStatus {
 
 impl Service {
     /// The status of a cancelled or completed family; `None` for any other. A completed family has the alarms that
-    /// concern its target. `outages` are those of the whole service.
+    /// concern its target, and those about forgotten clients. `outages` are those of the whole service.
     pub fn ended_family(&self, family: &str, outages: &[Outage]) -> Option<FamilyStatus> {
         let record =
             self.journal.with(|recorded| recorded.families.get(family).filter(|it| it.is_over()).cloned())?;
-        let mut status = recorded_family(&self.env, record);
+        let mut status = recorded_family(&self.env, record.clone());
+        status.source_watch = self.source_watches.status(family);
         status.outages = outages.iter().filter_map(|it| outage::of_family(it.clone(), family)).collect();
         status.alarm_details = status.outages.iter().map(outage::alarm).collect();
-        status.alarm_details.extend(self.measuring.alarms_after_completion(family));
+        status.alarm_details.extend(self.alarms_after_completion(family));
         status.alarms = status.alarm_details.iter().map(Alarm::to_string).collect();
+        status.owners = recorded_answers(&self.config, &record, &status);
         Some(status)
     }
 }

@@ -17,7 +17,7 @@ steps:
   - produce: { on: target, topic: views, as: early, background: true, rate: 100, records: { seed: 2, bytes_max: 200, now: true } }
   - towpath: { run: "status views", within_s: 30, says: ["next: redeploy the producers", "records/s, the last direct write"] }
   - page: { of: service, path: /console/families/views, says: ["Partly moved", "records/s"], lacks: ["Complete the migration"] }
-  - towpath: { run: "handbook views", says: ["# Moving the producers of views", "**Now:**"] }
+  - towpath: { run: "handbook views", says: ["# Moving the producers of views", "producers of views: redeploy now"] }
   - towpath: { run: "complete views --dry-run --json", exit: 3, says: ["a producer may still write", "--deny --apply"] }
   - kill: service
   - produce: { on: legacy, topic: prices, as: old, records: { seed: 3, count: 20, keys: 20, bytes_max: 200, now: true } }

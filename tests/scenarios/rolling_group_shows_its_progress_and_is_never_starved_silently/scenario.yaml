@@ -23,9 +23,11 @@ steps:
         - "ranker: 1 of 2 instances connects through the target"
         - "still on legacy: old at 127.0.0.1"
         - "1 through the target, and at least 1 still on the source; direct writes to views (producer ID"
-  - towpath: { run: "handbook views --group ranker", says: ["1. **At any time:**", "Now, 1 of 2 instances"] }
+  - towpath: { run: "handbook views --group ranker", within_s: 15, says: ["group ranker: redeploy now", "Now, 1 of 2 instances"] }
   - page: { of: service, path: "/console/groups?group=ranker", says: ["1 of 2 redeployed", "Rolling redeploy: 1 of 2 instances"], within_s: 15 }
   - page: { of: service, path: /console/families/views, says: ["1 of 2 instances", "direct writes to views"], within_s: 15 }
+  - page: { of: service, path: /console/families/views/producers, says: ["redeploy now", "a producer has written to legacy"], within_s: 15 }
+  - towpath: { run: "handbook views --json", json: { owners: [{ client: producers, name: views, answer: redeploy, side: target }] } }
   - metric: { of: service, name: towpath_linker_group_forwarded_members, at_least: 1, at_most: 1 }
   - shell: { run: "sed s/rolling/held/ plan.yaml > held.yaml; grep -v ^groups plan.yaml > dropped.yaml" }
   - towpath: { run: "link held.yaml", exit: 1, says: ["1 instance on the target would stop consuming"] }

@@ -149,7 +149,7 @@ fn lag(family: &Family) -> Cell {
 fn producers(family: &Family) -> Cell {
     if !family.has_topics() {
         Cell::none()
-    } else if family.status.source_writes.is_some() {
+    } else if family.status.source_writer().is_some() {
         Cell::text("both sides")
     } else {
         Cell::text(family.cluster(family.producers()))

@@ -10,7 +10,7 @@ use towpath_plans::transition::{GroupState, Route};
 use towpath_wording::handbook::Advice;
 
 use super::family::recovery;
-use super::{ROWS, alarms, freshness, not_linked};
+use super::{ROWS, alarms, freshness, not_linked, owners};
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::paths;
@@ -88,13 +88,12 @@ pub async fn page(visit: Visit) -> Response {
             .below("Estate", paths::ESTATE)
             .below(family.name(), paths::family(family.name()))
             .subtitle(format!("This consumer group is {}.", group.record.state))
+            .maybe(owners::of_group(&family, name))
             .maybe(alarm_notices(&visit, &family, group))
             .maybe(stale)
             .maybe(armed)
             .with(tiles)
-            .maybe(facts.filter(|_| !is_over).map(|facts| {
-                advice(towpath_wording::handbook::advice(&facts), group.record.route() == Route::Target)
-            }))
+            .maybe(facts.filter(|_| !is_over).map(|facts| advice(towpath_wording::handbook::advice(&facts))))
             .maybe(freshness::of_group(&visit, &family, name))
             .maybe(members.map(|members| members_card(&visit, &family, group, &members)))
             .maybe((!group.positions.is_empty()).then(|| offsets(&visit, group)))
@@ -154,10 +153,7 @@ pub fn consumer_lag(family: &Family, group: &GroupStatus) -> Cell {
     }
 }
 
-fn advice(Advice { mut steps, effects }: Advice, has_moved: bool) -> Columns {
-    if has_moved {
-        steps.drain(..steps.len().saturating_sub(1));
-    }
+pub(super) fn advice(Advice { steps, effects }: Advice) -> Columns {
     let event = |tone, subject: &str, text: &str| Event {
         tone,
         when: String::new(),
@@ -171,7 +167,7 @@ fn advice(Advice { mut steps, effects }: Advice, has_moved: bool) -> Columns {
         event(Tone::Active, when, text)
     });
     Columns::of([
-        Card::new("What to change, and when").with(Timeline(steps.collect())),
+        Card::new("What to change").with(Timeline(steps.collect())),
         Card::new("What your application sees in a move")
             .with(Timeline(effects.iter().map(|text| event(Tone::Plain, "", text)).collect())),
     ])

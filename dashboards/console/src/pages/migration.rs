@@ -14,12 +14,16 @@ const WAITS_SHOWN_MAX: usize = 5;
 
 /// The next step in a few words, and who is awaited.
 pub fn next_in_brief(family: &Family) -> Cell {
+    if let Some(watch) = &family.status.source_watch {
+        let action = if watch.can_switch_off { "Switch the source off" } else { "Keep the source running" };
+        return Cell::text(action);
+    }
     let Some(next) = &family.status.next else { return Cell::none() };
     let action = match &family.next_stage {
         Some(Stage::Groups(names)) => format!("Move {}", counted(names.len(), "group")),
         Some(Stage::Connectors(names)) => format!("Move {}", counted(names.len(), "connector")),
         Some(Stage::Producers(_)) => "Move the producers".to_owned(),
-        None if family.status.source_writes.is_some() => "Redeploy the producers".to_owned(),
+        None if family.status.source_writer().is_some() => "Redeploy the producers".to_owned(),
         None if !family.is_ready_to_complete => "Pass the scorecard".to_owned(),
         None => "Complete".to_owned(),
     };
@@ -56,6 +60,10 @@ pub fn waits(family: &Family) -> Vec<Notice> {
     if let Some(catch_up) = family.catch_up() {
         let limit = catch_up.limited_by.map(|limit| format!(", limited by {limit}")).unwrap_or_default();
         notices.push(Notice::new(Tone::Active, format!("Catching up: {}{limit}.", catch_up.summary())));
+    }
+    if let Some(watch) = &family.status.source_watch {
+        let tone = if watch.can_switch_off { Tone::Good } else { Tone::Active };
+        notices.push(Notice::new(tone, capitalized(&watch.summary)));
     }
     let Some(next) = &family.status.next else { return notices };
     // The button below these notices stands for the wait that only this command ends.

@@ -16,6 +16,7 @@ mod migration;
 mod moving;
 pub mod operation;
 mod outcome;
+mod owners;
 pub mod review;
 pub mod tables;
 

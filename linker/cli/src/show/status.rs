@@ -11,8 +11,10 @@ use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, Severity};
 use towpath_plans::gates::Verdict;
 use towpath_plans::model::{format_duration, format_rounded};
+use towpath_plans::owners::{Answer, OwnerAnswer};
 use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wording::alarms::{of_service, reports_start_of, severity};
+use towpath_wording::owners::{in_brief, merged};
 
 use super::{
     NOTHING, Tone, alarms, at_most, cell, count, counted, date, maybe, numbers, operations, table, trimmed,
@@ -41,6 +43,10 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
     let mut parts = vec![verdict(status)];
     if is_over(status) {
         parts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
+        if let Some(watch) = &status.source_watch {
+            parts.push(sanitized(&watch.summary));
+            parts.extend(owners(&status.owners));
+        }
         if !status.groups.is_empty() {
             parts.push(groups(status, view));
         }
@@ -56,6 +62,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         texts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
         parts.push(texts.join("\n"));
     }
+    parts.extend(owners(&status.owners));
     parts.push(match view.partitions {
         true => partitions(&status.topics, view),
         false => topics(&status.topics, view),
@@ -85,6 +92,31 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         parts.push(next(status));
     }
     trimmed(&parts.join("\n\n"))
+}
+
+fn owners(answers: &[OwnerAnswer]) -> Option<String> {
+    if answers.is_empty() {
+        return None;
+    }
+    let shared = merged(answers);
+    let mut text = "owners:".to_owned();
+    for one in shared.iter().take(ROWS_MAX) {
+        let reason = one.answer.reason.replace('\n', " ");
+        text.push_str(&format!("\n  {}: {}\n    {reason}", one.subject(), one.answer.instruction()));
+    }
+    Some(sanitized(&text) + &more(shared.len(), "answers"))
+}
+
+/// What still protects each completed family, and who has not left its source.
+fn source_watches(ended: &[FamilyStatus]) -> String {
+    let mut text = String::new();
+    for family in ended {
+        let Some(watch) = &family.source_watch else { continue };
+        text.push_str(&format!("{} is completed: {}\n", family.family, watch.summary));
+        let remaining = Vec::from_iter(family.owners.iter().filter(|it| it.answer != Answer::Done).cloned());
+        in_brief(&remaining).iter().for_each(|line| text.push_str(&format!("  {line}\n")));
+    }
+    if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }
 }
 
 fn catch_up(status: &FamilyStatus) -> Option<String> {
@@ -122,6 +154,7 @@ fn next_steps(families: &[FamilyStatus]) -> String {
         if let Some(advice) = &next.advice {
             text.push_str(&format!("  meanwhile: {advice}\n"));
         }
+        in_brief(&family.owners).iter().for_each(|line| text.push_str(&format!("  {line}\n")));
     }
     if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }
 }
@@ -177,10 +210,10 @@ fn producers(status: &FamilyStatus) -> String {
             ),
             None => format!("\nproducers are routed to {source} (recorded at {since})"),
         },
-        (false, Side::Target) => match &status.source_writes {
+        (false, Side::Target) => match status.source_writer() {
             Some(writes) => format!(
-                "\nproducers were cut over at {since}, but may still write to {source}:\n  {}",
-                writes.summary(status.observed_ms)
+                "\nproducers were cut over at {since}, but one still writes to {source}:\n  {}",
+                writes.observed(status.observed_ms)
             ),
             None => format!(
                 "\nproducers were cut over to {target} at {since}; records are written back to {source}"
@@ -555,6 +588,7 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
         text.push_str(&format!("\n{}\n", backlogs.join("\n")));
     }
     text.push_str(&next_steps(&status.families));
+    text.push_str(&source_watches(&status.ended));
     for (family, why) in &status.starting {
         if !reports_start_of(&status.alarm_details, family) {
             text.push_str(&format!("\n{family} is not running yet: {why}\n"));
@@ -683,6 +717,37 @@ mod tests {
             "observed_ms": 1,
         });
         serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn owners_and_the_watch_of_a_completed_family_are_shown_in_both_views() {
+        let owner = |name: &str, answer: &str, reason: &str| {
+            json!({
+                "client": "producers", "name": name, "answer": answer, "side": "target", "bootstrap": "new:9092",
+                "reason": reason, "together_with": [],
+            })
+        };
+        let unseen = "no producer has been seen";
+        let answers = json!([
+            owner("a", "done", unseen),
+            owner("b", "redeploy", "written"),
+            owner("c", "done", unseen)
+        ]);
+        let running = FamilyStatus { owners: serde_json::from_value(answers).unwrap(), ..sample() };
+        let watch = towpath_api::SourceWatch { summary: "keep legacy running".into(), ..Default::default() };
+        let completed =
+            FamilyStatus { owners: running.owners.clone(), source_watch: Some(watch), ..cancelled() };
+        let expected = "owners:\n  producers of b: redeploy now with bootstrap.servers=new:9092\n    written\n  \
+                        producers of a, c: any instance needs bootstrap.servers=new:9092\n    no producer has been seen\n";
+        assert!(family(&running, View::default()).contains(expected));
+        assert!(family(&completed, View::default()).contains(&format!("keep legacy running\n\n{expected}")));
+        assert_eq!(
+            source_watches(std::slice::from_ref(&completed)),
+            format!(
+                "\n{} is completed: keep legacy running\n  redeploy now with bootstrap.servers=new:9092: producers of b\n",
+                completed.family
+            )
+        );
     }
 
     fn halt() -> Alarm {

@@ -124,7 +124,7 @@ async fn a_migration_leaves_warnings_failures_and_rollbacks_of_connectors_to_a_p
     assert_eq!(estate.states("feed"), ["PAUSED", "absent"]);
     towpath.expect("migrate views --resume", 0, &[]).await;
     let (code, text) = migration.await.unwrap();
-    assert!(code == 0 && text.contains("do not deny access on the source yet"), "{text}");
+    assert!(code == 0 && text.contains("has moved"), "{text}");
     assert_eq!(
         [estate.states("sink"), estate.states("feed")],
         [["STOPPED", "RUNNING"], ["STOPPED", "PAUSED"]]

@@ -19,6 +19,7 @@ mod leftovers;
 mod loss;
 pub mod member;
 mod mirror_maker;
+mod owners;
 mod pipelines;
 mod proof;
 mod read_ahead;

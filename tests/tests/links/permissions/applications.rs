@@ -139,12 +139,15 @@ async fn link(service: &Arc<Service>, plan: &str) {
 }
 
 /// The only caution that remains is about client versions, which no cluster reveals.
-const ADMITTED: &str = "of target; test the login and a fetch first, without joining a planned group, because Apache Kafka 4 rejects the SCRAM logins of \
+const ADMITTED: &str = "; test the login and a fetch first, without joining a planned group, because Apache Kafka 4 rejects the SCRAM logins of \
                         librdkafka before 2.6.1\"";
 
-/// Waits until the next step has all these texts.
+/// Waits until the next step and the owners' answers have all these texts.
 async fn await_next_step(service: &Arc<Service>, texts: &[&str]) {
-    let next = || format!("{:?}", status::family(&service.family("views").unwrap()).next);
+    let next = || {
+        let status = status::family(&service.family("views").unwrap());
+        format!("{:?} {:?}", status.next, status.owners)
+    };
     let shown = wait::until("the next step", LIMIT, async || {
         let next = next();
         Ok(texts.iter().all(|text| next.contains(text)).then_some(()))
@@ -165,7 +168,7 @@ async fn the_discovered_setup_for_a_kafka_target_needs_only_the_passwords() {
         "{rejected}"
     );
     link(&service, &plan).await;
-    await_next_step(&service, &["ranker, shop", "do not redeploy yet"]).await;
+    await_next_step(&service, &["ranker, shop", "target lacks users or ACLs of this family"]).await;
 
     std::fs::write(setup.join("users.yaml"), format!("ranker: {PASSWORD}\nshop: {PASSWORD}\n")).unwrap();
     await_next_step(&service, &[ADMITTED]).await;
@@ -231,12 +234,20 @@ async fn owners_are_not_told_to_redeploy_while_the_target_lacks_their_users_or_a
     }
     dry_run(&service, &plan, Until::Linked).await.unwrap();
     link(&service, &plan).await;
-    await_next_step(&service, &["an administrator of target", "may not Write", "do not redeploy yet"]).await;
+    await_next_step(
+        &service,
+        &["an administrator of target", "may not Write", "target lacks users or ACLs of this family"],
+    )
+    .await;
 
     for command in rejected.split("; ").filter(|part| part.starts_with("kafka-acls.sh")) {
         add_acls(&clusters.target.admin, command).await;
     }
-    await_next_step(&service, &["no SCRAM password for ranker, shop\"", "do not redeploy yet"]).await;
+    await_next_step(
+        &service,
+        &["no SCRAM password for ranker, shop\"", "target lacks users or ACLs of this family"],
+    )
+    .await;
     let users = ["ranker", "shop"].map(|user| NewPassword {
         user: user.into(),
         mechanism: Hash::Sha512,

@@ -13,7 +13,7 @@ mod tables;
 use axum::extract::Path;
 use axum::response::Response;
 
-use super::{alarms, not_found, not_linked};
+use super::{alarms, not_found, not_linked, owners};
 use crate::family::Family;
 use crate::paths;
 use crate::view::{Html, Link, Notice, Page, Tone, counted};
@@ -24,9 +24,10 @@ const ALARMS_MAX: usize = 10;
 /// The last segment of the address, the title, and the content.
 type Tab = (&'static str, &'static str, fn(&Visit, &Family) -> Vec<Html>);
 
-const TABS: [Tab; 9] = [
+const TABS: [Tab; 10] = [
     ("", "Overview", overview::parts),
     ("groups", "Groups", tables::groups),
+    ("producers", "Producers", owners::producers),
     ("topics", "Topics", tables::topics),
     ("gates", "Gates", gates::parts),
     ("differences", "Differences", differences::parts),

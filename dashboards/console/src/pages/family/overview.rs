@@ -6,7 +6,7 @@ use towpath_plans::transition::{GroupState, Route};
 use super::steps::{self, button};
 use crate::command::{Command, Verb};
 use crate::family::Family;
-use crate::pages::{freshness, history};
+use crate::pages::{freshness, history, owners};
 use crate::paths;
 use crate::trends::Sample;
 use crate::view::{
@@ -19,10 +19,9 @@ const GROUPS_MAX: usize = 11;
 const OPERATIONS_PER_PAGE: usize = 5;
 
 pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
-    let mut parts = vec![
-        steps::card(visit, family).into(),
-        Card::new("Where the clients are").with(sides(family)).into(),
-    ];
+    let mut parts = vec![steps::card(visit, family).into()];
+    parts.extend(owners::card(visit, family).map(Html::from));
+    parts.push(Card::new("Where the clients are").with(sides(family)).into());
     if !family.has_ended() {
         parts.extend([
             tiles(visit, family).into(),

@@ -65,14 +65,9 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
         false => (verb, label, advice),
     };
     let migrate = migration::buttons(visit, family);
-    if verb == Verb::CutoverProducers
-        && let Some(writes) = family.source_writes()
-    {
-        let (source, target) = (family.cluster(Side::Source), family.cluster(Side::Target));
-        let advice = format!(
-            "Next: the owners redeploy their producers with the address of {target}. On {source}: {writes}."
-        );
-        return card.with(Lead(advice)).maybe(migrate);
+    // The waits above name the topics that are still written on the source.
+    if verb == Verb::CutoverProducers && family.status.source_writer().is_some() {
+        return card.maybe(migrate);
     }
     if verb == Verb::Complete && !family.is_ready_to_complete {
         let measure = visit.button("Check the scorecard", &Command::new(Verb::Scorecard, family.name()));
@@ -151,14 +146,14 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
         next: (
             Verb::Cutover,
             "Cut over the groups",
-            "when the owners have started their consumers on the target, cut over. A dry run comes first.",
+            "cut over the groups whose consumers wait on the target. A dry run comes first.",
         ),
     });
     if family.has_topics() {
         stages.push(Stage {
             name: "Move the producers",
-            note: if status.source_writes.is_some() {
-                format!("may still write to {}", plan.source)
+            note: if status.source_writer().is_some() {
+                format!("still writing to {}", plan.source)
             } else {
                 format!("writing to {}", family.cluster(family.producers()))
             },
