@@ -15,18 +15,26 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Part;
 use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_plans::migration::Until;
+use towpath_plans::transition::MoveKind;
 
 use super::ArmedMove;
 use super::groups::ArmedGroups;
 use crate::family::Running;
-use crate::producers::early::has_early_output;
+use crate::moves::Mover;
+use crate::producers::early::{has_early_output, has_early_writes};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Running {
     pub(super) fn needs_producers_early(&self) -> bool {
         self.link.mirror.origin() == Side::Source
-            && (has_early_output(&self.link) || self.has_stopped_application())
+            && (has_early_output(&self.link) || self.has_stopped_application() || self.has_stopped_reader())
+    }
+
+    /// Even one early write can block the cutover of a group, through the gate `positions`.
+    fn has_stopped_reader(&self) -> bool {
+        let is_stopped = |mover: &Arc<Mover>| mover.has_stopped_alarm(MoveKind::Cutover);
+        has_early_writes(&self.link) && self.movers.values().any(is_stopped)
     }
 
     /// The groups that an early cutover waits for. On a Kafka target, every group can follow later.
@@ -72,7 +80,7 @@ impl ArmedMove {
             }
         }
         let reason =
-            if has_early_output(link) { "a producer already writes to" } else { "an application waits on" };
+            if has_early_writes(link) { "a producer already writes to" } else { "an application waits on" };
         self.operation.step(None, format!("{reason} {}, so the producers move early", link.target.name));
         ArmedGroups::early_producers(self, running.clone(), stage_ended.clone())
             .run(&running.awaited_writers())

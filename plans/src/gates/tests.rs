@@ -40,6 +40,8 @@ fn compared() -> DiffObserved {
 /// All is well.
 fn well() -> Observations {
     Observations {
+        has_left: false,
+        writers_wait: false,
         replaced_members: 0,
         target_hides_acls: false,
         outputs: Default::default(),

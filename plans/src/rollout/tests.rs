@@ -233,3 +233,30 @@ fn a_topic_without_a_consumer_is_named_and_one_with_only_old_offsets_is_not() {
     assert_eq!([after("a1|", "1|x2", 30, false), after("a1|", "1|x?", 30, false)], ["|", "|"]);
     assert_eq!(after("a1|", "|x", TOPIC_DROPPED_AFTER.as_secs(), false), "|");
 }
+
+#[test]
+fn a_group_follows_only_when_no_instance_is_left_and_more_than_a_trial_instance_waits() {
+    for (steps, has_left) in
+        [("ab| b|x", false), ("ab| b|x |xy", true), ("AB| AB|AB", true), ("abcd| |x", false), ("a| |", false)]
+    {
+        let mut rollout = Rollout::default();
+        for (step, second) in steps.split(' ').zip(0..) {
+            rollout.observe(Some(Side::Source), poll(second, step, 0));
+        }
+        assert_eq!(rollout.has_left(Cutover), has_left, "{steps}");
+    }
+}
+
+#[test]
+fn a_group_returns_only_after_its_instances_have_run_on_the_target_and_stayed_away() {
+    let returned_at = |before: &str| {
+        let mut rollout = Rollout::default();
+        (0..200).find(|second| {
+            rollout.observe(Some(Side::Target), poll(*second, if *second < 100 { before } else { "a|" }, 0));
+            rollout.has_returned(Rollback)
+        })
+    };
+    assert_eq!(returned_at("a|x"), Some(105));
+    // A person has moved the group ahead of its instances.
+    assert_eq!(returned_at("a|"), None);
+}

@@ -72,7 +72,12 @@ impl Mover {
 
     /// Whether the group consumes nothing until `verb`, even if the sessions of its old instances are still listed.
     pub fn has_stopped(&self, verb: MoveKind) -> bool {
-        self.group.rollout.has_left(verb) || self.group.rollout.has_stopped(verb)
+        self.group.rollout.has_left(verb) || self.has_stopped_alarm(verb)
+    }
+
+    /// Whether the group has been stopped for longer than an armed move takes to begin.
+    pub fn has_stopped_alarm(&self, verb: MoveKind) -> bool {
+        self.group.rollout.has_stopped(verb)
     }
 
     /// See [`towpath_plans::rollout::Rollout::has_returned`].

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kafka_protocol::messages::ApiKey;
 use serde_json::json;
 use towpath_api::{FamilyStatus, MigrateBody, OffsetsState, Request, exit};
 use towpath_linker::status;
@@ -141,6 +142,39 @@ async fn the_fixes_for_a_stopped_writer_and_for_its_output_work_without_the_othe
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     await_second_dead_letter_on_source(&estate).await;
     writer.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_does_not_resume_before_its_earlier_output_is_on_the_target() {
+    let estate = two_readers("writes: [views.DLT]", "", "").await;
+    let mirror = estate.target.pause_requests(ApiKey::Produce);
+    produce(&estate.source.client, &dead_letters(), 1).await.unwrap();
+    mirror.await_first().await;
+    let undone = estate.move_group(MoveKind::Cutover).await;
+    assert_eq!(state_of(&estate, GROUP), GroupState::OnSource, "{undone:#?}");
+    estate.target.rules.lock().paused = None;
+    mirror.release();
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+    assert_eq!(ends(&estate.target.client, DEAD_LETTERS).await.unwrap(), [2]);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_early_write_does_not_keep_a_redeployed_reader_stopped() {
+    let estate = two_readers("", "", "").await;
+    let old = join(&estate, Side::Source, "old").await;
+    produce(&estate.target.client, &partition(), 1).await.unwrap();
+    fix_of(&estate, AlarmKind::DirectWrites).await;
+    produce(&estate.source.client, &partition(), 1).await.unwrap();
+    estate.mirrored(Side::Source, 11).await;
+    let migration = migrate(&estate, json!({})).await;
+    old.await_delivered(1).await;
+    old.stop().await;
+    let reader = join(&estate, Side::Target, "redeployed").await;
+    reach(&estate, &migration, GroupState::OnTarget).await;
+    reader.await_delivered(1).await;
+    assert_eq!(reader.stop().await[0], 10, "the early write");
     estate.stop().await;
 }
 

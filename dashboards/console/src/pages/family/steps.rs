@@ -100,9 +100,9 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
     }
 }
 
-/// An application that writes to the family's topics moves together with the producers.
+/// An application with state or transactions in the family's topics moves together with the producers.
 fn moves_alone(family: &Family, group: &GroupStatus) -> bool {
-    family.plan.group(&group.record.group).is_some_and(|it| !family.plan.is_written_by(it))
+    family.plan.group(&group.record.group).is_some_and(|it| !family.plan.moves_with_producers(it))
 }
 
 /// A button for a command on the whole family.
