@@ -149,7 +149,7 @@ const LAYERS: [(&str, &str); 3] = [
     (
         "linker/src/",
         "load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
-         tables handles runner claims surveys evidence readiness plan_check supervisor migration service commands \
+         tables handles runner claims surveys evidence readiness source_watch plan_check supervisor migration service commands \
          http doctor worker",
     ),
 ];

@@ -26,6 +26,7 @@ mod runner;
 mod sampling;
 pub mod schemas;
 pub mod service;
+mod source_watch;
 mod starvation;
 pub mod status;
 mod supervisor;

@@ -207,8 +207,8 @@ pub fn complete_steps(plan: &Plan, group: &GroupPlan) -> Vec<Step> {
     vec![step.of(
         "complete",
         GroupState::Completing,
-        format!("the fence member leaves {name} on {source}; {name} becomes an ordinary group of {target}"),
-        "a deny ACL for all principals exists on the source, or its absence is explicitly accepted",
+        format!("{name} becomes an ordinary group of {target}, and stays stopped on {source}"),
+        "no consumer waits on the source",
         Inverse::Irreversible(format!("{name} can no longer be rolled back to {source} at exact offsets")),
     )]
 }

@@ -151,7 +151,6 @@ class Migration(ConsoleTest):
 
         old.stop()
         click(page, "Complete the migration")
-        self.accept(page, "--accept no-stop", "this cluster has no authorizer")
         self.expect_result(page, "passed")
         page.get_by_label("Type the family's name").fill("order")
         click(page, "Complete")
@@ -169,7 +168,7 @@ class Migration(ConsoleTest):
         auditor = self.logged_in("auditor", "/console/evidence/orders?show=accepted")
         expect(auditor.locator(".facts")).to_contain_text("intact, signed with this service's key")
         expect(auditor.locator(".timeline li").first).to_contain_text(
-            re.compile("the-approver.*complete.*--accept no-stop.*this cluster has no authorizer", re.S)
+            re.compile("the-approver.*--accept direct-writers.*the old producer is gone", re.S)
         )
         with auditor.expect_download() as download:
             auditor.get_by_role("link", name="Bundle").click()

@@ -48,6 +48,8 @@ check_applications() {
         diff <(seq 300) <(cut -d' ' -f2 "${readers[$topic]}.txt" | sort -n)
         grep -q 'verdict good' "evidence/$topic.html"
     done
-    if echo late | (client shop source produce carts); then return 1; fi
+    # A forgotten producer.
+    echo 301 | (client shop source produce carts)
+    until grep -q ' 301$' checkout.txt; do sleep 1; done
     ! grep -rF -f admin.password -f towpath.password plans towpath.log towpath-data evidence
 }

@@ -37,12 +37,9 @@ as_admin=(--bootstrap-server "$SOURCE" --command-config admin.properties)
 ) &
 owners=$!
 
-# The reader runs `--deny` once the producers are redeployed, and the quiet period has passed.
+# The reader completes the migration once the owners have redeployed.
 towpath() {
-    if [[ " $* " == *" --deny "* ]]; then
-        wait "$owners"
-        until command towpath "$@" --dry-run >quiet.log 2>&1; do sleep 2; done
-    fi
+    [ "$1" != complete ] || wait "$owners"
     command towpath "$@"
 }
 

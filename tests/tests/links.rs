@@ -72,6 +72,8 @@ mod replicators;
 mod restores;
 #[path = "links/second_migration.rs"]
 mod second_migration;
+#[path = "links/source_watch.rs"]
+mod source_watch;
 #[path = "links/start/mod.rs"]
 mod start;
 #[path = "links/starvation.rs"]

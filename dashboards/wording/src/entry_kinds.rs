@@ -34,6 +34,7 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
         Body::OffsetsFilled { .. } => ("offsets_filled", Noted),
         Body::HistoryOmitted(_) => ("history_omitted", Noted),
         Body::KeysReordered(_) => ("keys_reordered", Noted),
+        Body::LateWrites(_) => ("late_writes", Noted),
         Body::LinkChanged { .. } => ("link_changed", Noted),
         Body::PartitionHalted { .. } => ("partition_halted", ALARMS),
         Body::Lost { .. } => ("lost", ALARMS),

@@ -65,6 +65,7 @@ fn link(body: &Body) -> Option<String> {
         }
         Body::TopicEnded { sentence, .. } => sentence.clone(),
         Body::KeysReordered(order) => order.summary(),
+        Body::LateWrites(totals) => format!("after the completion, {}", totals.summary()),
         Body::HistoryOmitted(omitted) => {
             let ranges = omitted.ranges.iter().map(|range| {
                 format!("{} to {} of partition {}", range.from, range.to.saturating_sub(1), range.partition)

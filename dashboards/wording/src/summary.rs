@@ -106,6 +106,20 @@ impl Summary<'_> {
                 plural(unordered as i64, "time")
             ));
         }
+        let (copied, missing) = (self.tally.late_writes_copied(), self.tally.late_writes_missing());
+        if copied > 0 {
+            let records = plural(copied as i64, "record");
+            sentence
+                .push_str(&format!(" After the completion, the target received {records} from the source."));
+        }
+        if missing > 0 {
+            tone = Tone::Bad;
+            let records = plural(missing as i64, "record");
+            sentence.insert_str(
+                0,
+                &format!("The target never received {records} that producers wrote to the source. "),
+            );
+        }
         if self.alarms.open_critical > 0 {
             tone = Tone::Bad;
             sentence.insert_str(0, "A critical alarm has no recorded end. ");
@@ -164,7 +178,8 @@ impl Summary<'_> {
             |tone, label: &str, value: String, note: String| Tile { tone, label: label.into(), value, note };
         let (chain, partitions) = (&self.model.chain, self.model.compared.partitions.len());
         let (counts, tally) = (self.diff.map(|(_, counts)| counts).unwrap_or_default(), self.tally);
-        let (lost, uncompared) = (counts.total().saturating_add(tally.lost), self.uncompared());
+        let lost = counts.total().saturating_add(tally.lost).saturating_add(tally.late_writes_missing());
+        let uncompared = self.uncompared();
         let figure = |count: u64, is_complete: bool| match count {
             0 if !is_complete => "unknown".to_owned(),
             _ => format!("{}{}", Count(count as i64), if is_complete { "" } else { " or more" }),
@@ -192,7 +207,7 @@ impl Summary<'_> {
                 if lost > 0 { Tone::Bad } else { good_if(knows_losses && self.is_current) },
                 "Lost or different",
                 figure(lost, knows_losses),
-                "among the compared records, or deleted before they were mirrored".into(),
+                "among the compared records, or never copied from the source".into(),
             ),
             tile(
                 good_if(tally.redelivered_max == 0 && !tally.has_uncounted_redeliveries),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use towpath_plans::Side;
-use towpath_plans::evidence::{Body, RedeliveryBasis};
+use towpath_plans::evidence::{Body, RedeliveryBasis, TopicLateWrites};
 use towpath_plans::transition::Repeated;
 
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub struct Tally {
     pub has_uncounted_redeliveries: bool,
     /// By topic, how often a key may have ended with an older value on either cluster.
     pub unordered_keys: BTreeMap<String, u64>,
+    /// The latest totals, by topic.
+    late_writes: BTreeMap<String, TopicLateWrites>,
     has_lost_target: bool,
     has_ended_topic: bool,
     has_written_to_target: bool,
@@ -50,11 +52,22 @@ impl Tally {
                 self.unordered_keys
                     .insert(order.topic.clone(), order.reordered_keys.saturating_add(order.uncertain_keys));
             }
+            Body::LateWrites(totals) => drop(self.late_writes.insert(totals.topic.clone(), totals.clone())),
             Body::TopicEnded { .. } => self.has_ended_topic = true,
             Body::TargetLost { .. } => self.has_lost_target = true,
             Body::ProducersChanged { side: Side::Target, .. } => self.has_written_to_target = true,
             _ => {}
         }
+    }
+
+    /// The direct writes since the completion that the target has received.
+    pub fn late_writes_copied(&self) -> u64 {
+        self.late_writes.values().map(|totals| totals.copied).fold(0, u64::saturating_add)
+    }
+
+    /// The direct writes that the target lacks since the completion.
+    pub fn late_writes_missing(&self) -> u64 {
+        self.late_writes.values().map(TopicLateWrites::missing).fold(0, u64::saturating_add)
     }
 
     /// A lost target may have had records that it had not written back, and a deleted topic records that

@@ -48,6 +48,12 @@ pub enum Safeguard {
     MapSavedFirst,
     /// While producers write to both sides, direct writes are copied.
     DirectWritesCopied,
+    /// After a completion, the service watches the source for forgotten clients.
+    SourceWatched,
+    /// An ordinary application that writes to its own family moves without waiting for other groups.
+    WriterMovesAlone,
+    /// A rollback is blocked if it would stop a running application.
+    RollbackNeedsMembers,
     /// Armed moves and migrations resume after a restart.
     ArmedResumed,
     /// A standby takes over from a service that is gone.

@@ -8,9 +8,11 @@
 mod connections;
 mod continuous;
 mod count;
+pub mod handover;
 pub(crate) mod jobs;
 mod key_history;
 mod key_scan;
+pub mod late;
 mod order;
 mod selection;
 mod topic_check;

@@ -201,6 +201,9 @@ impl Service {
         group: &str,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
+        if let Some(operation) = self.release_watch(family, Some(group), request) {
+            return Ok(operation);
+        }
         let running = self.family(family)?;
         let mover = running.movers.get(group).ok_or_else(|| {
             LinkerError::refused(

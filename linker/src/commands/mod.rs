@@ -18,7 +18,7 @@ mod target_lost;
 
 use std::sync::Arc;
 
-use towpath_api::outcome::{DiffReport, GroupsCompletedOutcome, LinkStateOutcome};
+use towpath_api::outcome::{DiffReport, FenceReleaseOutcome, GroupsCompletedOutcome, LinkStateOutcome};
 use towpath_api::{MigrateBody, Outcome, PlanText, Request, exit};
 use towpath_env::Problem;
 use towpath_linker_base::error::LinkerError;
@@ -72,6 +72,7 @@ impl Service {
             self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
         let Activation { linked, resources, .. } =
             self.supervisor.check_activation(&mut checked, request).await?;
+        self.source_watches.check_all_copied(&linked.plan.family)?;
         if !request.dry_run {
             self.supervisor.prepare_link(&checked, &linked).await?;
         }
@@ -218,12 +219,54 @@ impl Service {
         family: &str,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
+        if let Some(watch) = self.source_watches.for_direct_writes(family)? {
+            let (operation, request) =
+                (self.operations.begin(OperationKind::StraysCopy, family, request), request.clone());
+            self.runner
+                .run(&operation, async move { CommandResult::of(Box::pin(watch.copy(&request)).await) });
+            return Ok(operation);
+        }
         let (running, request) = (self.family(family)?, request.clone());
         self.runner
             .spawn(OperationKind::StraysCopy, &running.clone(), None, request.clone(), move |_| async move {
                 CommandResult::of(running.producers.copy_strays(&request).await).map(Outcome::StraysCopy)
             })
             .await
+    }
+
+    /// Ends the watch of a completed family's source, or releases only `group` there. `None` if neither is completed.
+    pub fn release_watch(
+        self: &Arc<Self>,
+        family: &str,
+        group: Option<&str>,
+        request: &Request,
+    ) -> Option<Arc<Operation>> {
+        let watch = match group {
+            Some(group) => self.source_watches.of_group(family, group),
+            None => self.source_watches.of_completed(family),
+        };
+        let Some(watch) = watch else {
+            let record =
+                self.record_of(family).ok().filter(|record| record.link.state == LinkState::Completed)?;
+            if group.is_some_and(|group| record.linked.plan.group(group).is_none()) {
+                return None;
+            }
+            let operation = self.operations.begin(OperationKind::FenceRelease, family, request);
+            operation.end(CommandResult::done(Outcome::FenceRelease(FenceReleaseOutcome {
+                family: family.to_owned(),
+                group: group.unwrap_or_default().to_owned(),
+                dry_run: request.dry_run,
+                member_id: None,
+                would: "nothing to do: there is no fence on the source".to_owned(),
+            })));
+            return Some(operation);
+        };
+        let operation = self.operations.begin(OperationKind::FenceRelease, family, request);
+        let (group, request, progress) = (group.map(str::to_owned), request.clone(), operation.clone());
+        self.runner.run(&operation, async move {
+            CommandResult::of(Box::pin(watch.release(group.as_deref(), &request, &progress)).await)
+        });
+        Some(operation)
     }
 
     /// Ends the migration of a family whose groups and producers are all on the target. Repeating it changes

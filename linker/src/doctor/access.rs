@@ -32,12 +32,11 @@ pub(super) async fn check(cluster: &Cluster) -> Vec<Check> {
             format!("if it is a source, {UNIDENTIFIED_FIX}"),
         ));
     } else if let Authorizer::Other(other) = authorizer {
-        let message =
-            format!("{}, so `complete` cannot verify that applications have lost access", other.cause);
+        let message = format!("{}, so deny ACLs may not stop the applications", other.cause);
         checks.push(subject.warn(
             "authorizer",
             message,
-            format!("before you complete a migration from this cluster, {}", other.fix),
+            format!("to close this cluster after a migration, {}", other.fix),
         ));
     }
     if let Some(service) = service.filter(|service| service.hides_offsets_topic()) {

@@ -290,6 +290,9 @@ pub async fn strays(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<StraysSeen>, Refusal> {
+    if let Some(watch) = shared.service.source_watches.for_direct_writes(&family)? {
+        return Ok(Json(Box::pin(watch.list()).await?));
+    }
     let running = running(&shared, &family)?;
     let strays = running.link.mirror.strays().await?;
     let quiet_remaining_ms = Box::pin(running.producers.remaining_quiet_ms()).await;
@@ -314,6 +317,12 @@ pub async fn recovery(
 /// `POST /v1/families/{family}/fences/release`.
 pub async fn release_fence(verb_request: CommandRequest) -> Accepted {
     let CommandRequest { shared, family, body, request } = verb_request;
+    if body.group.is_none() {
+        if let Some(operation) = shared.service.release_watch(&family, None, &request) {
+            return accepted(Ok(operation));
+        }
+        running(&shared, &family)?;
+    }
     accepted(shared.service.release_fence(&family, one_group(&body)?, &request).await)
 }
 

@@ -13,6 +13,7 @@ use crate::link::alarms::one_for_each_topic;
 impl Producers {
     pub fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = one_for_each_topic(self.direct_write_alarms());
+        alarms.extend(self.late_write_alarms());
         alarms.extend(self.dual_write_alarms());
         alarms.extend(self.reorder_alarms());
         alarms.extend(one_for_each_topic(self.unchecked_order_alarms()));
@@ -43,6 +44,8 @@ impl Producers {
             let alarm = if self.link.mirrors_both_ways() {
                 let Some((cause, fix)) = self.copy_obstacle(&id, side) else { continue };
                 Alarm::new(AlarmKind::DirectWrites, format!("{written}; they cannot be copied: {cause}"), fix)
+            } else if side == Side::Source && self.copies_late_writes() {
+                continue;
             } else if is_early_write(&self.link, side) {
                 Alarm::new(AlarmKind::DirectWrites, written, early_writes_fix(&self.link))
             } else {

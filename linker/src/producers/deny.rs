@@ -31,13 +31,7 @@ impl Producers {
         if !self.link.mirror.features.forwards_producers {
             let problem = "--deny-direct would stop every producer: with a Kafka target, producers change clusters only after \
                  this command";
-            return Err(LinkerError::refused(
-                problem,
-                format!(
-                    "omit --deny-direct; add deny ACLs on the source before `towpath complete {}`",
-                    self.link.family()
-                ),
-            ));
+            return Err(LinkerError::refused(problem, "omit --deny-direct"));
         }
         let (source, topics) = (&self.link.source, Vec::from_iter(self.link.mirror.topics()));
         let refused = |why: String, fix: &str| {

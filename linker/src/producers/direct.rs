@@ -1,5 +1,5 @@
-//! The observations of the gate `direct-writers`: the latest direct writes to the source, and their quiet
-//! periods.
+//! The observations of the gate `direct-writers`: the latest direct writes to the source, and the quiet periods
+//! that continue behind the cutover.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,7 +7,9 @@ use std::ops::Range;
 use towpath_linker_base::cluster::limits::uses_zookeeper;
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::gates::{DIRECT_WRITES_MS, DirectWrites, ProducersObserved, QUIET_MS_MIN, QuietPeriod};
+use towpath_plans::gates::{
+    DIRECT_WRITES_MS, DirectWrites, ProducersObserved, QUIET_MS_MIN, TopicQuietPeriod,
+};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{OffsetSpec, first_batch};
 use towpath_wire::client::{ClientError, TopicPartition};
@@ -32,10 +34,12 @@ pub(super) struct Quiet {
     periods: BTreeMap<String, (i64, i64)>,
     /// The source's end offsets when the gate last passed.
     pub cleared: Ends,
+    /// By topic, the quiet periods that were running at that time.
+    pub running: BTreeMap<String, TopicQuietPeriod>,
 }
 
 impl Producers {
-    /// Finds the direct writes whose quiet period has not passed.
+    /// Finds the direct writes of the last minute.
     pub(super) async fn observe_direct(
         &self,
         record: &ProducersMove,
@@ -57,19 +61,16 @@ impl Producers {
         let states: States<'_> = topics.iter().map(|topic| (topic.topic.as_str(), topic)).collect();
         seen.direct = Route { link, begun: record }.link_direct(&states, &ends, declared).await?;
         seen.unconfirmed = accounts.values().map(|account| account.unconfirmed).sum();
-        // While no producer has been redeployed, silence only shows that the producers are idle.
-        if accounts.values().any(|account| account.range.to > 0) {
-            self.drop_quiet_topics(&accounts, seen)
-                .await
-                .map_err(LinkerError::cluster(Side::Source, "sample the direct writes"))?;
-        }
+        let mut running = Box::pin(self.drop_silent_topics(&accounts, seen)).await?;
         // Only a cluster with ZooKeeper can have had message format v0 within the last day.
         if seen.direct.is_empty() && uses_zookeeper(&link.source.client) {
             seen.direct = Box::pin(self.undated(&states, &ends, declared)).await;
-            seen.has_undated = !seen.direct.is_empty();
+            running.extend(Box::pin(self.drop_silent_topics(&accounts, seen)).await?);
         }
         if seen.direct.is_empty() {
-            self.quiet.lock().cleared = ends;
+            let mut quiet = self.quiet.lock();
+            quiet.cleared = ends;
+            quiet.running = running;
         }
         Ok(())
     }
@@ -95,11 +96,12 @@ impl Producers {
         }
     }
 
-    async fn drop_quiet_topics(
+    /// Keeps only the topics with a direct write in the last minute, and returns the quiet periods of the others.
+    async fn drop_silent_topics(
         &self,
         accounts: &Accounts,
         seen: &mut ProducersObserved,
-    ) -> Result<(), ClientError> {
+    ) -> Result<BTreeMap<String, TopicQuietPeriod>, LinkerError> {
         let now_ms = self.link.env.now_ms();
         let mut topics: BTreeMap<String, (i64, Ends)> = BTreeMap::new();
         for direct in &seen.direct {
@@ -112,18 +114,27 @@ impl Producers {
                 .max(*last_ms);
             ends.insert(id, direct.to);
         }
-        let mut periods = Vec::new();
-        for (topic, (last_ms, ends)) in topics {
-            // Sampling takes some sixty requests, which would be wasted while the direct writes continue.
-            let is_recent = now_ms - last_ms < QUIET_MS_MIN;
-            let length_ms =
-                if is_recent { QUIET_MS_MIN } else { self.period_ms(&topic, &ends, last_ms).await? };
-            let remaining_ms = u64::try_from(last_ms + length_ms - now_ms).unwrap_or(0);
-            seen.direct.retain(|direct| direct.topic != topic || remaining_ms > 0);
-            periods.push(QuietPeriod { length_ms: length_ms.unsigned_abs(), remaining_ms });
+        let remaining_ms = |last_ms: i64| u64::try_from(last_ms + QUIET_MS_MIN - now_ms).unwrap_or(0);
+        seen.direct.retain(|direct| remaining_ms(topics[&direct.topic].0) > 0);
+        seen.direct_remaining_ms =
+            topics.values().map(|(last_ms, _)| remaining_ms(*last_ms)).max().unwrap_or(0);
+        let mut periods = BTreeMap::new();
+        // Sampling takes some sixty requests, which would be wasted while direct writes continue.
+        if !seen.direct.is_empty() {
+            return Ok(periods);
         }
-        seen.quiet = periods.into_iter().max_by_key(|period| (period.remaining_ms, period.length_ms));
-        Ok(())
+        // While no producer has been redeployed, silence only shows that the producers are idle.
+        let has_forwarded = accounts.values().any(|account| account.range.to > 0);
+        for (topic, (since_ms, ends)) in topics {
+            let length_ms = if has_forwarded {
+                let sampled = self.period_ms(&topic, &ends, since_ms).await;
+                sampled.map_err(LinkerError::cluster(Side::Source, "sample the direct writes"))?
+            } else {
+                DIRECT_WRITES_MS
+            };
+            periods.insert(topic, TopicQuietPeriod { since_ms, length_ms });
+        }
+        Ok(periods)
     }
 
     /// The quiet period that follows from a topic's records before `ends`, which the source had at `last_ms`.

@@ -15,12 +15,12 @@ use towpath_plans::gates::Risk;
 use towpath_plans::topics::dual_writes::{
     APART_MS_MAX, Comparison, DirectWriteState, DualWrites, SampledRecord,
 };
-use towpath_wire::batch::{RecordView, split};
+use towpath_wire::batch::split;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets, read_batches};
 use towpath_wire::client::{ClientError, TopicPartition};
 
 use super::Producers;
-use crate::sampling::records_of;
+use crate::sampling::{records_of, sampled};
 
 const TOPIC_CHECKS_PER_POLL: u32 = 6;
 /// Few, so that a slow producer soon fills the sample.
@@ -73,6 +73,10 @@ impl Producers {
         if request.allows(Risk::DualWrites) || self.link.mirrors_both_ways() {
             return Ok(());
         }
+        self.check_no_dual_writes().await
+    }
+
+    pub(super) async fn check_no_dual_writes(&self) -> Result<(), LinkerError> {
         let mut findings = Findings::new();
         for (topic, samples) in self.uncopied_samples() {
             if let Some(found) = self.find_dual_writes(&samples).await? {
@@ -244,11 +248,4 @@ impl Producers {
         }
         Ok(records)
     }
-}
-
-fn sampled(record: &RecordView) -> SampledRecord {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(blake3::hash(record.key.as_deref().unwrap_or_default()).as_bytes());
-    hasher.update(record.value.as_deref().unwrap_or_default());
-    SampledRecord { hash: hasher.finalize().into(), timestamp_ms: record.timestamp_ms }
 }

@@ -1,17 +1,21 @@
 //! The completion of a migration: the mirror topics become ordinary topics of the target, and records are no
 //! longer written back to the source.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_linker_base::cluster::TargetFeatures;
-use towpath_linker_base::cluster::denied::{NotStopped, StopCheck};
+use towpath_linker_base::cluster::denied::StopCheck;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::state::Entry;
 use towpath_linker_groups::positions::ends;
-use towpath_plans::gates::Risk;
-use towpath_plans::model::format_count;
+use towpath_linker_mirror::strays::handover::SourceTail;
+use towpath_plans::gates::{QUIET_MS_MIN, Risk, TopicQuietPeriod, shell_word};
+use towpath_plans::model::{format_count, format_rounded};
+use towpath_plans::source_watch::{WatchChange, WatchedPartition, WatchedTopic, WatchedTopics};
 use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
-use towpath_wire::client::Client;
+use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{TopicsOp, code};
 
 use super::route::{Ends, answered, ask, described};
@@ -44,27 +48,12 @@ impl Producers {
         Ok(())
     }
 
-    /// Describes what permanently prevents writes to the source.
-    ///
-    /// # Errors
-    /// The producers have not moved; or nothing prevents such writes, and the request does not accept that.
-    pub async fn check_deny_acls(&self, request: &Request) -> Result<String, LinkerError> {
-        self.check_moved()?;
+    /// Describes what prevents writes to the source, for the evidence.
+    pub async fn describe_deny_acls(&self) -> String {
         if !self.has_topics() {
-            return Ok("none is needed, because the family has no topics".to_owned());
+            return "none is needed, because the family has no topics".to_owned();
         }
-        match self.deny_acls().await {
-            Ok(how) => Ok(how),
-            Err(_) if request.allows(Risk::NoStop) => Ok("none, as accepted".to_owned()),
-            Err(open) => Err(LinkerError::overridable(
-                Risk::NoStop,
-                format!(
-                    "no deny ACL permanently stops remaining producers on {}: {}",
-                    self.link.source.name, open.cause
-                ),
-                Box::pin(self.stop_fix(&open.fix)).await,
-            )),
-        }
+        self.deny_acls().await.unwrap_or_else(|| "none; the service keeps watching the source".to_owned())
     }
 
     /// # Errors
@@ -79,9 +68,8 @@ impl Producers {
         }
         let family = self.link.family();
         let source = &self.link.source;
-        let is_denied = self.deny_acls().await.is_ok();
-        Box::pin(self.check_source_unwritten(is_denied)).await?;
         let left = self.only_at_source().await?;
+        Box::pin(self.check_source_unwritten()).await?;
         if !left.is_empty() {
             return Err(LinkerError::overridable(
                 Risk::Strays,
@@ -91,8 +79,8 @@ impl Producers {
                     left.join(", ")
                 ),
                 format!(
-                    "copy them with `towpath strays copy {family}`, or pass --accept strays to leave them on the \
-                     source"
+                    "copy them with `towpath strays copy {family}`, or leave them on the source with `towpath complete \
+                     {family} --accept strays`"
                 ),
             ));
         }
@@ -112,26 +100,33 @@ impl Producers {
         Err(LinkerError::overridable(Risk::Diff, alarm.cause, fix))
     }
 
-    /// A super user can write in spite of deny ACLs. Without them, only the quiet period shows that a slow
-    /// producer has moved.
-    async fn check_source_unwritten(&self, is_denied: bool) -> Result<(), LinkerError> {
+    fn copies_direct_writes(&self) -> bool {
+        self.link.mirrors_both_ways() || self.copies_late_writes()
+    }
+
+    /// Blocks while a producer is observed. A rarer one is left to the watch that follows the completion. With deny ACLs,
+    /// only a super user can still write, so a shorter silence is enough.
+    async fn check_source_unwritten(&self) -> Result<(), LinkerError> {
         let link = &self.link;
-        let Some(writes) = self.source_writes().filter(|writes| writes.last_write_ms.is_some()) else {
-            return Ok(());
-        };
-        if !link.mirrors_both_ways() || (is_denied && !self.is_source_written().await) {
+        let mut written = self.last_source_writes();
+        written.retain(|_, last_ms| link.env.now_ms() - *last_ms < QUIET_MS_MIN);
+        let Some(last_ms) = written.values().max().copied() else { return Ok(()) };
+        if !self.copies_direct_writes()
+            || (self.deny_acls().await.is_some() && !self.is_source_written().await)
+        {
             return Ok(());
         }
+        let (family, source, target) = (shell_word(link.family()), &link.source.name, &link.target.name);
+        let topics = Vec::from_iter(written.into_keys()).join(", ");
+        let ago = format_rounded(u64::try_from(link.env.now_ms() - last_ms).unwrap_or(0));
         Err(LinkerError::overridable(
             Risk::Strays,
             format!(
-                "a producer may still write to {}, and its records would no longer be copied ({})",
-                link.source.name,
-                writes.summary(link.env.now_ms())
+                "a producer may still write to {source}: the last direct write to {topics} was {ago} ago"
             ),
             format!(
-                "redeploy it with the bootstrap.servers of {} and add --when-ready, or pass --accept strays to leave its records on the source",
-                link.target.name
+                "redeploy that producer with the bootstrap.servers of {target}; `towpath complete {family} --when-ready` waits \
+                 for one minute without a direct write"
             ),
         ))
     }
@@ -191,7 +186,7 @@ impl Producers {
     }
 
     /// Describes the ACLs that deny writes to the source.
-    async fn deny_acls(&self) -> Result<String, NotStopped> {
+    async fn deny_acls(&self) -> Option<String> {
         let record = self.record();
         let link = &self.link;
         let reported = link.mirror.worker_pool().reported_principals(&link.source.id);
@@ -204,23 +199,7 @@ impl Producers {
                 check = check.with_login(state.and_then(|state| state.forwards_as));
             }
         }
-        Ok(check.run(&record.topics, &record.topics).await?.how)
-    }
-
-    /// `change` denies the applications, which makes the sends of any remaining producer fail.
-    async fn stop_fix(&self, change: &str) -> String {
-        let link = &self.link;
-        if link.mirror.check_tails().await.is_ok() && self.remaining_quiet_ms().await == Some(0) {
-            return format!("{change}; to complete without this check, pass --accept no-stop");
-        }
-        let seen = self.source_writes().map(|writes| format!(" ({})", writes.summary(link.env.now_ms())));
-        format!(
-            "do not deny access yet, because producers may still write to {}{}; have them redeployed, then run `towpath plan \
-             permissions PLAN --deny --apply`, which is blocked until the source is quiet; to complete without this check, pass \
-             --accept no-stop",
-            link.source.name,
-            seen.unwrap_or_default()
-        )
+        Some(check.run(&record.topics, &record.topics).await?.how)
     }
 
     /// The principal with which the bundled broker logs in to the source, if the broker reports it.
@@ -232,17 +211,93 @@ impl Producers {
         described(&self.link, vec![topic]).await.ok()?.topics.pop()?.forwards_as
     }
 
-    /// Journals the completion. [`forget`] is then retried until the target responds.
+    /// By partition, the number of direct writes that `--accept strays` may give up. Offsets that cannot be read count as
+    /// records.
+    pub async fn count_uncopied(&self, request: &Request) -> BTreeMap<TopicPartition, u64> {
+        let mirror = &self.link.mirror;
+        if !request.allows(Risk::Strays) {
+            return BTreeMap::new();
+        }
+        let listed = mirror.strays().await;
+        let waiting = mirror.strays_waiting().into_iter().filter(|(_, side, _)| *side == Side::Source);
+        let Ok(listed) = listed else {
+            return waiting.map(|(id, _, offsets)| (id, offsets.end.abs_diff(offsets.start))).collect();
+        };
+        let on_source =
+            listed.into_iter().filter(|strays| strays.side == Side::Source && strays.records > strays.copied);
+        on_source
+            .map(|strays| {
+                (TopicPartition::new(strays.topic, strays.partition), strays.records - strays.copied)
+            })
+            .collect()
+    }
+
+    /// Where the watch of the source begins. It continues the copies that the link makes without a command. Other direct
+    /// writes in `given_up` stay on the source, and count as lost.
     ///
     /// # Errors
-    /// The journal fails; nothing has changed.
-    pub async fn end(&self, request: &Request) -> Result<ProducersMove, LinkerError> {
+    /// A copy has an unknown outcome, so the watch could repeat it.
+    pub fn watched_topics(
+        &self,
+        periods: &BTreeMap<String, TopicQuietPeriod>,
+        tails: Vec<SourceTail>,
+        given_up: &BTreeMap<TopicPartition, u64>,
+    ) -> Result<WatchedTopics, LinkerError> {
+        let (link, cutover_ms) = (&self.link, self.record().since_ms);
+        let linked = link.journal.with(|recorded| Some(recorded.families.get(link.family())?.topics.clone()));
+        let mut topics = WatchedTopics::new();
+        for (name, period) in periods {
+            let source_id = linked.as_ref().and_then(|linked| linked.get(name)).map(|topic| topic.source_id);
+            let topic = WatchedTopic {
+                source_id: source_id.unwrap_or_default(),
+                ..WatchedTopic::new(*period, cutover_ms)
+            };
+            topics.insert(name.clone(), topic);
+        }
+        for tail in tails {
+            let Some(topic) = topics.get_mut(&tail.id.topic) else { continue };
+            let start = match (tail.uncopied, given_up.get(&tail.id)) {
+                (None, _) => tail.end,
+                (Some(_), Some(records)) if tail.has_unknown_copy || !self.copies_direct_writes() => {
+                    topic.lost += records;
+                    tail.end
+                }
+                (Some(_), _) if tail.has_unknown_copy => {
+                    return Err(LinkerError::refused(
+                        format!("a copy of the direct writes of {} has an unknown outcome", tail.id),
+                        format!(
+                            "run `towpath strays copy {}`, then repeat the command",
+                            shell_word(link.family())
+                        ),
+                    ));
+                }
+                (Some(uncopied), _) => uncopied.start,
+            };
+            let index = tail.id.partition.unsigned_abs() as usize;
+            if topic.partitions.len() <= index {
+                topic.partitions.resize(index + 1, WatchedPartition::at(0));
+            }
+            topic.partitions[index] = WatchedPartition::at(start);
+            topic.link_producers.extend(tail.link_producers);
+        }
+        Ok(topics)
+    }
+
+    /// Journals the completion, and the start of the watch. [`forget`] is then retried until the target responds.
+    ///
+    /// # Errors
+    /// Another service has taken over.
+    pub async fn end(&self, request: &Request, watched: WatchedTopics) -> Result<ProducersMove, LinkerError> {
         let event = ProducersEvent::End { actor: request.actor.name.clone(), reason: request.reason.clone() };
         let mut record = self.record();
         if !self.has_topics() {
             record.state = ProducersState::AtTarget;
         }
-        self.decide(&record, &event).await
+        let ended = self.next_record(&record, &event)?;
+        let watch = Entry::SourceWatch { family: ended.family.clone(), change: WatchChange::Begun(watched) };
+        self.append_until_confirmed(Entry::Together(vec![Entry::Producers(Box::new(ended.clone())), watch]))
+            .await?;
+        Ok(ended)
     }
 }
 

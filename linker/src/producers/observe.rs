@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use towpath_linker_base::cluster::limits::has_old_format;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::gates::{LagObserved, ProducersObserved};
+use towpath_plans::gates::{LagObserved, ProducersObserved, QUIET_MS_MIN};
 use towpath_plans::transition::{MoveKind, ProducersMove};
 use towpath_wire::client::admin::{describe_topic_configs, list_transactions, recent_producers};
 use towpath_wire::client::{Capability, TopicPartition};
@@ -106,6 +106,7 @@ impl Producers {
     ) -> Result<Option<BTreeMap<i64, Option<String>>>, LinkerError> {
         let (source, since_ms) = (&self.link.source.client, self.link.env.now_ms() - TRANSACTIONS_MS);
         let failed = || LinkerError::cluster(Side::Source, "list producers");
+        let active_since_ms = self.link.env.now_ms() - QUIET_MS_MIN;
         let has_names = source.offers(Capability::TransactionListing);
         let (mut named, mut has_any) = (BTreeMap::new(), false);
         for (id, producers) in recent_producers(source, ids).await.map_err(failed())? {
@@ -117,7 +118,9 @@ impl Producers {
                     // Where the source does not name it, a producer that has written only markers is the
                     // link's padding.
                     let has_only_markers = one.last_sequence < 0 && one.transaction_start.is_none();
-                    if !declared.contains_key(&id) && (has_names || !has_only_markers) {
+                    let is_active =
+                        one.transaction_start.is_some() || one.last_timestamp_ms >= active_since_ms;
+                    if is_active && !declared.contains_key(&id) && (has_names || !has_only_markers) {
                         named.insert(one.producer_id, None);
                     }
                 }

@@ -1,6 +1,7 @@
 //! Reports direct writes, and copies them on request, or continuously while producers change clusters.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -76,7 +77,7 @@ impl Producers {
             .collect()
     }
 
-    fn may_write(&self) -> bool {
+    pub(super) fn may_write(&self) -> bool {
         let link = &self.link;
         !link.is_paused() && link.journal.check_ownership().is_ok() && !link.mirror.maps.may_have_rival()
     }
@@ -93,6 +94,7 @@ impl Producers {
         tokio::join!(
             self.link.mirror.keep_copying(&copies_continuously).boxed(),
             self.link.mirror.keep_checking_order(&may_write).boxed(),
+            self.keep_copying_late_writes().boxed(),
             self.watch_remaining_writes().boxed(),
             self.keep_recording_copies(),
             self.keep_recording_order(),
@@ -112,7 +114,7 @@ impl Producers {
         let mut recorded = 0;
         loop {
             mirror.polls.next(Poll::Memory, CHECK_INTERVAL).await;
-            let copied = mirror.continuously_copied();
+            let copied = mirror.continuously_copied() + self.late_writes.copied.load(Ordering::Relaxed);
             // The offset maps are saved first, because a restart would count unsaved copies again.
             if copied > recorded
                 && mirror.maps.save().await.is_ok()

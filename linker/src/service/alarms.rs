@@ -30,6 +30,7 @@ impl Service {
         families.dedup_by(|left, right| left.link.source.name == right.link.source.name);
         raised.extend(families.iter().flat_map(|running| running.source_switch_alarms()));
         raised.extend(self.starting_alarms());
+        raised.extend(self.source_watches.alarms_of_running_families());
         let mut alarms = arrange(raised);
         let now_ms = self.env.now_ms();
         self.alarm_starts.lock().stamp(&mut alarms, now_ms);
@@ -73,9 +74,7 @@ impl Service {
                 });
                 alarms.extend(outages.iter().map(outage::alarm));
                 let completed = service.completed_families();
-                alarms.extend(
-                    completed.iter().flat_map(|family| service.measuring.alarms_after_completion(family)),
-                );
+                alarms.extend(completed.iter().flat_map(|family| service.alarms_after_completion(family)));
                 service.alarm_gauge.observe(&alarms);
             }
             service.alarm_gauge.observe(&[]);
@@ -84,6 +83,13 @@ impl Service {
         self.tasks.spawn(async move {
             service.tasks.stop().run_until_cancelled(service.record_alarms_after_completion()).await;
         });
+    }
+
+    /// Apart from outages.
+    pub(super) fn alarms_after_completion(&self, family: &str) -> Vec<Alarm> {
+        let mut alarms = self.source_watches.alarms(family);
+        alarms.extend(self.measuring.alarms_after_completion(family));
+        alarms
     }
 
     fn completed_families(&self) -> Vec<String> {
@@ -103,7 +109,7 @@ impl Service {
             for family in completed {
                 let of_family = outages.iter().filter_map(|it| outage::of_family(it.clone(), &family));
                 let mut alarms = Vec::from_iter(of_family.map(|it| outage::alarm(&it)));
-                alarms.extend(self.measuring.alarms_after_completion(&family));
+                alarms.extend(self.alarms_after_completion(&family));
                 let history = histories.entry(family.clone()).or_default();
                 history.observe(alarms, self.env.now_ms());
                 if !history.unwritten.is_empty()

@@ -51,6 +51,7 @@ use crate::moves::recovery_sheets;
 use crate::plan_check::{Checked, PlanChecker};
 use crate::readiness::measuring::Measuring;
 use crate::runner::Runner;
+use crate::source_watch::SourceWatches;
 use crate::supervisor::Supervisor;
 use crate::supervisor::outages::ClusterWatch;
 use crate::tables::Tables;
@@ -79,6 +80,7 @@ pub struct Service {
     alarm_gauge: AlarmGauge,
     alarm_starts: parking_lot::Mutex<StartTimes>,
     pub(crate) measuring: Arc<Measuring>,
+    pub(crate) source_watches: Arc<SourceWatches>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) locks: Arc<FamilyLocks>,
     pub(crate) runner: Runner,
@@ -296,12 +298,14 @@ impl Service {
     /// The family's evidence as one bundle for an auditor.
     pub async fn evidence_bundle(&self, family: &str) -> Result<String, LinkerError> {
         self.measuring.flush_history(family, EXPORT_LAG_MS).await;
+        self.source_watches.refresh(family).await;
         self.evidence.evidence_bundle(family).await
     }
 
     /// The same bundle, without holding the chain in memory.
     pub async fn stream_evidence_bundle(&self, family: &str) -> Result<BundleStream, LinkerError> {
         self.measuring.flush_history(family, EXPORT_LAG_MS).await;
+        self.source_watches.refresh(family).await;
         self.evidence.stream_bundle(family).await
     }
 

@@ -37,6 +37,7 @@ use crate::readiness::drills::leftovers::Leftovers;
 use crate::readiness::freshness::FreshnessMetrics;
 use crate::readiness::measuring::Measuring;
 use crate::runner::Runner;
+use crate::source_watch::SourceWatches;
 use crate::supervisor::Supervisor;
 use crate::supervisor::outages::ClusterWatch;
 use crate::supervisor::pins::keep_pins;
@@ -146,6 +147,7 @@ impl Prepared {
         service.tables.start_recorded();
         service.measuring.keep_measuring();
         service.measuring.keep_recording();
+        service.source_watches.keep_watching();
         service.history.keep_history();
         service
     }
@@ -205,6 +207,7 @@ impl Prepared {
             clusters: ClusterWatch::new(&shared, self.reachability.clone(), self.outage_gauges),
             runner: Runner::new(&shared),
             migrations: Migrations::new(&shared, measuring.clone(), supervisor.overload.clone()),
+            source_watches: SourceWatches::new(&shared, measuring.clone()),
             claims: supervisor.claims.clone(),
             supervisor,
             measuring,

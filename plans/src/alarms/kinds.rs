@@ -236,6 +236,10 @@ alarm_kinds! {
     "After the producer cutover, a topic has become less durable on the target than on the source."
     ProducerNearLimit "producer_near_limit" Warning, Nothing, Resolved;
     "After the producer cutover, a producer writes nearly as fast as it can on the bundled broker."
+    LateWrites "late_writes" Warning, Nothing, Resolved;
+    "A forgotten producer has written to the source, and its records are copied. The alarm ends with the topic's quiet period."
+    LateConsumer "late_consumer" Warning, Nothing, Resolved;
+    "A consumer of a completed group waits on the source, or has committed offsets there."
     RollbackWindow "rollback_window" Warning, Nothing, Resolved, follows_from: OUTAGES;
     "The source will soon delete records that a moved group has not consumed, and that its rollback would need."
     KafkajsProducer "kafkajs_producer" Warning, Nothing, After(15 * MINUTE_MS);

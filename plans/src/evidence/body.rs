@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::key_order::TopicKeyOrder;
+use super::late_writes::TopicLateWrites;
 use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
@@ -264,6 +265,8 @@ pub enum Body {
     HistoryOmitted(OmittedTopic),
     /// A topic's totals so far.
     KeysReordered(TopicKeyOrder),
+    /// The records that a topic of the source has received since the completion, or that the completion has left there.
+    LateWrites(TopicLateWrites),
     /// The link changed its state.
     LinkChanged {
         /// Before.

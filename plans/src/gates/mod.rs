@@ -54,7 +54,7 @@ pub use producers::{
     evaluate_permissions, evaluate_producers,
 };
 pub use quiet_period::{
-    ATTRIBUTED_MS, ProducerSpan, QUIET_MS_MIN, QuietPeriod, Sequences, WriteHistory, is_attributed,
+    ATTRIBUTED_MS, ProducerSpan, QUIET_MS_MIN, Sequences, TopicQuietPeriod, WriteHistory, is_attributed,
 };
 pub use readiness::evaluate_readiness;
 pub use risk::{Acceptance, GatedCommand, RISKS, Risk, RiskSpec};
@@ -340,12 +340,10 @@ pub enum GateName {
     /// that still connects to the source.
     ///
     /// - Applies to: producer cutover to the bundled broker.
-    /// - Limit: no such record for twice the longest interval of the topic's known producers, between 1
-    ///   minute and 25 hours. It is 25 hours if a producer's interval is unknown, and until some producer
-    ///   of the family has written through the target.
-    /// - Fix: Give all producers the target's `bootstrap.servers` and wait for that period. Alternatively,
-    ///   `--deny-direct` blocks the remaining producers with ACLs, and `--accept direct-writers` leaves their
-    ///   records for `towpath strays copy`.
+    /// - Limit: no such record for one minute. If a rarer producer writes after the cutover, the link copies its
+    ///   records, and raises an alarm.
+    /// - Fix: Give all producers the target's `bootstrap.servers`. Alternatively, `--deny-direct` blocks the remaining
+    ///   producers with ACLs, and `--accept direct-writers` leaves their records for `towpath strays copy`.
     DirectWriters,
     /// Checks the domains of the scorecard that the plan requires. If a person has attested every required
     /// domain that is unknown, the gate is inconclusive and does not block the command.

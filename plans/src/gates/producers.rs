@@ -1,9 +1,11 @@
 //! The gates of a producer cutover and its rollback.
 
+use std::collections::BTreeSet;
+
 use super::capacity::{CapacityObserved, kafkajs};
 use super::evaluate::Finding;
 use super::observe::{LagObserved, Permission};
-use super::{DurabilityObserved, Gate, GateName, GateReport, QuietPeriod, Risk, shell_word};
+use super::{DurabilityObserved, Gate, GateName, GateReport, QUIET_MS_MIN, Risk};
 use crate::model::{Plan, format_count, format_duration, format_rounded};
 use crate::transition::MoveKind;
 
@@ -48,12 +50,10 @@ pub struct ProducersObserved {
     pub differences: u64,
     /// Topics that the target cannot forward to their source.
     pub not_forwarded: Vec<String>,
-    /// The direct writes to the source whose quiet period has not passed.
+    /// The direct writes to the source in the last minute.
     pub direct: Vec<DirectWrites>,
-    /// `None` without recent direct writes, and until a producer has written through the target.
-    pub quiet: Option<QuietPeriod>,
-    /// Whether `direct` lists records without a timestamp.
-    pub has_undated: bool,
+    /// How long `direct` still counts if no further write follows, in milliseconds.
+    pub direct_remaining_ms: u64,
     /// Offsets from around a broker's restart that count as forwarded only because of their timestamps.
     pub unconfirmed: u64,
     /// The permissions that the move and its rollback need.
@@ -229,48 +229,26 @@ fn direct(plan: &Plan, seen: &ProducersObserved) -> Gate {
                 more => format!(" and {}", format_count(more, "more partition")),
             };
             let listed: Vec<String> = found.iter().take(LISTED_MAX).map(named).collect();
-            let (source, target, family) = (&plan.source, &plan.target, shell_word(&plan.family));
-            let reason = match seen.quiet {
-                _ if seen.has_undated => {
-                    format!("the last direct writes to {source} have no timestamp, so they may be recent")
-                }
-                Some(QuietPeriod { length_ms, remaining_ms })
-                    if length_ms >= DIRECT_WRITES_MS.unsigned_abs() =>
-                {
-                    format!(
-                        "a nightly job may still write directly to {source}: the last day has a long gap, a restarted \
-                         producer, or records that are transactional, not idempotent or deleted; the quiet period \
-                         lasts at least {} more",
-                        format_rounded(remaining_ms)
-                    )
-                }
-                Some(QuietPeriod { remaining_ms, .. }) => format!(
-                    "a producer has written directly to {source}; the quiet period lasts at least {} more",
-                    format_rounded(remaining_ms)
-                ),
-                None => format!(
-                    "producers have written directly to {source}, and none has written through {target} yet"
-                ),
-            };
+            let (source, target) = (&plan.source, &plan.target);
+            let topics = BTreeSet::from_iter(found.iter().map(|direct| direct.topic.as_str()));
             Finding::fail(
                 format!("{}{more}", listed.join(", ")),
-                reason,
                 format!(
-                    "give every producer {target}'s bootstrap.servers, and wait for the quiet period; if all have it, skip the \
-                     wait with `towpath cutover {family} --producers --accept direct-writers`; a later direct write then raises \
-                     an alarm, and `towpath strays copy {family}` copies it; --deny-direct rejects such writes instead"
+                    "a producer of {} may still write directly to {source}; without another write, the gate passes in {}",
+                    Vec::from_iter(topics).join(", "),
+                    format_rounded(seen.direct_remaining_ms)
+                ),
+                format!(
+                    "give that producer {target}'s bootstrap.servers, and wait for one quiet minute; if it cannot move yet, \
+                     --accept direct-writers leaves its records for a copy by hand, and --deny-direct rejects them"
                 ),
             )
             .offering(Risk::DirectWriters)
         }
     };
-    let period_ms = seen
-        .quiet
-        .filter(|_| !seen.has_undated)
-        .map_or(DIRECT_WRITES_MS.unsigned_abs(), |quiet| quiet.length_ms);
     finding.gate(
         GateName::DirectWriters,
-        format!("no direct writes to the source for {}", format_rounded(period_ms)),
+        format!("no direct writes to the source for {}", format_duration(QUIET_MS_MIN.unsigned_abs())),
     )
 }
 
@@ -283,7 +261,7 @@ fn transactions(plan: &Plan, seen: &ProducersObserved) -> Gate {
         ids => Finding::fail(
             format_count(ids.len(), "producer"),
             format!("these producers write transactions directly to {}: {}", plan.source, ids.join(", ")),
-            "list their topics under `writes` of their group, or point them at the target and wait 15 minutes",
+            "list their topics under `writes` of their group, or point them at the target and wait for one quiet minute",
         ),
     };
     finding.gate(GateName::OpenTransactions, "no direct transactional producers".into())
@@ -387,14 +365,12 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_quiet_period_is_explained_and_can_be_overridden() {
+    fn an_observed_writer_blocks_and_its_topic_is_named() {
         let direct = DirectWrites { topic: "views".into(), partition: 0, from: 10, to: 20 };
-        let quiet = Some(QuietPeriod { length_ms: DIRECT_WRITES_MS.unsigned_abs(), remaining_ms: 1_000 });
-        let seen = ProducersObserved { direct: vec![direct], quiet, ..well() };
+        let seen = ProducersObserved { direct: vec![direct], direct_remaining_ms: 1_000, ..well() };
         let report = evaluate_producers(&Plan::new("views", "a", "b"), MoveKind::Cutover, false, &seen);
         let gate = report.refusing()[0];
-        assert!(gate.reason.contains("a nightly job"), "{gate:?}");
-        assert!(gate.fix.contains("`towpath cutover views --producers --accept direct-writers`"), "{gate:?}");
+        assert!(gate.reason.starts_with("a producer of views may still write"), "{gate:?}");
     }
 
     #[test]

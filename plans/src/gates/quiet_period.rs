@@ -3,9 +3,11 @@
 //! A busy producer hides a job that writes once a day. So the period is shorter than a day only if every
 //! record of the last day is known to come from a producer that writes all the time.
 
+use serde::{Deserialize, Serialize};
+
 use super::DIRECT_WRITES_MS;
 
-/// The shortest quiet period, in milliseconds.
+/// The shortest quiet period, in milliseconds. A producer that has written within this time blocks a move.
 pub const QUIET_MS_MIN: i64 = 60_000;
 /// The period is at least this part of the topic's history, which is more than an hour after a day.
 const HISTORY_PART: i64 = 20;
@@ -110,12 +112,12 @@ impl WriteHistory {
     }
 }
 
-/// The quiet period that ends last among a family's topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QuietPeriod {
-    pub length_ms: u64,
-    /// Zero once the period has passed.
-    pub remaining_ms: u64,
+/// The quiet period of one topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicQuietPeriod {
+    /// The time of the last direct write, in milliseconds since the epoch.
+    pub since_ms: i64,
+    pub length_ms: i64,
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ pub const RISKS: &[RiskSpec] = &[
     RiskSpec { risk: Risk::DualWrites, name: "dual-writes", value: None, gate: None, commands: &[CutoverProducers, CopyDirectWrites],
         consequence: "both clusters have the records twice that a producer wrote to both" },
     RiskSpec { risk: Risk::NoStop, name: "no-stop", value: None, gate: None, commands: &[Complete, CompleteGroup],
-        consequence: "no deny ACL stops clients on the source" },
+        consequence: "no deny ACL stops clients on the source, which blocks no command" },
     RiskSpec { risk: Risk::Unplanned, name: "unplanned", value: Some("GROUP"), gate: None, commands: &[Complete],
         consequence: "group GROUP receives no more records" },
     RiskSpec { risk: Risk::Unlisted, name: "unlisted", value: None, gate: None, commands: &[Complete],

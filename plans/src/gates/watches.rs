@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use self::Watch::{OnlyDuringMove, PartlyWatched, Unwatched, Watched};
+use self::Watch::{OnlyDuringMove, PartlyWatched, Watched};
 use super::GateName as G;
 use crate::alarms::AlarmKind as A;
 
@@ -13,7 +13,6 @@ pub enum Watch {
     OnlyDuringMove,
     Watched(&'static [A]),
     PartlyWatched(&'static [A], &'static str),
-    Unwatched(&'static str),
 }
 
 impl Watch {
@@ -55,7 +54,9 @@ impl Watch {
             G::Schemas => Watched(&[A::SchemasUnresolved, A::SchemaCopy, A::SchemaLate]),
             G::Reading => Watched(&[A::GroupWithoutMembers, A::GroupStopped, A::GroupStalled, A::Starvation]),
             G::Forwarding => Watched(&[A::RejectedWrites, A::WritesRetried]),
-            G::DirectWriters => Watched(&[A::DirectWrites, A::DualWrites, A::DirectWritesLost]),
+            G::DirectWriters => {
+                Watched(&[A::LateWrites, A::DirectWrites, A::DualWrites, A::DirectWritesLost])
+            }
             G::Readiness => Watched(&[A::ReadinessFailed]),
             G::Capacity => Watched(&[A::ProducerNearLimit]),
             G::Kafkajs => Watched(&[A::KafkajsProducer]),
@@ -83,8 +84,8 @@ pub const OTHER_CHECKS: &[(&str, Watch)] = &[
         Watched(&[A::UnplannedGroups, A::GroupTopicsMissing, A::UnmirroredTopic]),
     ),
     (
-        "Deny ACLs stop the applications on the source",
-        Unwatched("these ACLs after `complete`, also that of a single group"),
+        "No client returns to the source after `complete`",
+        Watched(&[A::LateWrites, A::DirectWrites, A::LateConsumer]),
     ),
 ];
 
@@ -96,8 +97,7 @@ impl fmt::Display for Watch {
                 let names = Vec::from_iter(kinds.iter().map(|kind| format!("`{}`", kind.spec().name)));
                 write!(f, "Watched by {}.", names.join(", "))
             }
-            PartlyWatched(kinds, rest) => write!(f, "{} {}", Watched(kinds), Unwatched(rest)),
-            Unwatched(what) => write!(f, "No alarm watches {what}."),
+            PartlyWatched(kinds, rest) => write!(f, "{} No alarm watches {rest}.", Watched(kinds)),
         }
     }
 }

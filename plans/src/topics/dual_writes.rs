@@ -47,6 +47,11 @@ impl Comparison {
         self.equal >= EQUAL_MIN && 2 * self.equal >= self.sampled
     }
 
+    /// For a sample of any size. A wrong suspicion only delays a copy until a person decides.
+    pub fn suggests_dual_writes(self) -> bool {
+        self.equal > 0 && 2 * self.equal >= self.sampled
+    }
+
     pub fn include(&mut self, other: Comparison) {
         self.equal += other.equal;
         self.sampled += other.sampled;

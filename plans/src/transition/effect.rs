@@ -147,7 +147,7 @@ pub fn effects_of(state: GroupState, verb: Option<MoveKind>) -> Vec<Effect> {
             Effect::SetRoute { from: Route::Draining, to: Route::Source },
             Effect::ReleaseFence,
         ],
-        S::Completing => vec![Effect::ReleaseFence, Effect::ForgetRoute],
+        S::Completing => vec![Effect::ForgetRoute],
         S::Cancelling => vec![Effect::ForgetRoute],
         S::OnSource | S::OnTarget | S::Completed | S::Cancelled => Vec::new(),
     }

@@ -75,7 +75,7 @@ pub struct Refused {
 ///              --TargetLost--> SourceOnly [OpenSource, ReclaimRoute]
 /// SourceOnly   --StepFailed--> itself    SourceOnly   --Released--> OnSource
 ///
-/// OnTarget     --Complete--> Completing [ReleaseFence, ForgetRoute]
+/// OnTarget     --Complete--> Completing [ForgetRoute]
 /// Completing   --Released--> Completed
 /// OnSource     --Cancel--> Cancelling [ForgetRoute]
 /// Cancelling   --Forgotten--> Cancelled
@@ -205,11 +205,8 @@ impl Step<'_> {
                 next.record.finals = Vec::new();
                 Ok(next)
             }
-            (S::Completing, Event::Released) => {
-                let mut next = self.to(S::Completed, &self.record.because);
-                next.fence = None;
-                Ok(enter(next))
-            }
+            // The fence stays in place, and the watch of the source takes it over.
+            (S::Completing, Event::Released) => Ok(enter(self.to(S::Completed, &self.record.because))),
             (S::Cancelling, Event::Forgotten) => Ok(enter(self.to(S::Cancelled, &self.record.because))),
             _ => Err(self.refused(event)),
         }

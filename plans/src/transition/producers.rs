@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Event, FinalPosition, GroupMove, transition};
 use super::{MoveKind, Position};
 use crate::Side;
-use crate::gates::Replication;
+use crate::gates::{Replication, TopicQuietPeriod};
 
 /// The cluster that a family's producers write to, or the move that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +70,10 @@ pub struct ProducersMove {
     /// By topic, the target's replication at a cutover with `--accept durability`. It raises no alarm.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_replication: BTreeMap<String, Replication>,
+    /// By topic, the quiet periods that were running when the gate `direct-writers` let a cutover to the bundled broker
+    /// pass. The link then copies direct writes without a command. `None` after an override, and in version 0.6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_periods: Option<BTreeMap<String, TopicQuietPeriod>>,
     /// The ACLs that `--deny-direct` has added on the source, or was about to add.
     #[serde(default)]
     pub denied: Vec<DeniedWriter>,
@@ -139,6 +143,7 @@ impl ProducersMove {
             ends: Vec::new(),
             settings_left: Vec::new(),
             accepted_replication: BTreeMap::new(),
+            quiet_periods: None,
             denied: Vec::new(),
             groups: Vec::new(),
         }

@@ -42,7 +42,6 @@ steps:
   - towpath: { run: "cutover views" }
   - stop_consumer: { name: old }
   - towpath: { run: "cutover views --producers" }
-  - towpath: { run: "complete views --dry-run", exit: 3, says: ["User:shop"] }
   - produce: { on: legacy, topic: views, as: forgotten, records: { seed: 3, count: 1, bytes_max: 200, now: true } }
   - towpath: { run: "strays copy views" }
   - shell: { run: "sh apply --deny", exit: 3, says: ["may still write to the source"] }

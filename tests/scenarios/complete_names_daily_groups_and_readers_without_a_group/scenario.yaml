@@ -24,7 +24,7 @@ steps:
   - towpath: { run: "complete views --accept-no-stop --dry-run --json", exit: 3, says: ["2 obstacles", "if 'nightly' is retired", "User:spark may read views"] }
   - towpath: { run: "complete views --accept no-stop --accept unplanned=nightly --accept reader=User:spark --dry-run" }
   - towpath: { run: "fence list views", within_s: 30, says: [watched] }
-  - towpath: { run: "complete views --dry-run --json", exit: 3, says: ["User:ranker may read views on legacy, and its group uses assign()"] }
+  - towpath: { run: "complete views --dry-run --json --accept unplanned=nightly --accept reader=User:spark", says: ["User:ranker may read views on legacy, and its group uses assign()"] }
   - shell:
       run: >-
         { $TOWPATH complete views --dry-run --json --service http://${service.http} || test $? = 3; } | grep -oE 'kafka-[a-z-]+.sh --[^;"\\]+' | sort -u

@@ -35,5 +35,5 @@ steps:
   - produce: { on: legacy, topic: views, as: direct, idempotent: false, records: { seed: 4, count: 1, bytes_max: 200, now: true } }
   - start: ${victim}
   - await_acked: { load: idempotent, more: 100 }
-  - towpath: { run: "cutover views --producers", exit: 3, says: ["direct-writers", "the quiet period lasts"] }
+  - towpath: { run: "cutover views --producers", exit: 3, says: ["direct-writers", "may still write directly"] }
   - finish: { load: idempotent }

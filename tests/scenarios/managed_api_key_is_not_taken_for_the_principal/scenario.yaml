@@ -35,6 +35,6 @@ steps:
   - expect_delivered: { consumers: [old, new], loads: [before, moved], repeats: none }
   # This tool is the only one that removes a group's members. `complete` then looks for the target-lost marker.
   - tool: { on: legacy, tool: streams-application-reset, arguments: "--application-id ranker --force" }
-  - towpath: { run: "complete views --group ranker", exit: 3, says: ["role binding", "--deny-principal 'User:sa-shop' --operation"] }
-  - towpath: { run: "complete views --accept-no-stop", says: ["the migration has ended"] }
+  - towpath: { run: "complete views --group ranker" }
+  - towpath: { run: "complete views", says: ["the migration has ended"] }
   - expect_topic: { on: legacy, topic: views, holds: [before, moved] }

@@ -1,19 +1,19 @@
 claim: A whole migration works through the profile of each managed service, and `complete` does not take ACLs as proof where access needs none.
 tier: full
-# `finding` is a word in the report of `doctor`, and `advice` a word in the fix of `complete`.
+# `finding` is a word in the report of `doctor`.
 matrix:
-  "profile finding advice":
-    - msk-iam IAM kafka-cluster:WriteData
-    - event-hubs DescribeProducers Azure
+  "profile finding":
+    - msk-iam IAM
+    - event-hubs DescribeProducers
 matrix_all:
-  "profile finding advice":
-    - msk-iam IAM kafka-cluster:WriteData
-    - msk-serverless DescribeProducers kafka-cluster:WriteData
-    - confluent-cloud User:sa-ID role-binding
-    - confluent-platform binding role-binding
-    - event-hubs DescribeProducers Azure
-    - event-hubs-transactions require_stable Azure
-    - hidden-authorizer authorizer DescribeConfigs
+  "profile finding":
+    - msk-iam IAM
+    - msk-serverless DescribeProducers
+    - confluent-cloud User:sa-ID
+    - confluent-platform binding
+    - event-hubs DescribeProducers
+    - event-hubs-transactions require_stable
+    - hidden-authorizer authorizer
 timeout_s: 400
 nodes:
   legacy: { managed: "${profile}" }
@@ -43,9 +43,8 @@ steps:
   - stop_consumer: { name: old }
   # On Apache Kafka, this ACL would close the topic and the group to every application.
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:monitor --operation Describe --topic views --group ranker" }
-  - towpath: { run: "complete views --group ranker", exit: 3, says: ["${advice}", "cannot verify"] }
-  - towpath: { run: "complete views", exit: 3, says: ["${advice}", "cannot verify"] }
-  - towpath: { run: "complete views --accept-no-stop --reason revoked", says: ["the migration has ended"] }
+  - towpath: { run: "complete views --reason revoked", says: ["the migration has ended"] }
+  - towpath: { run: "evidence list views --json", says: ["none; the service keeps watching the source", "the service keeps the group stopped"] }
   - finish: { load: forwarded }
   - expect_delivered: { consumers: [old, new], loads: [direct, forwarded], repeats: none }
   - towpath: { run: "evidence export views --output evidence" }

@@ -16,7 +16,6 @@ steps:
   - towpath: { run: "operations --json", within_s: 30, says: ["armed, but blocked"] }
   - towpath: { run: "resume views" }
   - await_command: { name: armed }
-  - towpath: { run: "complete views --dry-run", exit: 3 }
   - towpath: { run: "complete views --dry-run --accept-no-stop --accept unplanned=a,b", says: ["towpath complete views --accept unplanned='a,b' --accept no-stop"] }
   - towpath: { run: "rollback views --producers --when-ready" }
   - towpath: { run: "migrate views", as: migration, says: ["everything has moved"] }

@@ -22,9 +22,8 @@ steps:
   - towpath: { run: "cutover views --producers" }
   - await_consumer: { name: new, more: 100 }
   - stop_consumer: { name: old }
-  - towpath: { run: "complete views", exit: 3, says: ["no deny ACL permanently stops remaining producers", "--accept no-stop"] }
   - towpath: { run: "complete views --accept-no-stop --dry-run", says: ["dry run"] }
-  - towpath: { run: "complete views --accept-no-stop --reason done", says: ["the migration has ended"] }
+  - towpath: { run: "complete views --reason done", says: ["the migration has ended"] }
   - await_consumer: { name: new, more: 100 }
   - finish: { load: load }
   - expect_delivered: { consumers: [old, new], loads: [load], repeats: none, errors_max: 0 }

@@ -10,4 +10,4 @@ steps:
   - alter_topic: { on: legacy, name: views, configs: { message.format.version: "0.11.0" } }
   - towpath: { run: "link plan.yaml" }
   - towpath: { run: "cutover views --producers --accept-direct --dry-run", within_s: 60 }
-  - towpath: { run: "cutover views --producers", exit: 3, says: ["direct-writers fail", "no timestamp"] }
+  - towpath: { run: "cutover views --producers", exit: 3, says: ["direct-writers fail", "may still write directly"] }

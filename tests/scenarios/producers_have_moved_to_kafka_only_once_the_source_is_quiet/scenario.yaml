@@ -18,7 +18,7 @@ steps:
   - towpath: { run: "status views", within_s: 30, says: ["next: redeploy the producers", "records/s, the last direct write"] }
   - page: { of: service, path: /console/families/views, says: ["Partly moved", "records/s"], lacks: ["Complete the migration"] }
   - towpath: { run: "handbook views", says: ["# Moving the producers of views", "producers of views: redeploy now"] }
-  - towpath: { run: "complete views --dry-run --json", exit: 3, says: ["a producer may still write", "--deny --apply"] }
+  - towpath: { run: "complete views --dry-run --json", exit: 3, says: ["a producer may still write", "the last direct write to views"] }
   - kill: service
   - produce: { on: legacy, topic: prices, as: old, records: { seed: 3, count: 20, keys: 20, bytes_max: 200, now: true } }
   - produce: { on: target, topic: prices, as: new, records: { seed: 4, count: 20, keys: 20, bytes_max: 200, now: true } }
@@ -33,4 +33,4 @@ steps:
   - page: { of: service, path: /console/families/views, says: ["Complete the migration"] }
   - expect_topic: { on: target, topic: views, holds: [late, early], copied: [late] }
   - expect_topic: { on: legacy, topic: views, holds: [late, early], copied: [early] }
-  - towpath: { run: "complete views --accept no-stop", says: ["the migration has ended"] }
+  - towpath: { run: "complete views", says: ["the migration has ended"] }

@@ -1,4 +1,4 @@
-claim: A minute after its producer's redeploy, a new topic moves without an override, while a topic with a long pause in its history and a topic whose producer has not appeared on the target must wait.
+claim: A minute after the last direct write, the producers move without an override. Deny ACLs must then wait a day for a topic with a long pause in its history, and for a topic whose producer has not appeared on the target.
 tier: all
 matrix: { source: ["3.9.1"] }
 timeout_s: 300
@@ -18,8 +18,8 @@ steps:
   - towpath: { run: "link rare.yaml idle.yaml views.yaml" }
   - produce: { on: target, topic: rare, as: rare_redeployed, records: *now }
   - produce: { on: target, topic: views, as: views_redeployed, records: *now }
-  - towpath: { run: "cutover views --producers", exit: 3, says: ["the quiet period lasts"] }
-  - towpath: { run: "cutover views --producers --dry-run", within_s: 90 }
-  - towpath: { run: "cutover views --producers" }
-  - towpath: { run: "cutover rare --producers --json", within_s: 10, exit: 3, says: ["the quiet period lasts", "for 25"] }
-  - towpath: { run: "cutover idle --producers", exit: 3, says: ["none has written through target"] }
+  - towpath: { run: "cutover views --producers", exit: 3, says: ["may still write directly"] }
+  - towpath: { run: "migrate views rare idle", says: ["everything has moved"] }
+  - towpath: { run: "strays list views --json", says: ['"quiet_remaining_ms":0'] }
+  - towpath: { run: "strays list rare --json", says: ['"quiet_remaining_ms":89'] }
+  - towpath: { run: "strays list idle --json", says: ['"quiet_remaining_ms":89'] }

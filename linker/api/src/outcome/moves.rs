@@ -230,7 +230,7 @@ pub struct SkippedMove {
 pub struct FenceReleaseOutcome {
     /// Family name.
     pub family: String,
-    /// Consumer group ID.
+    /// Consumer group ID; empty if the command has ended the watch of a completed family's source.
     pub group: String,
     /// Whether the command was a dry run.
     pub dry_run: bool,

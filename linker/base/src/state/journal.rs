@@ -224,6 +224,7 @@ impl Journal {
             | Entry::SourcePositions { .. }
             | Entry::Incidents { .. }
             | Entry::Rehearsed { .. }
+            | Entry::SourceWatch { .. }
             | Entry::Table { .. } => return,
         };
         self.inner.changes.announce(family);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use towpath_api::Request;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::model::{GroupPlan, StopMode};
+use towpath_plans::source_watch::{WatchChange, WatchedTopics};
 use towpath_plans::start::Omitted;
 use towpath_plans::topics::identity::LinkedTopic;
 use towpath_plans::transition::{
@@ -77,6 +78,8 @@ pub enum Entry {
     /// The group's latest rollback was part of a drill, or followed its instances. It is no decision against
     /// its cutover.
     Rehearsed { family: String, group: String },
+    /// The watch of a completed family's source. Version 0.6 rejects a journal that has one.
+    SourceWatch { family: String, change: WatchChange },
     /// A decision about a table. Versions without tables reject a journal that has one.
     Table { table: String, change: Box<TableChange> },
 }
@@ -173,6 +176,9 @@ pub struct FamilyRecord {
     /// What the family's earlier links have completed, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_completions: Vec<CompletedLink>,
+    /// The source's topics from the completion until the watch ends. The watch also keeps the fences of completed groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_watch: Option<WatchedTopics>,
 }
 
 impl FamilyRecord {
@@ -218,6 +224,7 @@ impl FamilyRecord {
             self.topics.clear();
             self.producers = None;
             self.connectors.clear();
+            self.source_watch = None;
         }
         self.groups.retain(|name, _| linked.plan.group(name).is_some());
         self.connectors.retain(|name, _| linked.plan.connectors.contains(name));
@@ -343,6 +350,7 @@ impl Recorded {
                             connectors,
                             ended_tenures: Vec::new(),
                             earlier_completions: Vec::new(),
+                            source_watch: None,
                         };
                         self.families.insert(name, record);
                     }
@@ -388,6 +396,11 @@ impl Recorded {
             Entry::Connector(moved) => {
                 if let Some(family) = self.families.get_mut(&moved.family) {
                     family.connectors.insert(moved.connector.clone(), (**moved).clone());
+                }
+            }
+            Entry::SourceWatch { family, change } => {
+                if let Some(family) = self.families.get_mut(family) {
+                    change.apply_to(&mut family.source_watch);
                 }
             }
             Entry::Incidents { .. } => {}

@@ -1,12 +1,14 @@
 //! `towpath complete FAMILY`: ends the rollback window of one group, or of the whole family.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
-use towpath_api::{CommandBody, Names, WHEN_READY_DEFAULT_MS, exit};
+use futures::future::join_all;
+use towpath_api::{CommandBody, FamilyStatus, Names, WHEN_READY_DEFAULT_MS, exit};
 use towpath_plans::OperationKind;
-use towpath_plans::gates::{Acceptance, GatedCommand};
+use towpath_plans::gates::{Acceptance, GatedCommand, Risk};
 use towpath_plans::model::{PlanSet, parse_duration};
 
 use super::accept::AcceptParser;
@@ -17,6 +19,10 @@ use crate::follow;
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
 use crate::service::{Api, Asked, Talk, of_family};
+
+/// A producer counts as running for this long after a write.
+const ACTIVE_MS: i64 = 10_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `towpath complete`.
 #[derive(Args)]
@@ -74,11 +80,10 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         ..CommandBody::default()
     };
     let api = arguments.talk.api()?;
-    let begin =
-        async |family: &str| api.post::<ReceivedOperation>(&of_family(family, "complete"), &body).await;
     let mut selected = match arguments.families.asked(&api).await? {
         families::Asked::One(family) => {
-            return follow::to_the_end(&api, begin(&family).await?, &output).await;
+            let begun = api.post(&of_family(&family, "complete"), &body).await?;
+            return follow::to_the_end(&api, begun, &output).await;
         }
         families::Asked::Several(selected) => selected,
     };
@@ -127,8 +132,44 @@ async fn begin_all(
     families: &[String],
     body: &CommandBody,
 ) -> Vec<Result<ReceivedOperation, Failure>> {
-    let requests = Vec::from_iter(families.iter().map(|family| (of_family(family, "complete"), body)));
-    api.post_all(&requests).await
+    let bodies = join_all(families.iter().map(|family| body_for(api, family, body))).await;
+    let requests = families.iter().zip(&bodies).map(|(family, body)| (of_family(family, "complete"), body));
+    api.post_all(&Vec::from_iter(requests)).await
+}
+
+/// A person who overrides one family's obstacle has not decided about a producer of another family.
+async fn body_for(api: &Api, family: &str, body: &CommandBody) -> CommandBody {
+    let mut body = body.clone();
+    let is_accepted = body.accept_direct || body.accept.iter().any(|accepted| accepted.risk == Risk::Strays);
+    if is_accepted && is_source_written(api, family).await {
+        note(&format!(
+            "--accept strays does not apply to {family}, because a producer still writes to its source; it would in a command for that family alone"
+        ));
+        body.accept_direct = false;
+        body.accept.retain(|accepted| accepted.risk != Risk::Strays);
+    }
+    body
+}
+
+/// Whether another direct write follows a recent one. A producer that was redeployed a moment ago has only the first. True in
+/// doubt.
+async fn is_source_written(api: &Api, family: &str) -> bool {
+    let mut first_ms = None;
+    loop {
+        let Ok(status) = api.get::<FamilyStatus>(&of_family(family, "status"), &[]).await else {
+            return true;
+        };
+        let Some(last_ms) = status.source_writes.and_then(|writes| writes.last_write_ms) else {
+            return false;
+        };
+        if last_ms > *first_ms.get_or_insert(last_ms) {
+            return true;
+        }
+        if status.observed_ms - last_ms >= ACTIVE_MS {
+            return false;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// The number of families before the first whose dry run fails. `None` after Ctrl-C.

@@ -16,7 +16,7 @@ pub enum Command {
     /// Show the fence of each consumer group on the source
     #[command(after_help = help::FENCE_LIST)]
     List(ListArguments),
-    /// Release a fence that its group no longer needs
+    /// Release a fence that its group no longer needs, or end the watch of a completed family's source
     #[command(after_help = help::FENCE_RELEASE)]
     Release(ReleaseArguments),
 }
@@ -38,9 +38,9 @@ pub struct ReleaseArguments {
     /// Family name
     #[arg(add = ArgValueCandidates::new(completion::families))]
     family: String,
-    /// Consumer group ID
+    /// Consumer group ID [default: all groups of a completed family, whose source is then no longer watched]
     #[arg(long, value_name = "GROUP", add = ArgValueCandidates::new(completion::groups))]
-    group: String,
+    group: Option<String>,
     #[command(flatten)]
     asked: Asked,
     /// Where the service is.
@@ -57,11 +57,8 @@ pub async fn list(arguments: ListArguments, output: Output) -> ExitResult {
 
 /// Releases a fence, and follows.
 pub async fn release(arguments: ReleaseArguments, output: Output) -> ExitResult {
-    let body = CommandBody {
-        request: arguments.asked.request(),
-        group: Some(arguments.group),
-        ..CommandBody::default()
-    };
+    let body =
+        CommandBody { request: arguments.asked.request(), group: arguments.group, ..CommandBody::default() };
     let api = arguments.talk.api()?;
     let begun = api.post(&of_family(&arguments.family, "fences/release"), &body).await?;
     follow::to_the_end(&api, begun, &output).await

@@ -299,12 +299,8 @@ impl LinkingService {
     /// # Errors
     /// Something is not on the target, or the target does not answer.
     pub async fn complete(&self) -> Result<()> {
-        let body = CommandBody {
-            whole_family: true,
-            accept_no_stop: true,
-            request: asked("the demo", false),
-            ..CommandBody::default()
-        };
+        let body =
+            CommandBody { whole_family: true, request: asked("the demo", false), ..CommandBody::default() };
         let begun: OperationView = self.post("complete", &body).await?;
         self.done("complete", &begun.id).await.map(drop)
     }

@@ -57,15 +57,14 @@ pub(crate) struct Findings {
 }
 
 impl Checks<'_> {
-    /// Changes nothing. Deny ACLs are not required for clients that have not moved yet, because the ACLs
-    /// would stop them.
+    /// Changes nothing.
     pub async fn run(&self) -> Findings {
         self.running.link.follow.refresh_for_gates().await;
         // The other checks cover only the mirror's partitions.
         let all_mirrored = Box::pin(self.all_partitions_mirrored()).await;
         let mut found = Findings::default();
         let (stop, direct, groups, unplanned) = tokio::join!(
-            self.running.producers.check_deny_acls(self.request),
+            self.running.producers.describe_deny_acls(),
             self.running.producers.check_direct_writes(self.request),
             self.groups(),
             self.unplanned(),
@@ -73,10 +72,9 @@ impl Checks<'_> {
         found.add(self.all_groups_moved());
         found.add(self.running.connectors.check_all_moved());
         found.add(Box::pin(self.running.check_name_switched()).await);
-        found
-            .notes
-            .extend(stop.iter().map(|stop| format!("permanent block of producers on the source: {stop}")));
-        found.add(stop);
+        if self.running.producers.check_moved().is_ok() {
+            found.notes.push(format!("permanent block of producers on the source: {stop}"));
+        }
         found.add(direct);
         found.notes.extend(self.running.producers.key_order().iter().map(|topic| topic.summary()));
         for ending in groups {

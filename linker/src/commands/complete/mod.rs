@@ -22,7 +22,8 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_plans::Side;
 use towpath_plans::evidence::Body;
-use towpath_plans::transition::GroupState;
+use towpath_plans::source_watch::WatchedTopics;
+use towpath_plans::transition::{GroupState, ProducersMove};
 
 use self::checks::Checks;
 use super::tables::move_tables;
@@ -36,6 +37,7 @@ use crate::service::Service;
 const COMPARISON_FRESH_MAX: Duration = Duration::from_secs(5);
 /// A comparison that cannot keep up with the producers must not repeat for ever.
 const COMPARISONS_MAX: usize = 3;
+const MIRROR_STOP_MAX: Duration = Duration::from_secs(5);
 
 /// One run of the command.
 pub(super) struct Completion<'a> {
@@ -61,7 +63,7 @@ impl Completion<'_> {
     async fn end_family(&self) -> Result<CommandResult, LinkerError> {
         let Self { service, running, request, operation } = *self;
         let (link, family) = (&running.link, running.link.family());
-        let _guard = service.locks.acquire(family).await;
+        let guard = service.locks.acquire(family).await;
         service.families.check_current(running)?;
         let checks = Checks { running, tables: &service.tables, request, operation };
         let mut evidence = Vec::new();
@@ -110,12 +112,47 @@ impl Completion<'_> {
                 return Ok(result.with(Outcome::GroupsCompleted(outcome)));
             }
         }
+        let periods = Box::pin(running.producers.quiet_periods()).await;
         // These guards block new commands, which would otherwise be cut off when the family stops.
         let (_groups, _producers) = (running.hold()?, running.producers.hold()?);
         // A rollback may have run during the comparison.
         checks.all_groups_moved()?;
         running.producers.check_moved()?;
-        let ended = running.producers.end(request).await?;
+        // The watch must know every producer ID of the write-back. A request that hangs has its ID already.
+        let _ = tokio::time::timeout(MIRROR_STOP_MAX, link.mirror.pause()).await;
+        let given_up = Box::pin(running.producers.count_uncopied(request)).await;
+        let handed_over = link.mirror.hand_over(async |tails| {
+            let watched = running.producers.watched_topics(&periods, tails, &given_up)?;
+            self.end_link(watched).await
+        });
+        let ended = match Box::pin(handed_over).await {
+            Ok(ended) => ended,
+            Err(error) => {
+                if !link.is_paused() && link.journal.check_ownership().is_ok() {
+                    link.mirror.resume();
+                }
+                return Err(error);
+            }
+        };
+        let recorded = service
+            .supervisor
+            .close_link(&running.record(), &link.ledger, &ended, Some(request.actor.clone()))
+            .await;
+        Box::pin(service.claims.release_topics(&link.target)).await;
+        drop(guard);
+        service.source_watches.refresh(family).await;
+        if let Some(watch) = service.source_watches.status(family) {
+            operation.step(None, watch.summary);
+        }
+        let document = completed_outcome(service, family)?;
+        Ok(without_evidence("the migration has ended", recorded, CommandResult::done(document)))
+    }
+
+    /// Journals the completion, makes the topics ordinary topics of the target, and stops the family.
+    async fn end_link(&self, watched: WatchedTopics) -> Result<ProducersMove, LinkerError> {
+        let Self { service, running, request, operation } = *self;
+        let link = &running.link;
+        let ended = running.producers.end(request, watched).await?;
         // The completion is journaled, so any step that fails now is retried, by the next start at the
         // latest.
         let mut delays = RetryPolicy::FOREVER.delays(&service.env);
@@ -130,15 +167,9 @@ impl Completion<'_> {
                 link.target.name
             ),
         );
-        service.families.remove(family);
+        service.families.remove(link.family());
         running.end().await;
-        let recorded = service
-            .supervisor
-            .close_link(&running.record(), &link.ledger, &ended, Some(request.actor.clone()))
-            .await;
-        Box::pin(service.claims.release_topics(&link.target)).await;
-        let document = completed_outcome(service, family)?;
-        Ok(without_evidence("the migration has ended", recorded, CommandResult::done(document)))
+        Ok(ended)
     }
 }
 

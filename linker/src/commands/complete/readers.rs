@@ -106,19 +106,11 @@ impl Checks<'_> {
                     format!("{may_read}, but belongs to no known group: a consumer without a group would receive no more records"),
                     |option| format!("have its owner move it to the target, then run {deny}; or pass {option}"),
                 );
-            } else if of_jobs.contains(&reader) && !self.request.allows(Risk::NoStop) {
-                let fix = if of_unmoved.contains(&reader) {
-                    format!(
-                        "first move or stop the groups outside the plan, which may also log in as {reader}"
-                    )
-                } else {
-                    deny
-                };
-                found.add_overridable(
-                    Risk::NoStop.into(),
-                    format!("{may_read}, and its group uses assign(), so an old deployment could process records again"),
-                    |option| format!("{fix}; to complete without this check, pass {option}"),
-                );
+            } else if of_jobs.contains(&reader) && !of_unmoved.contains(&reader) {
+                found.notes.push(format!(
+                    "warning: {may_read}, and its group uses assign(), so an old deployment would raise an alarm, but not be \
+                     stopped; fix: {deny}"
+                ));
             } else {
                 remaining.push(reader);
             }

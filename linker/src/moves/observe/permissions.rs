@@ -59,7 +59,7 @@ impl Observer<'_> {
         Ok(Permissions { checked: permissions, target_hides_acls })
     }
 
-    /// The deny ACLs on topics that `complete` requires for a consumer that uses `assign()`.
+    /// The deny ACLs on topics that `complete` recommends for a consumer that uses `assign()`.
     async fn denied_to_job(&self) -> Result<Vec<Permission>, LinkerError> {
         let source = &self.link.source;
         let listing =

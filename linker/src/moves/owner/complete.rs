@@ -1,22 +1,20 @@
-//! `complete`: ends the rollback window. This is the only irreversible command, so it requires a deny ACL on
-//! the source first.
+//! `complete`: ends the rollback window. The group's fence stays in place on the source, and the watch of the source takes it over.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use towpath_api::Request;
 use towpath_api::outcome::{CompletionResult, GroupCompletion};
-use towpath_linker_base::cluster::denied::{NotStopped, StopCheck};
+use towpath_linker_base::cluster::denied::StopCheck;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::members::names;
-use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::evidence::Body;
 use towpath_plans::gates::Risk;
 use towpath_plans::model::format_count;
 use towpath_plans::steps::complete_steps;
 use towpath_plans::transition::{Event, FenceHold, GroupMove, GroupState, transition};
-use towpath_wire::client::admin::GroupMember;
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
@@ -54,7 +52,6 @@ impl LinkedGroup {
             return Ok(CommandResult::done(document(CompletionResult::WouldComplete, &stop)));
         }
         run.step(format!("protection against members rejoining on the source: {stop}"));
-        run.step("consumers that use assign() can still read the source; deny them Read on the topics");
         self.ensure_own_fence(run).await?;
         // Read the record again, because a restored fence has a new membership.
         let record = self.record();
@@ -82,33 +79,16 @@ impl LinkedGroup {
             return Err(LinkerError::overridable(Risk::MembersReady, cause, fix));
         }
         let topics = Vec::from_iter(self.link.mirror.topics());
-        let stop =
-            match StopCheck::of_groups(&self.link.source).run(std::slice::from_ref(group), &topics).await {
-                Ok(stopped) if stopped.denies_everybody => stopped.how,
-                Ok(stopped) => {
-                    // A consumer may be a super user, or share Towpath's principal.
-                    self.check_none_held_on_source(
-                        &record,
-                        "stop them; a member that an ACL denies leaves when its session expires",
-                    )
-                    .await?;
-                    stopped.how
-                }
-                Err(_) if request.allows(Risk::NoStop) => {
-                    self.check_none_held_on_source(&record, STOP_HELD).await?;
-                    format!("none, as accepted by {}", Actor::display_name(&request.actor.name))
-                }
-                Err(open) => {
-                    // Report held members now, because they would block a retry with `--accept no-stop`.
-                    let held = self.source.describe_group().await.map(|seen| seen.live).unwrap_or_default();
-                    return Err(no_stop(group, &self.link.source.name, &open, &held));
-                }
-            };
-        Ok(stop)
+        let stopped = StopCheck::of_groups(&self.link.source).run(std::slice::from_ref(group), &topics).await;
+        // Otherwise a consumer may be a super user, or share Towpath's principal.
+        if !stopped.as_ref().is_some_and(|stopped| stopped.denies_everybody) {
+            let fix = if stopped.is_some() { STOP_DENIED } else { STOP_HELD };
+            self.check_none_held_on_source(&record, fix).await?;
+        }
+        Ok(stopped.map_or_else(|| "the service keeps the group stopped".to_owned(), |stopped| stopped.how))
     }
 
-    /// Fails if consumers are held on the source. Once released, they would consume in parallel with those on
-    /// the target.
+    /// Fails if consumers are held on the source. Whenever the service stops for longer than the fence's session, they would consume in parallel with those on the target.
     async fn check_none_held_on_source(&self, record: &GroupMove, fix: &str) -> Result<(), LinkerError> {
         if !record.fence.as_ref().is_some_and(FenceHold::admits_members) {
             return Ok(());
@@ -127,7 +107,7 @@ impl LinkedGroup {
         let (group, source) = (&self.group.name, &self.link.source);
         Err(LinkerError::refused(
             format!(
-                "{} of group {group} on {} would resume consuming in parallel with the consumers on {}{}",
+                "{} of group {group} on {} could resume consuming in parallel with the consumers on {}{}",
                 format_count(waiting.len(), "consumer"),
                 source.name,
                 self.link.target.name,
@@ -137,7 +117,7 @@ impl LinkedGroup {
         ))
     }
 
-    /// Ensures that the fence to release is this link's. An expired fence is restored first, so that commits
+    /// Ensures that the fence is this link's. An expired fence is restored first, so that commits
     /// during the expiry are reported.
     async fn ensure_own_fence(&self, run: &mut Run) -> Result<(), LinkerError> {
         let record = self.record();
@@ -160,34 +140,5 @@ const REJOIN_WITHIN_MS: i64 = 10_000;
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A deny ACL would make these consumers fail, so it is advised only once they have left.
 const STOP_HELD: &str = "stop or redeploy these consumers, then run the command again";
-
-/// The error for a group that consumers could still join on the source.
-fn no_stop(group: &str, source: &str, open: &NotStopped, held: &[GroupMember]) -> LinkerError {
-    let fix = if held.is_empty() { open.fix.as_str() } else { STOP_HELD };
-    let held = match held {
-        [] => String::new(),
-        held => {
-            format!("; first stop the {} held there{}", format_count(held.len(), "consumer"), names(held))
-        }
-    };
-    LinkerError::overridable(
-        Risk::NoStop,
-        format!("no ACL permanently stops the consumers of group {group} on {source} ({}){held}", open.cause),
-        format!("{fix}; to complete without this check, pass --accept no-stop"),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whoever_cannot_stop_the_group_learns_how_to_accept_that() {
-        let open = NotStopped { cause: "open".into(), fix: "kafka-acls.sh --deny-principal".into() };
-        let (_, fix) = no_stop("ranker", "legacy", &open, &[]).message_and_fix();
-        assert!(fix.starts_with(&open.fix), "{fix}");
-        assert!(fix.contains("--accept no-stop"), "{fix}");
-    }
-}
+const STOP_DENIED: &str = "stop them; a member that an ACL denies leaves when its session expires";

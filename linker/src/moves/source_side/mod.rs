@@ -442,11 +442,6 @@ impl SourceSide {
                 );
                 reason.push_str("; another fence is in place");
             }
-            // A deny ACL for all principals also denies this service.
-            Err(error) if record.state == GroupState::Completing && is_denied(&error) => {
-                run.step("the source denied the fence member's LeaveGroup request; the fence expires with its session");
-                reason.push_str("; LeaveGroup was denied, so it expires with its session");
-            }
             Err(error) => return Err(error),
         }
         Ok(Body::FenceReleased { group: self.group.name.clone(), reason })

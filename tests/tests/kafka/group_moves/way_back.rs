@@ -15,29 +15,16 @@ use crate::estate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_way_back_is_given_up_only_when_all_clients_are_denied_at_the_source() {
-    const OPEN: &str = "ACLs allow Read on ranker for User:*";
+async fn a_completion_needs_no_deny_acl_but_records_one() {
     let Moved { estate, mut writer, mut early, .. } =
         KafkaMigration::with_moved_group(with_acls(), EVICT).await;
-    let (code, problem) = estate.complete(&request()).await;
-    assert!(code == Some(exit::GATE_FAILED) && problem.contains("no ACL applies to ranker"), "{problem}");
     let dry = Request { dry_run: true, ..request() };
+    assert_eq!(estate.complete(&dry).await.0, Some(exit::DONE));
     assert_eq!(estate.complete(&dry.clone().allowing(Risk::NoStop)).await.0, Some(exit::DONE));
     assert!(estate.evidence().await.contains("--accept no-stop"));
-    estate.acl(&["--add", "--allow-principal", "User:*", "--operation", "Read"]).await;
-    // The controller has an ACL before its broker does. A refusal changes nothing.
-    wait::until("the ACL that allows the others", LIMIT, async || {
-        let (code, problem) = estate.complete(&request()).await;
-        assert_eq!(code, Some(exit::GATE_FAILED), "{problem}");
-        Ok(problem.contains(OPEN).then_some(()))
-    })
-    .await
-    .unwrap();
     estate.acl(&["--add", "--deny-principal", "User:*", "--operation", "Read"]).await;
-    let ended = wait::until("the denial of all", LIMIT, async || {
-        Ok(Some(estate.complete(&request()).await).filter(|(_, problem)| !problem.contains(OPEN)))
-    });
-    assert_eq!(ended.await.unwrap(), (Some(exit::DONE), String::new()));
+    estate.deny_service().await;
+    assert_eq!(estate.complete(&request()).await, (Some(exit::DONE), String::new()));
     assert_eq!(estate.record().state, GroupState::Completed);
     assert!(estate.evidence().await.contains("a deny ACL for User:* on group ranker"));
     early.wait_for_commits(1).await;

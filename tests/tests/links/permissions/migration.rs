@@ -14,7 +14,8 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::wait;
 
-use super::estate::{Acl, FAMILY, GROUP, LIMIT, RestrictedService, TOPIC, partition, producer_at_source};
+use super::denials;
+use super::estate::{Acl, FAMILY, GROUP, LIMIT, RestrictedService, TOPIC, partition};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Command {
@@ -133,28 +134,8 @@ impl RestrictedService {
         equal.await.unwrap();
     }
 
-    /// The deny ACLs that `complete` asks for, or would ask for after the quiet period.
-    async fn advised_denials(&self) -> BTreeSet<Acl> {
-        let output = self.blocked(Command::Complete).await;
-        assert!(output.contains("--deny --apply --source-admin"), "{output}");
-        let mut advised = self.changes_in(&output).added;
-        if self.is_kafka {
-            // The producer may not have been redeployed yet, so no printed command may deny it.
-            assert!(
-                output.contains("PLAN --deny --apply") && advised.iter().all(|acl| acl.name != TOPIC),
-                "{output}"
-            );
-            advised.insert(Acl { allows: false, ..producer_at_source() });
-        }
-        advised
-    }
-
     async fn stop_applications(&self) {
-        let advised = self.advised_denials().await;
-        let denied: Vec<_> =
-            advised.iter().map(|acl| (acl.allows, acl.principal.as_str(), acl.name.as_str())).collect();
-        assert_eq!(denied, [(false, "User:ranker", GROUP), (false, "User:shop", TOPIC)]);
-        self.add(&advised).await;
+        self.add(&denials()).await;
     }
 
     /// A rollback to a source that denies the application is blocked. Removes the ACL, as the fix says.
@@ -195,7 +176,7 @@ impl RestrictedService {
 
         self.succeeds(Command::Group(MoveKind::Cutover)).await;
         self.succeeds(Command::Producers(MoveKind::Cutover)).await;
-        self.add(&self.advised_denials().await).await;
+        self.stop_applications().await;
         swept.extend(self.sweep(Command::Complete).await);
         assert_eq!(
             swept,

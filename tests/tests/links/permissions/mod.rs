@@ -8,6 +8,8 @@ pub mod migration;
 mod own_acls;
 mod passwords;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -23,7 +25,7 @@ use towpath_tests::wait;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use self::estate::{
-    Acl, FAMILY, LIMIT, RestrictedService, bundled, forwarding_to, listeners, producer_at_source,
+    Acl, FAMILY, GROUP, LIMIT, RestrictedService, bundled, forwarding_to, listeners, producer_at_source,
 };
 use self::migration::Command;
 
@@ -52,6 +54,15 @@ impl Brokers {
             broker.stop().await;
         }
     }
+}
+
+/// What `plan permissions --deny` creates.
+fn denials() -> BTreeSet<Acl> {
+    let producer = Acl { allows: false, ..producer_at_source() };
+    let (principal, name) = ("User:ranker".into(), GROUP.into());
+    let consumer =
+        Acl { principal, operation: Operation::Read, kind: ResourceType::Group, name, ..producer.clone() };
+    [consumer, producer].into()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,9 +145,8 @@ async fn a_deny_acl_for_everybody_blocks_a_rollback_by_name_and_still_allows_com
     for command in [Command::Link, Command::Group(MoveKind::Cutover), Command::Producers(MoveKind::Cutover)] {
         estate.succeeds(command).await;
     }
-    let advised = estate.changes_in(&estate.blocked(Command::Complete).await).added;
-    let for_everybody: Vec<Acl> =
-        advised.into_iter().map(|acl| Acl { principal: "User:*".into(), ..acl }).collect();
+    let for_everybody =
+        Vec::from_iter(denials().into_iter().map(|acl| Acl { principal: "User:*".into(), ..acl }));
     estate.add(&for_everybody).await;
     let rollbacks = [Command::Group(MoveKind::Rollback), Command::Producers(MoveKind::Rollback)];
     for (rollback, acl) in rollbacks.into_iter().zip(&for_everybody) {

@@ -189,15 +189,8 @@ async fn a_dry_run_reports_every_obstacle_and_an_accepted_gap_in_the_diff_is_rec
     move_everything(&estate).await;
     produce(&estate.source.client, &views(), 2).await.unwrap();
     let late = complete(&estate, request(), true).await;
-    let obstacles = [
-        "4 obstacles",
-        "stops remaining producers",
-        "strays copy",
-        "stops the consumers of group ranker",
-        "group audit",
-    ];
-    assert_blocked(&late, exit::GATE_FAILED, &obstacles);
-    assert_eq!(overrides(&late), ["no-stop", "strays", "unplanned=audit"]);
+    assert_blocked(&late, exit::GATE_FAILED, &["2 obstacles", "strays copy", "group audit"]);
+    assert_eq!(overrides(&late), ["strays", "unplanned=audit"]);
 
     audit.stop().await;
     done(estate.service.pause(FAMILY, &request()).await.unwrap().ended().await);
@@ -244,15 +237,5 @@ async fn records_that_a_deny_acl_keeps_from_the_source_do_not_block_complete_and
     let uncompared: Vec<_> =
         uncompared.unwrap().iter().map(|range| (range.side, range.from..range.to)).collect();
     assert_eq!(uncompared, [(towpath_plans::Side::Target, RECORDS..RECORDS + 500)]);
-    estate.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_acl_advice_names_command_config_if_towpaths_login_is_unknown() {
-    let estate = with_source(with_acls()).await;
-    link(&estate).await;
-    move_everything(&estate).await;
-    let blocked = complete(&estate, request(), false).await;
-    assert_blocked(&blocked, exit::GATE_FAILED, &["kafka-acls.sh", "in --command-config"]);
     estate.stop().await;
 }

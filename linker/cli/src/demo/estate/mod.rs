@@ -20,7 +20,6 @@ use towpath_linker::status;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
-use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::admin::NewTopic;
 
@@ -140,7 +139,7 @@ async fn prepare(service: &Arc<Service>, family: &Family) -> Result<()> {
     )
     .await?;
     all_groups("the consumers leave the source", |group| group.source_members == 0).await?;
-    let request = request("the old deployment is gone").allowing(Risk::NoStop);
+    let request = request("the old deployment is gone");
     done(service.complete_family(name, &request).await?).await
 }
 

@@ -226,8 +226,7 @@ async fn denials(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) 
     let (first, resources) = (&plans[0], moved_resources(plans, arguments).await?);
     let source = connect(&first.source, config.client(&first.source)?, Side::Source).await?;
     let administrator = administrator(&source, Side::Source, arguments).await?.ok_or_else(|| {
-        let fix =
-            "stop the applications' access in another way, then run `towpath complete` with --accept no-stop";
+        let fix = "run `towpath complete`, which needs no deny ACLs";
         Problem::new(format!("{} does not use Kafka ACLs", source.name), fix)
     })?;
     let (own, mut acls) = (own_principals(&source, arguments)?, BTreeSet::new());

@@ -1,0 +1,385 @@
+//! The watch of a completed family's source.
+//!
+//! Nobody knows every client of a cluster, and a nightly job can stay hidden for a day. Instead of waiting for that day, `complete`
+//! leaves the rest of the quiet period to this watch. A **late write** is a record that a producer writes to the source
+//! after the completion. During the period, it is copied without a command. Afterwards it only raises an alarm, because an
+//! old cluster is often reused for tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::Plan;
+use crate::alarms::{Alarm, AlarmKind, Fix, FixAction};
+use crate::evidence::TopicLateWrites;
+use crate::gates::{Risk, TopicQuietPeriod, shell_word};
+use crate::model::{format_count, format_rounded};
+
+/// The quiet period of a new topic is one minute, which would protect nobody.
+pub const COPYING_MS_MIN: i64 = 60 * 60_000;
+
+/// By name.
+pub type WatchedTopics = BTreeMap<String, WatchedTopic>;
+
+/// A change of a family's watch, as the journal records it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WatchChange {
+    Begun(WatchedTopics),
+    /// Only the topics that have changed.
+    Advanced(WatchedTopics),
+    Ended,
+}
+
+impl WatchChange {
+    pub fn apply_to(&self, watch: &mut Option<WatchedTopics>) {
+        match (self, watch) {
+            (WatchChange::Begun(topics), watch) => *watch = Some(topics.clone()),
+            (WatchChange::Advanced(changed), Some(topics)) => topics.extend(changed.clone()),
+            (WatchChange::Advanced(_), None) => {}
+            (WatchChange::Ended, watch) => *watch = None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedTopic {
+    /// The ID of the topic that `partitions` describe. Nil if the source has no topic IDs.
+    pub source_id: Uuid,
+    /// By index. Empty while the source does not have the topic.
+    pub partitions: Vec<WatchedPartition>,
+    /// The link's producer IDs on the source. Their last batches can arrive after the completion.
+    pub link_producers: BTreeSet<i64>,
+    /// The producer IDs under which late writes were copied to the target.
+    pub copiers: BTreeSet<i64>,
+    /// How long each late write extends `copies_until_ms`.
+    pub quiet_ms: i64,
+    pub copies_until_ms: i64,
+    pub last_write_ms: Option<i64>,
+    /// Whether the source has deleted the topic since the completion.
+    pub was_deleted: bool,
+    /// Whether the target already had the uncopied records that were sampled last.
+    pub has_dual_writes: bool,
+    pub copied: u64,
+    /// The keys whose newer record on the target was appended again behind a copy.
+    pub repaired_keys: u64,
+    /// The direct writes that `complete --accept strays` has given up, and the late writes that the source deleted before
+    /// their copy. Offsets that were never read count as records.
+    pub lost: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedPartition {
+    /// The target has every record before this offset of the source.
+    pub next: i64,
+    /// The offset up to which the late writes are counted in `uncopied`.
+    pub counted_to: i64,
+    pub uncopied: u64,
+    pub copied: u64,
+    /// A copy that may have been sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<LateCopy>,
+}
+
+/// One batch for the target. It is journaled before it is sent, and is the only batch of its producer epoch in the
+/// partition. The target therefore appends it once, however often it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LateCopy {
+    /// The batch has the late writes from [`WatchedPartition::next`] up to this offset.
+    pub to: i64,
+    pub records: u64,
+    pub repaired_keys: u64,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// The target's end offset before the batch was first sent.
+    pub target_from: i64,
+}
+
+impl WatchedPartition {
+    pub fn at(offset: i64) -> WatchedPartition {
+        WatchedPartition { next: offset, counted_to: offset, uncopied: 0, copied: 0, copy: None }
+    }
+}
+
+impl WatchedTopic {
+    /// A topic without partitions yet. Its producers were cut over at `cutover_ms`.
+    pub fn new(period: TopicQuietPeriod, cutover_ms: i64) -> WatchedTopic {
+        let earliest_end_ms = period.since_ms.max(cutover_ms) + COPYING_MS_MIN;
+        WatchedTopic {
+            quiet_ms: period.length_ms.max(COPYING_MS_MIN),
+            copies_until_ms: earliest_end_ms.max(period.since_ms + period.length_ms),
+            ..WatchedTopic::default()
+        }
+    }
+
+    pub fn uncopied(&self) -> u64 {
+        self.partitions.iter().map(|partition| partition.uncopied).sum()
+    }
+
+    /// A topic that was created again may receive the records of a migration back, which must not return.
+    pub fn copies_unasked(&self, now_ms: i64) -> bool {
+        now_ms < self.copies_until_ms && !self.was_deleted && !self.has_dual_writes
+    }
+
+    /// Applies what the source reports: the topic's ID and number of partitions, or `None` if it lacks the topic.
+    pub fn observe(&mut self, seen: Option<(Uuid, usize)>) {
+        let (id, partitions) = seen.unwrap_or((self.source_id, 0));
+        let has_other_id = id != self.source_id && !id.is_nil() && !self.source_id.is_nil();
+        if has_other_id || seen.is_none() {
+            self.lost += self.uncopied();
+            self.partitions.clear();
+            self.was_deleted = true;
+        }
+        if !id.is_nil() {
+            self.source_id = id;
+        }
+        if partitions > self.partitions.len() {
+            self.partitions.resize(partitions, WatchedPartition::at(0));
+        }
+    }
+
+    /// The partition has `records` further late writes before offset `to`, and had deleted `deleted` of those offsets.
+    pub fn count(&mut self, index: usize, to: i64, records: u64, deleted: u64, now_ms: i64) {
+        let partition = &mut self.partitions[index];
+        partition.counted_to = to;
+        partition.uncopied += records;
+        if partition.uncopied == 0 {
+            partition.next = to;
+        }
+        self.lost += deleted;
+        if records + deleted > 0 {
+            self.last_write_ms = Some(now_ms);
+            if now_ms < self.copies_until_ms {
+                self.copies_until_ms = self.copies_until_ms.max(now_ms + self.quiet_ms);
+            }
+        }
+    }
+
+    /// The target has the partition's journaled copy. Counted records that no copy has found were deleted meanwhile. In a
+    /// compacted topic, that means that a later record has replaced them.
+    pub fn confirm_copy(&mut self, index: usize, is_compacted: bool) {
+        let partition = &mut self.partitions[index];
+        let Some(copy) = partition.copy.take() else { return };
+        partition.next = copy.to;
+        partition.uncopied = partition.uncopied.saturating_sub(copy.records);
+        partition.copied += copy.records;
+        self.copied += copy.records;
+        self.repaired_keys += copy.repaired_keys;
+        if partition.next >= partition.counted_to {
+            let missing = std::mem::take(&mut partition.uncopied);
+            if !is_compacted {
+                self.lost += missing;
+            }
+        }
+    }
+
+    /// `None` if the topic has had no late write.
+    pub fn totals(&self, name: &str) -> Option<TopicLateWrites> {
+        if self.last_write_ms.is_none() && self.lost == 0 {
+            return None;
+        }
+        Some(TopicLateWrites {
+            topic: name.to_owned(),
+            copied: self.copied,
+            uncopied: self.uncopied(),
+            lost: self.lost,
+            repaired_keys: self.repaired_keys,
+        })
+    }
+
+    /// `failure` is why the last attempt to copy has failed.
+    pub fn alarm(&self, name: &str, plan: &Plan, failure: Option<&str>, now_ms: i64) -> Option<Alarm> {
+        let last_write_ms = self.last_write_ms?;
+        let (family, source, target) = (&plan.family, &plan.source, &plan.target);
+        let redeploy = format!("redeploy the producer of {name} with the bootstrap.servers of {target}");
+        let copy = FixAction::CopyDirectWrites.of(family);
+        let release = FixAction::ReleaseFence.of(family);
+        let uncopied = format_count(self.uncopied(), "record");
+        let alarm = if self.uncopied() == 0 || (self.copies_unasked(now_ms) && failure.is_none()) {
+            if now_ms >= last_write_ms + self.quiet_ms {
+                return None;
+            }
+            let cause = format!("a producer still writes to {source}: {}", self.totals(name)?.summary());
+            Alarm::new(AlarmKind::LateWrites, cause, redeploy)
+        } else if self.has_dual_writes {
+            let cause = format!(
+                "{source} has {uncopied} in {name} that were not copied, because {target} already has the sampled ones: a \
+                 producer or a replicator writes to both clusters"
+            );
+            let fix = Fix::with(copy.accepting(Risk::DualWrites), |command| {
+                format!(
+                    "stop the writes to {source}; if another producer may have written there too, run {command}, which \
+                     doubles the equal records; otherwise end the watch with `{release}`"
+                )
+            });
+            Alarm::new(AlarmKind::DualWrites, cause, fix)
+        } else {
+            let why = failure.map(|failure| format!("; the copy fails: {failure}")).unwrap_or_default();
+            let cause = format!(
+                "only {source} has {uncopied} that a producer wrote to {name} after the completion{why}"
+            );
+            let fix = Fix::with(copy, |command| {
+                format!(
+                    "{redeploy}, and run {command}; if {source} is now used for tests, run `{release}` instead"
+                )
+            });
+            Alarm::new(AlarmKind::DirectWrites, cause, fix)
+        };
+        Some(alarm.of_cluster(source).of_topic(name))
+    }
+}
+
+/// What the service has observed on the source, apart from the journaled topics.
+pub struct SourceObserved<'a> {
+    /// Why the source has not been observed recently.
+    pub unobserved: Option<&'a str>,
+    /// The topics in which an open transaction or a backlog may hide late writes.
+    pub undecided_topics: &'a [String],
+    /// The completed groups that have consumers on the source.
+    pub active_groups: &'a [String],
+}
+
+/// Whether a family still needs its source, and a sentence that says why.
+pub struct SourceVerdict {
+    pub can_switch_off: bool,
+    pub summary: String,
+}
+
+/// When the last topic's late writes are no longer copied without a command.
+pub fn quiet_until_ms(topics: &WatchedTopics) -> i64 {
+    topics.values().filter(|topic| !topic.was_deleted).map(|topic| topic.copies_until_ms).max().unwrap_or(0)
+}
+
+pub fn source_verdict(
+    plan: &Plan,
+    topics: &WatchedTopics,
+    seen: &SourceObserved,
+    now_ms: i64,
+) -> SourceVerdict {
+    let (family, source) = (shell_word(&plan.family), &plan.source);
+    let uncopied = topics.iter().filter(|(_, topic)| topic.uncopied() > 0);
+    let uncopied = Vec::from_iter(uncopied.map(|(name, _)| name.as_str()));
+    let remaining_ms = quiet_until_ms(topics) - now_ms;
+    let needed = if !uncopied.is_empty() {
+        format!("keep {source} running, because only it has the latest records of {}", uncopied.join(", "))
+    } else if let Some(cause) = seen.unobserved {
+        format!("{source} is not observed, so late writes would not be noticed: {cause}")
+    } else if !seen.active_groups.is_empty() {
+        format!("keep {source} running until the consumers of {} have left it", seen.active_groups.join(", "))
+    } else if remaining_ms > 0 {
+        format!(
+            "keep {source} and this service running for {} more, the rest of the quiet period; until then, a forgotten \
+             producer's records are copied, and a forgotten consumer receives nothing",
+            format_rounded(remaining_ms.unsigned_abs())
+        )
+    } else if !seen.undecided_topics.is_empty() {
+        format!(
+            "keep {source} running until its latest offsets of {} are read",
+            seen.undecided_topics.join(", ")
+        )
+    } else {
+        let summary = format!(
+            "this family no longer needs {source}; until {source} is switched off, or until `towpath fence release {family}`, \
+             a forgotten client still raises an alarm"
+        );
+        return SourceVerdict { can_switch_off: true, summary };
+    };
+    SourceVerdict { can_switch_off: false, summary: needed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = COPYING_MS_MIN;
+    const QUIET: SourceObserved =
+        SourceObserved { unobserved: None, undecided_topics: &[], active_groups: &[] };
+
+    fn plan() -> Plan {
+        Plan::new("orders", "legacy", "next")
+    }
+
+    /// Its quiet period lasts from 0 to 2 hours.
+    fn topic() -> WatchedTopic {
+        let period = TopicQuietPeriod { since_ms: 0, length_ms: 2 * HOUR };
+        WatchedTopic { partitions: vec![WatchedPartition::at(10)], ..WatchedTopic::new(period, 0) }
+    }
+
+    fn copy(topic: &mut WatchedTopic, to: i64, records: u64) {
+        let copy =
+            LateCopy { to, records, repaired_keys: 0, producer_id: 1, producer_epoch: 0, target_from: 0 };
+        topic.partitions[0].copy = Some(copy);
+        topic.confirm_copy(0, false);
+    }
+
+    fn alarm_kind(topic: &WatchedTopic, now_ms: i64) -> Option<AlarmKind> {
+        topic.alarm("orders", &plan(), None, now_ms).map(|alarm| alarm.kind)
+    }
+
+    fn can_switch_off(topic: &WatchedTopic, seen: &SourceObserved, now_ms: i64) -> bool {
+        source_verdict(&plan(), &[("orders".to_owned(), topic.clone())].into(), seen, now_ms).can_switch_off
+    }
+
+    #[test]
+    fn a_write_during_the_quiet_period_begins_it_again() {
+        let mut topic = topic();
+        topic.count(0, 13, 3, 0, HOUR);
+        assert!(topic.copies_unasked(3 * HOUR - 1) && !topic.copies_unasked(3 * HOUR));
+        copy(&mut topic, 13, 3);
+        assert_eq!(alarm_kind(&topic, 3 * HOUR - 1), Some(AlarmKind::LateWrites));
+        assert_eq!(alarm_kind(&topic, 3 * HOUR), None);
+        assert!(!can_switch_off(&topic, &QUIET, 3 * HOUR - 1) && can_switch_off(&topic, &QUIET, 3 * HOUR));
+    }
+
+    #[test]
+    fn a_write_after_the_quiet_period_waits_for_a_command() {
+        let mut topic = topic();
+        topic.count(0, 13, 3, 0, 2 * HOUR);
+        assert!(!topic.copies_unasked(2 * HOUR));
+        assert_eq!(alarm_kind(&topic, 100 * HOUR), Some(AlarmKind::DirectWrites));
+        assert!(!can_switch_off(&topic, &QUIET, 100 * HOUR));
+        copy(&mut topic, 13, 3);
+        assert!(can_switch_off(&topic, &QUIET, 100 * HOUR));
+    }
+
+    #[test]
+    fn the_links_own_last_batches_are_no_late_writes() {
+        let mut topic = topic();
+        topic.count(0, 13, 0, 0, HOUR);
+        assert_eq!((topic.partitions[0].next, topic.totals("orders")), (13, None));
+    }
+
+    #[test]
+    fn every_counted_record_ends_as_copied_or_lost() {
+        let mut topic = topic();
+        topic.count(0, 20, 8, 2, HOUR);
+        copy(&mut topic, 20, 5);
+        topic.count(0, 24, 4, 0, HOUR);
+        topic.observe(None);
+        assert_eq!((topic.copied, topic.uncopied(), topic.lost), (5, 0, 2 + 3 + 4));
+    }
+
+    #[test]
+    fn a_topic_that_was_created_again_is_watched_from_its_start_but_not_copied_unasked() {
+        let mut topic = WatchedTopic { source_id: Uuid::from_u128(1), ..topic() };
+        topic.observe(Some((Uuid::from_u128(1), 2)));
+        assert_eq!(topic.partitions, [WatchedPartition::at(10), WatchedPartition::at(0)]);
+        assert!(topic.copies_unasked(0));
+        topic.observe(Some((Uuid::from_u128(2), 1)));
+        assert_eq!(topic.partitions, [WatchedPartition::at(0)]);
+        assert!(!topic.copies_unasked(0));
+    }
+
+    #[test]
+    fn a_source_is_given_up_only_on_observation() {
+        let names = ["orders".to_owned()];
+        for seen in [
+            SourceObserved { unobserved: Some("no response"), ..QUIET },
+            SourceObserved { undecided_topics: &names, ..QUIET },
+            SourceObserved { active_groups: &names, ..QUIET },
+        ] {
+            assert!(!can_switch_off(&topic(), &seen, 100 * HOUR));
+        }
+    }
+}
