@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use towpath_api::{
-    FamilyStatus, MigrateBody, OperationState, OperationView, Request, WHEN_READY_DEFAULT_MS, exit,
+    FamilyStatus, MigrateBody, OperationState, OperationView, Request, ServiceStatus, WHEN_READY_DEFAULT_MS,
+    exit,
 };
 use towpath_linker::producers::Direct;
 use towpath_linker::service::{self, Service};
@@ -19,7 +20,7 @@ use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
 
 use crate::daemons::call;
-use crate::estate::{ESTATE, FAMILY, Target, plan_file};
+use crate::estate::{ESTATE, FAMILY, Kind, Target, plan_file};
 use crate::history::note;
 use crate::ledger::LEDGER;
 use crate::world::{now, sleep, within};
@@ -52,6 +53,12 @@ impl Command {
             Command::Link => link(service, family, &request).await,
             Command::Move { verb, group, partitions } => {
                 request.partitions = partitions;
+                // The fence hides the instances that keep trying to join on the source.
+                if verb == MoveKind::Rollback
+                    && ESTATE.groups.iter().any(|it| it.name == group && it.kind == Kind::Fenced)
+                {
+                    request = request.allowing(Risk::MembersReady);
+                }
                 service.move_groups(verb, family, Some(group), &request).await
             }
             Command::MoveProducers(verb) => {
@@ -116,11 +123,27 @@ pub fn operator_request() -> Request {
 pub async fn run_fix(command: FixCommand) -> Result<OperationView, Failure> {
     let description = format!("`{command}`");
     let is_detached = command.action == FixAction::ResumeMigration;
-    execute(description, is_detached, move |service| begin_fix(command, service).boxed()).await
+    execute(description, is_detached, move |service| begin_fix(command, operator_request(), service).boxed())
+        .await
 }
 
-async fn begin_fix(command: FixCommand, service: Arc<Service>) -> Begun {
-    let mut request = operator_request();
+/// As [`run_fix`], but does not wait for an armed move.
+pub async fn run_printed(command: FixCommand, dry_run: bool) -> Result<OperationView, Failure> {
+    let description = format!("`{command}{}`", if dry_run { " --dry-run" } else { "" });
+    let is_detached = command.action == FixAction::ResumeMigration || command.when_ready;
+    let request = Request { dry_run, ..operator_request() };
+    execute(description, is_detached, move |service| begin_fix(command, request, service).boxed()).await
+}
+
+pub async fn link_plan(family: &str, yaml: String) -> Result<OperationView, Failure> {
+    let file = plan_file(family);
+    execute(format!("`towpath link {file}`"), false, move |service| {
+        async move { service.link(&file, &yaml, &operator_request()).await }.boxed()
+    })
+    .await
+}
+
+async fn begin_fix(command: FixCommand, mut request: Request, service: Arc<Service>) -> Begun {
     for acceptance in &command.accept {
         request = request.allowing(acceptance.clone());
     }
@@ -195,6 +218,10 @@ pub async fn abort_all() {
         async {}.boxed()
     })
     .await;
+}
+
+pub async fn service_status() -> ServiceStatus {
+    call(|service| async move { service::status(&service) }.boxed()).await.expect("the service is down")
 }
 
 pub async fn status() -> FamilyStatus {

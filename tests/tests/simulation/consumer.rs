@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::client::{Client, Fetched, Offsets, Result, check, text};
 use crate::estate::{Group, Kind, OUTPUT, Protocol};
 use crate::history::note;
-use crate::ledger::{Fate, Fetch, LEDGER, TenureId};
+use crate::ledger::{Fate, Fetch, LEDGER, RecordId, TenureId};
 use crate::producer::Producer;
 use crate::seed::noise;
 use crate::world::{now, sleep};
@@ -327,7 +327,9 @@ impl Consumer {
     async fn write_output(&mut self, output: &'static str, fetched: &[Fetched]) {
         let began_at = now();
         for input in fetched {
-            if input.records.is_empty() {
+            // Only some records fail, so a dead-letter topic has long silences.
+            let has_output = |(_, id): &(i64, RecordId)| !output.ends_with(".DLT") || id.is_multiple_of(5);
+            if !input.records.iter().any(has_output) {
                 continue;
             }
             let partition = input.partition % topics::partitions(output);

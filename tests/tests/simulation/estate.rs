@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use towpath_linker_base::config::Limits;
 use towpath_plans::Side;
 
+use crate::advice::{self, layout::LAYOUT};
 use crate::agenda::{self, AGENDA, Families, History, Offsets};
 use crate::mishaps::Mishap;
 use crate::operator::Ending;
@@ -63,7 +64,7 @@ pub enum Writes {
     Transactional,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Group {
     pub name: &'static str,
     pub family: &'static str,
@@ -114,6 +115,17 @@ fn ends_with_fixes() -> bool {
 impl Choices {
     fn choose() -> Choices {
         let target = choose(&[Target::Bundled, Target::Kafka]);
+        if advice::is_selected() {
+            return Choices {
+                target,
+                services: Services::Single,
+                writes: Writes::Idempotent,
+                partitions: 2,
+                groups: LAYOUT.groups().cloned().collect(),
+                initial_rebalance_delay_ms: choose(&[0, 3_000]),
+                ends_with_fixes: false,
+            };
+        }
         let mut setups = vec![Services::Single, Services::Single, Services::Standby, Services::Standby];
         if !agenda::is_active() {
             setups.push(Services::ShortHolds);

@@ -98,6 +98,8 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         // No record is lost or changed, and no record has a key.
         MirrorHalted | TopicRecreated | Differences | DirectWritesLost | MovesHalted | KeysUncertain
         | KeysReordered => None,
+        // These stop nothing, and only an owner can end them.
+        LateWrites | LateConsumer => None,
         // No client commits metadata.
         CommitMetadataDropped => None,
         // The clusters have no security.
@@ -396,7 +398,8 @@ impl Attempt {
     ) {
         let family = self.family;
         for group in ESTATE.groups_of(family) {
-            let is_awaited = next.waiting_for.iter().any(|wait| wait.group.as_deref() == Some(group.name));
+            let is_awaited = next.waiting_for.iter().any(|wait| wait.group.as_deref() == Some(group.name))
+                || next.command.ends_with(" --when-ready");
             if is_awaited && !deployments.has_all_members(group, Side::Target) {
                 deployments.start_group(group, Side::Target).await;
                 self.settled_at = now() + SETTLE_MS;
@@ -408,7 +411,8 @@ impl Attempt {
                 deployments.stop_group(group, Side::Source).await;
             }
         }
-        let line = &next.command;
+        // This operator redeploys the groups first, and so has no need to arm their cutover.
+        let line = &next.command.trim_end_matches(" --when-ready").to_owned();
         if *line == format!("towpath status {family} --watch") {
             return;
         }

@@ -26,6 +26,8 @@ pub struct Ledger {
     delivered: BTreeSet<(&'static str, RecordId)>,
     /// By group and partition.
     last_fetches: BTreeMap<(&'static str, i32), Fetch>,
+    /// When each group last sent a successful fetch to each side.
+    fetched_at: BTreeMap<(&'static str, Side), u64>,
     members: BTreeMap<(&'static str, Side), Members>,
 }
 
@@ -60,8 +62,8 @@ pub struct Record {
     pub fate: Fate,
     /// Whether both clusters must still have the record at the end.
     pub is_kept: bool,
-    /// When the producer learned the fate.
-    settled_at: u64,
+    /// When the producer learned the fate, or else when it began the write.
+    pub settled_at: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +124,11 @@ impl Ledger {
 
     pub fn add_fetch(&mut self, group: &'static str, partition: i32, fetch: Fetch) {
         self.last_fetches.insert((group, partition), fetch);
+        self.fetched_at.insert((group, fetch.side), fetch.sent_at);
+    }
+
+    pub fn has_fetched(&self, group: &str, side: Side, since: u64) -> bool {
+        self.fetched_at.get(&(ESTATE.group(group).name, side)).is_some_and(|at| *at >= since)
     }
 
     pub fn begin_tenure(&mut self, group: &'static str, partition: i32, side: Side) -> TenureId {
@@ -261,11 +268,11 @@ impl Ledger {
         described
     }
 
-    fn members_on(&self, group: &'static str, side: Side) -> Members {
-        self.members.get(&(group, side)).copied().unwrap_or_default()
+    fn members_on(&self, group: &str, side: Side) -> Members {
+        self.members.get(&(ESTATE.group(group).name, side)).copied().unwrap_or_default()
     }
 
-    fn sides_with_members(&self, group: &'static str) -> usize {
+    pub fn sides_with_members(&self, group: &str) -> usize {
         [Side::Source, Side::Target]
             .into_iter()
             .filter(|side| self.members_on(group, *side).running > 0)

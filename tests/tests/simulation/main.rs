@@ -2,12 +2,13 @@
 //! `docs/internals/group-protocol.md#simulation`.
 //!
 //! `operator` is the course of a run, or `weeks` if the seed has an `agenda`. `checker` and `ledger` have the
-//! guarantees.
+//! guarantees. In `advice`, people do only what Towpath prints.
 
 #![allow(clippy::print_stdout)]
 
 mod access;
 mod administrator;
+mod advice;
 mod agenda;
 mod alarm_watch;
 mod assignor;

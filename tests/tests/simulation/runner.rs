@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::history::{self, COVERED, PASSED, VIOLATION};
 use crate::seed::{ONLY_VARIABLE, SEED_VARIABLE, WITHOUT_VARIABLE};
-use crate::{agenda, idle, operator, weeks, workers, world};
+use crate::{advice, agenda, idle, operator, weeks, workers, world};
 
 const ENTRY_POINT: &str = "a_seed_replays_every_packet_and_object";
 const PRELOADED_SOURCE: &str = include_str!("../../../broker/src/broker/tests/cluster/replay.c");
@@ -86,8 +86,8 @@ impl Runner {
                 println!("{}", run.history);
             } else if run.violation.is_some() {
                 // The change that causes a failure can be minutes older than the failure.
-                let first =
-                    if seed >= agenda::FIRST_SEED { 0 } else { lines.len().saturating_sub(HISTORY_LINES) };
+                let is_long = seed >= agenda::FIRST_SEED || advice::is_selected();
+                let first = if is_long { 0 } else { lines.len().saturating_sub(HISTORY_LINES) };
                 println!("{}", lines[first..].join("\n"));
             }
             if let Some(violation) = &run.violation {
@@ -118,6 +118,8 @@ pub fn run_in_this_process() -> ! {
             crate::detection::run().boxed()
         } else if crate::large_cutover::is_selected() {
             crate::large_cutover::run().boxed()
+        } else if advice::is_selected() {
+            advice::run().boxed()
         } else if agenda::is_active() {
             weeks::run().boxed()
         } else {

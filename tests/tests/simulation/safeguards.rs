@@ -36,6 +36,14 @@ const CAUGHT_BY_WORKER_CASE: &[(Safeguard, WorkerCase, &str, &str)] = &[
     (LinkProducersRechecked, CopyDuringFetch, "Kafka", "written twice"),
 ];
 
+/// The safeguards that only people who follow the advice need, with the estate and the violation.
+#[rustfmt::skip]
+const CAUGHT_BY_ADVICE: &[(Safeguard, &str, &str)] = &[
+    (SourceWatched, "Obedient,Kafka,IdleFamily,QuickTeams,ThreeDays,ForgottenProducer", "is stranded"),
+    (WriterMovesAlone, "Obedient,Kafka,DeadLetters,SlowReaders,NobodyForgotten", "cannot move alone"),
+    (RollbackNeedsMembers, "Hasty,Kafka,SharedTopic,QuickTeams,PatientLead,NobodyForgotten", "has passed its gates, and stops"),
+];
+
 /// Each other safeguard with the choices that make it necessary; see [`crate::seed::ONLY`].
 #[rustfmt::skip]
 const CAUGHT_BY: &[(Safeguard, &str)] = &[
@@ -75,6 +83,13 @@ fn each_case_passes_only_with_its_safeguard() {
 fn with_workers_each_case_passes_only_with_its_safeguard() {
     for (safeguard, case, target, expected) in CAUGHT_BY_WORKER_CASE {
         assert_needed(*safeguard, &case.choices(target), expected);
+    }
+}
+
+#[test]
+fn the_advice_is_right_only_with_each_safeguard() {
+    for (safeguard, choices, expected) in CAUGHT_BY_ADVICE {
+        assert_needed(*safeguard, choices, expected);
     }
 }
 
