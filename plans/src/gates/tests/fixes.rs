@@ -190,7 +190,7 @@ const ACTIONS: &[(&str, Action)] = &[
     ("set that config to 0", |w, _| w.seen.rebalance_delay_ms = Some(0)),
     ("raise the linking service's open file limit", |w, _| w.seen.open_files = well().open_files),
     ("message.timestamp.type=CreateTime", |w, _| w.producers.log_append_time.clear()),
-    ("give every producer towpath's bootstrap.servers", |w, _| w.producers.direct.clear()),
+    ("give that producer towpath's bootstrap.servers", |w, _| w.producers.direct.clear()),
     ("add legacy with its address under `sources:`", |w, _| {
         w.producers.not_forwarded.clear();
         w.output = OutputObserved::Forwarded;
