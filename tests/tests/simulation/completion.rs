@@ -5,7 +5,6 @@ use towpath_api::Request;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
 use towpath_plans::evidence::Body;
-use towpath_plans::gates::Risk;
 
 use crate::commands::{describe_alarms, operator_request, run_fix, status};
 use crate::estate::{ESTATE, FAMILY, Target, cluster_name};
@@ -19,14 +18,14 @@ const ALARM_MS_MAX: u64 = 20_000;
 
 /// Moves everything, completes the family, and switches the source off. The producer stays stopped.
 pub async fn complete(operator: &mut Operator) {
-    // A direct write after the cutover would delay `complete` by a quiet period.
+    // A direct write after the cutover would delay `complete` by a minute.
     operator.deployments.stop_producer().await;
     operator.deployments.deploy_producer_for_cutover().await;
     cut_over_the_rest().await;
     operator.await_recovery().await;
     operator.deployments.stop_producer().await;
     operator.deployments.stop_groups(Side::Source).await;
-    let completed = run_fix(FixAction::Complete.of(FAMILY).accepting(Risk::NoStop)).await;
+    let completed = run_fix(FixAction::Complete.of(FAMILY)).await;
     completed.map_err(|failure| failure.problem).unwrap();
     world::restart(Host::Source, NEVER);
 }

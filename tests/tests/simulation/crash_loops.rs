@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
-use towpath_plans::gates::Risk;
 
 use crate::cases::{Case, group_cutover};
 use crate::commands::{explain, run_fix, status};
@@ -42,7 +41,7 @@ pub async fn run(operator: &mut Operator) {
         operator.deployments.stop_group(&ESTATE.groups[ESTATE.groups.len() - 1], Side::Source).await;
         operator.deployments.deploy_producer_for_cutover().await;
         cut_over_the_rest().await;
-        let completed = run_fix(FixAction::Complete.of(FAMILY).accepting(Risk::NoStop)).await;
+        let completed = run_fix(FixAction::Complete.of(FAMILY)).await;
         let problem = completed.expect_err("`complete` has passed").problem;
         assert!(problem.contains(&alarm.fix.text), "{problem}");
     }

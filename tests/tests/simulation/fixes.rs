@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use towpath_api::{FamilyStatus, NextStep, OperationView, exit};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind, Ending, FixAction, FixCommand};
-use towpath_plans::gates::Risk;
 
 use crate::agenda::{self, AGENDA, Offsets, Restart};
 use crate::commands::{Command, Failure, explain, is_at_rest, producers_side, run_fix, status_of};
@@ -460,8 +459,7 @@ async fn ends_by_itself(family: &str, alarm: &Alarm) -> bool {
 /// The command that the CLI would run for this command line.
 fn command_of(family: &str, line: &str) -> FixCommand {
     if line == format!("towpath complete {family} --dry-run") {
-        // The clusters have no ACLs, so the operator has stopped the clients on the source instead.
-        return FixAction::Complete.of(family).accepting(Risk::NoStop);
+        return FixAction::Complete.of(family);
     }
     let mut known = vec![
         FixAction::Resume.of(family),
