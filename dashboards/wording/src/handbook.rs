@@ -275,13 +275,13 @@ impl Page<'_> {
             steps.insert(0, advice.into());
         }
         if !self.is_fenced() {
-            let rollout = if facts.is_streams {
-                "Start all new instances before you stop an old one."
+            let rollout = if facts.is_streams || facts.is_transactional {
+                "start a second deployment, and keep the old instances running until the group has moved."
             } else {
-                "New instances wait without partitions until half are new, so a readiness probe must not wait for partitions."
+                "do a rolling redeploy. New instances wait without partitions until half are new, so a readiness probe must not wait for partitions."
             };
             steps.extend([
-                format!("**Rollout:** do a rolling redeploy. {rollout}"),
+                format!("**Rollout:** {rollout}"),
                 "**During the cutover:** do nothing. The group moves by itself.".to_owned(),
                 "**To revert:** ask the migration lead for a rollback. This page then gives the old address."
                     .to_owned(),

@@ -88,7 +88,13 @@ impl Running {
             forwards_producers: link.mirror.features.forwards_producers,
             target_obstacle: self.target_obstacle(status),
             link_obstacle: self.link_obstacle(status),
-            preparation: self.comparison_wait(status).as_ref().map(Wait::sentence).or_else(unchecked),
+            is_source_unreachable: unreachable(status, &plan.source).is_some(),
+            preparation: self
+                .comparison_wait(status)
+                .as_ref()
+                .map(Wait::sentence)
+                .or_else(|| self.used_topics_obstacle())
+                .or_else(unchecked),
             caution: admission.as_ref().and_then(|admission| admission.caution()),
             migration: migration.map(|options| Migration {
                 obstacle: self.migration_obstacle(status),
@@ -142,11 +148,8 @@ impl Running {
 
     fn target_obstacle(&self, status: &FamilyStatus) -> Option<String> {
         let target = &self.link.target.name;
-        // A cluster that rejects only the login of the linking service still serves its applications.
-        if let Some(outage) =
-            status.outages.iter().find(|outage| outage.cluster == *target && !outage.is_login_rejected)
-        {
-            return Some(format!("{target} cannot be reached (fix: {})", outage.fix));
+        if let Some(outage) = unreachable(status, target) {
+            return Some(outage);
         }
         let obstacle = self.admission()?.obstacle?;
         Some(format!("{target} lacks users or ACLs of this family: {}", obstacle.reason))
@@ -168,6 +171,41 @@ impl Running {
         status.alarm_details.iter().find(stops_link).map(Alarm::sentence)
     }
 
+    /// Why a topic that another family mirrors is not ready for this family's groups.
+    fn used_topics_obstacle(&self) -> Option<String> {
+        let (link, now_ms) = (&self.link, self.link.env.now_ms());
+        let mut owners = BTreeSet::new();
+        link.journal.with(|recorded| {
+            for topic in &link.plan.uses {
+                owners.extend(
+                    recorded
+                        .owning_link_of(topic, link.family(), &link.source.id, &link.target.id)
+                        .map(str::to_owned),
+                );
+            }
+        });
+        let uses = BTreeSet::from_iter(&link.plan.uses);
+        for name in owners {
+            let Some(owner) = self.owning_links.link_of(&name) else {
+                return Some(format!("family {name}, whose topics this family uses, is not running yet"));
+            };
+            let mut used =
+                owner.mirror.partitions().into_iter().filter(|it| uses.contains(&it.replicator.id.topic));
+            let is_behind = used.any(|placed| {
+                let positions = placed.replicator.positions();
+                placed.replicator.halted().is_some()
+                    || positions.lag_ms(now_ms, owner.mirror.fresh_ms()).is_none()
+                    || positions.lag_messages().unsigned_abs() > link.plan.gates.lag_messages_max
+            });
+            if is_behind || owner.is_paused() {
+                return Some(format!(
+                    "the mirror of family {name}, whose topics this family uses, is paused or has not caught up"
+                ));
+            }
+        }
+        None
+    }
+
     fn migration_obstacle(&self, status: &FamilyStatus) -> Option<String> {
         let wait = self.interventions().into_iter().next().or_else(|| alarm_wait(&status.alarm_details));
         wait.or_else(|| self.starvation_wait()).as_ref().map(Wait::sentence)
@@ -180,6 +218,13 @@ pub(super) fn instances_of(group: &GroupStatus) -> Instances {
         on_source: group.source_members - forwarded,
         on_target: group.held_members + group.target_members + forwarded,
     }
+}
+
+/// A cluster that rejects only the login of the linking service still serves its applications.
+fn unreachable(status: &FamilyStatus, cluster: &str) -> Option<String> {
+    let outage =
+        status.outages.iter().find(|outage| outage.cluster == cluster && !outage.is_login_rejected)?;
+    Some(format!("{cluster} cannot be reached; fix: {}", outage.fix))
 }
 
 /// The result for a move of all these parts.
@@ -216,11 +261,7 @@ pub(crate) fn recorded_answers(
     family.target_bootstrap = bootstrap(&plan.target);
     family.producers =
         Producers::on(record.producers.as_ref().map_or(Side::Source, |producers| producers.side()));
-    if let Some(outage) =
-        status.outages.iter().find(|outage| outage.cluster == plan.target && !outage.is_login_rejected)
-    {
-        family.target_obstacle = Some(format!("{} cannot be reached (fix: {})", plan.target, outage.fix));
-    }
+    family.target_obstacle = unreachable(status, &plan.target);
     let unmoved = GroupMove::new(&plan.family, "", 0);
     for planned in plan.move_order() {
         let mut group = Group::new(planned, record.groups.get(&planned.name).unwrap_or(&unmoved));

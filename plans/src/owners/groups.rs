@@ -9,6 +9,9 @@ use crate::model::{GroupPlan, format_count, format_rounded};
 use crate::transition::{GroupMove, GroupState, MoveKind};
 use crate::waves::soaks_until_ms;
 
+/// An instance that a cutover has removed from the group on the source is not listed there until it has joined again.
+const REJOIN_MS: i64 = 10_000;
+
 /// What the service has observed of a group.
 #[derive(Clone, Debug)]
 pub struct Group<'a> {
@@ -339,6 +342,11 @@ impl<'a> Group<'a> {
             outage.clone()
         } else if instances.on_source > 0 {
             format!("the source still has {left}, without partitions")
+        } else if instances.on_target > 0 && family.now_ms - self.record.since_ms < REJOIN_MS {
+            return Decision::wait(
+                Side::Target,
+                format!("the group has just moved, and an instance on {source} may still rejoin"),
+            );
         } else if instances.on_target > 0 {
             return Decision::done(Side::Target, format!("every running instance consumes from {target}"));
         } else if matches!(family.phase, Phase::Completed { .. }) {

@@ -88,6 +88,7 @@ pub struct Family<'a> {
     pub target_obstacle: Option<String>,
     /// Why no records are copied between the clusters.
     pub link_obstacle: Option<String>,
+    pub is_source_unreachable: bool,
     /// Why the target is not known to have the source's records and to admit the applications.
     pub preparation: Option<String>,
     /// What the owners should test themselves, because the clusters do not reveal it.
@@ -176,6 +177,7 @@ impl<'a> Family<'a> {
             forwards_producers: false,
             target_obstacle: None,
             link_obstacle: None,
+            is_source_unreachable: false,
             preparation: None,
             caution: None,
             migration: None,

@@ -50,6 +50,16 @@ impl Topic {
                 );
             }
             if let Some(obstacle) = &family.target_obstacle {
+                return Decision::wait(Side::Target, format!("producers may be unable to write: {obstacle}"));
+            }
+            if family.is_source_unreachable {
+                return Decision::redeploy(
+                    Side::Target,
+                    format!("any producer on {source} has stopped, because that cluster cannot be reached"),
+                );
+            }
+            // The consumers on the source would not receive the records of a redeployed producer.
+            if let Some(obstacle) = &family.link_obstacle {
                 return Decision::wait(Side::Target, obstacle);
             }
             if self.is_filling {
@@ -81,6 +91,15 @@ impl Topic {
             return Decision::wait(Side::Source, "producers are redeployed after the producer cutover")
                 .noting(early);
         }
+        if let Some(obstacle) = &family.target_obstacle
+            && self.last_target_write_ms.is_some()
+        {
+            let reason = format!(
+                "the producers on {target} may be unable to write: {obstacle}; to resume at once, use bootstrap.servers={}",
+                family.source_bootstrap
+            );
+            return Decision::wait(Side::Source, reason);
+        }
         match family.obstacle() {
             Some(obstacle) => Decision::wait(Side::Source, obstacle),
             None => self.progress(family, Side::Source),
@@ -100,9 +119,6 @@ impl Topic {
             |reason: String| Decision::redeploy(Side::Target, reason).noting(family.caution.as_ref());
         if self.is_written_on(Side::Source, family) {
             return redeploy(format!("a producer has written to {source} in the last minute"));
-        }
-        if let Some(obstacle) = &family.link_obstacle {
-            return Decision::wait(origin, obstacle);
         }
         let is_completed = matches!(family.phase, Phase::Completed { .. });
         let age = |at_ms: i64| format_rounded((family.now_ms - at_ms).max(0).unsigned_abs());

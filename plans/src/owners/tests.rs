@@ -16,7 +16,7 @@ impl Case {
         let text = format!("family: f\nsource: old\ntarget: new\ntopics: [t]\n{rest}\n");
         let plan = Plan::from_yaml("plan.yaml", &text).unwrap();
         let records =
-            plan.groups.iter().map(|group| GroupMove::new("f", &group.name, NOW_MS - 1_000)).collect();
+            plan.groups.iter().map(|group| GroupMove::new("f", &group.name, NOW_MS - 60_000)).collect();
         Case { plan, records }
     }
 
@@ -216,6 +216,7 @@ fn a_moved_group_is_done_only_when_it_is_observed_on_the_target_alone() {
     ] {
         assert_says(&case.first(|family| family.groups[0].instances = instances), answer, Target, reason);
     }
+    assert_says(&case.first(|family| family.now_ms -= 55_000), Wait, Target, "has just moved");
     assert_says(
         &Case::new("groups: [a]").with_first(GroupState::Draining).first(|_| {}),
         Wait,
@@ -266,6 +267,11 @@ fn producers_go_to_kafka_after_their_cutover_and_to_the_bundled_broker_before_it
     for (edit, reason) in DELAYS_OF_RECORDS {
         assert_says(&bundled(edit), Wait, Source, reason);
     }
+    let rejected = bundled(|family| {
+        family.topics[0].last_target_write_ms = Some(NOW_MS - 500);
+        family.target_obstacle = Some("down".into());
+    });
+    assert_says(&rejected, Wait, Source, "down; to resume at once, use bootstrap.servers=old:9092");
 }
 
 #[test]
@@ -302,6 +308,14 @@ fn after_their_cutover_the_producers_of_a_topic_are_answered_from_its_writes() {
         Wait,
         Target,
         "rollback",
+    );
+    let pause_link: Edit = |family| family.link_obstacle = Some("paused".into());
+    assert_says(&cut_over(Some(1), None, pause_link), Wait, Target, "paused");
+    assert_says(
+        &cut_over(None, None, |family| family.is_source_unreachable = true),
+        Redeploy,
+        Target,
+        "has stopped",
     );
     let roll_back: Edit =
         |family| family.producers = Producers { is_rolled_back: true, ..Producers::on(Source) };

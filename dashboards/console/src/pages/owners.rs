@@ -7,7 +7,7 @@ use towpath_wording::owners::merged;
 use super::{ROWS, capitalized, group};
 use crate::family::Family;
 use crate::paths;
-use crate::view::{Card, Cell, Html, Notice, Table, Tone};
+use crate::view::{Card, Cell, Facts, Html, Notice, Table, Tone};
 use crate::visit::Visit;
 
 const ANSWERS_PER_PAGE: usize = 10;
@@ -34,9 +34,10 @@ fn instruction(answer: &OwnerAnswer) -> Cell {
 }
 
 /// The first thing on a group's page.
-pub fn of_group(family: &Family, group: &str) -> Option<Notice> {
+pub fn of_group(family: &Family, group: &str) -> Option<Card> {
     let answer = family.status.owners.iter().find(|it| it.client == Client::Group && it.name == group)?;
-    Some(Notice::new(tone(answer), capitalized(&answer.instruction())).note(capitalized(&answer.reason)))
+    let facts = Facts::list().with("Answer", instruction(answer)).with("Reason", Cell::text(&answer.reason));
+    Some(Card::new("When to redeploy").with(facts))
 }
 
 /// All answers of a family, each with a link to its owner's page.

@@ -42,6 +42,11 @@ impl OwningLinks {
     pub fn remove(&self, family: &str) {
         self.0.write().remove(family);
     }
+
+    /// The link of any family, if it runs.
+    pub fn link_of(&self, family: &str) -> Option<Arc<Link>> {
+        self.0.read().get(family).map(|owner| owner.link.clone())
+    }
 }
 
 /// The topics that a family's groups may consume: the family's own, and those under the plan's `uses:`.
@@ -81,7 +86,7 @@ impl Topics {
 
     /// The link of any family, if it runs.
     pub fn link_of(&self, family: &str) -> Option<Arc<Link>> {
-        self.running.0.read().get(family).map(|owner| owner.link.clone())
+        self.running.link_of(family)
     }
 
     /// Maps each mirrored topic under the plan's `topics:` or `uses:` to the family that owns it, even if

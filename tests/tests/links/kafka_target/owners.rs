@@ -109,6 +109,29 @@ async fn the_page_of_an_owner_who_redeploys_during_a_pause_begins_with_the_outag
     estate.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_group_waits_for_the_mirror_of_the_topics_that_it_uses() {
+    let estate = Estate::start(&[]).await;
+    produce(&estate.source.client, &partition(), 10).await.unwrap();
+    estate.commit(0).await;
+    let old = Member::join(&estate.source, "old", "range", &[TOPIC]).await;
+    old.await_delivered(10).await;
+    let owner = format!("family: input\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n");
+    let shared = format!(
+        "family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: []\nuses: [{TOPIC}]\ngroups: [{GROUP}]\n"
+    );
+    for plan in [owner, shared] {
+        assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    }
+    assert_done(&estate.service.diff("input", false, &request()).await.unwrap().ended().await);
+    migrate(&estate, None).await;
+    told(&estate, GROUP, Answer::Redeploy, Side::Target, "1 of 1 instance").await;
+    assert_done(&estate.service.pause("input", &request()).await.unwrap().ended().await);
+    told(&estate, GROUP, Answer::Wait, Side::Source, "the mirror of family input").await;
+    old.stop().await;
+    estate.stop().await;
+}
+
 /// A family without groups whose producers are cut over. `views` and `clicks` have old records.
 async fn with_moved_producers() -> Estate {
     let estate = Estate::start(&[]).await;
