@@ -29,6 +29,9 @@ const RUNS_MAX: usize = 2;
 /// The words with which a fix says what must happen before its command.
 const CONDITIONS: [&str; 5] = ["once", "after", "then", "when", "until"];
 
+/// The words with which a fix asks for an owner.
+const OWNERS_TASKS: [&str; 4] = ["redeploy", "revert", "start", "stop"];
+
 /// Something that the status tells the lead to do.
 #[derive(Clone, Debug)]
 struct Advice {
@@ -85,7 +88,9 @@ impl Lead {
                 self.named_at.insert(name.to_owned(), now());
             }
         }
-        if let Some(advice) = printed.iter().find(|advice| now() >= self.due_at[&advice.key]) {
+        if let Some(advice) =
+            printed.iter().min_by_key(|it| self.due_at[&it.key]).filter(|it| now() >= self.due_at[&it.key])
+        {
             self.follow(advice).await;
             self.due_at.insert(advice.key.clone(), now() + REPEAT_MS);
         } else if owners::are_hasty() && now() >= self.next_rollback_at {
@@ -98,7 +103,9 @@ impl Lead {
         if let Some(alarm) = &advice.alarm {
             cover(format_args!("the alarm {:?}", alarm.kind));
             alarm.groups().into_iter().for_each(stops::note_fix);
-            if Manner::of_run() == Manner::Hasty && (advice.has_condition || advice.step == Step::NoCommand) {
+            let before_command = advice.text.split("`towpath ").next().unwrap_or_default();
+            if Manner::of_run() == Manner::Hasty && OWNERS_TASKS.iter().any(|it| before_command.contains(it))
+            {
                 names_in(alarm).into_iter().for_each(owners::ask);
                 sleep(OWNERS_MS).await;
             }
@@ -112,7 +119,17 @@ impl Lead {
         if advice.has_condition && !is_still_printed(advice).await {
             return;
         }
-        let Err(failure) = self.run(command, advice.has_condition).await else { return };
+        let mut result = self.run(command, advice.has_condition).await;
+        // `migrate` has begun a move at the same time, and the rejection asks the lead to wait for its end.
+        if result.as_ref().is_err_and(|failure| failure.problem.contains("fix: wait until it ends")) {
+            cover("a printed command meets another operation");
+            sleep(REACTION_MS).await;
+            if !is_still_printed(advice).await {
+                return;
+            }
+            result = self.run(command, advice.has_condition).await;
+        }
+        let Err(failure) = result else { return };
         if !advice.has_condition {
             let failed_at = now();
             sleep(REACTION_MS).await;
