@@ -47,7 +47,7 @@ impl WatchChange {
 pub struct WatchedTopic {
     /// The ID of the topic that `partitions` describe. Nil if the source has no topic IDs.
     pub source_id: Uuid,
-    /// By index. Empty while the source does not have the topic.
+    /// By index.
     pub partitions: Vec<WatchedPartition>,
     /// The link's producer IDs on the source. Their last batches can arrive after the completion.
     pub link_producers: BTreeSet<i64>,
@@ -56,9 +56,15 @@ pub struct WatchedTopic {
     /// How long each late write extends `copies_until_ms`.
     pub quiet_ms: i64,
     pub copies_until_ms: i64,
+    /// Whether the topic has been observed after that time.
+    pub is_quiet: bool,
+    /// Whether another family has taken this new topic over.
+    pub is_excluded: bool,
     pub last_write_ms: Option<i64>,
-    /// Whether the source has deleted the topic since the completion.
-    pub was_deleted: bool,
+    /// The last direct write before the completion, if no producer has been seen on the target since.
+    pub unmoved_write_ms: Option<i64>,
+    /// Whether the source has deleted or truncated the topic since the completion.
+    pub was_replaced: bool,
     /// Whether the target already had the uncopied records that were sampled last.
     pub has_dual_writes: bool,
     pub copied: u64,
@@ -67,6 +73,8 @@ pub struct WatchedTopic {
     /// The direct writes that `complete --accept strays` has given up, and the late writes that the source deleted before
     /// their copy. Offsets that were never read count as records.
     pub lost: u64,
+    /// The offsets that cannot be read yet, for example behind an open transaction. `None` if there have never been any.
+    pub unread: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,10 +97,9 @@ pub struct LateCopy {
     /// The batch has the late writes from [`WatchedPartition::next`] up to this offset.
     pub to: i64,
     pub records: u64,
-    pub repaired_keys: u64,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// The target's end offset before the batch was first sent.
+    /// The target does not have the batch before this offset.
     pub target_from: i64,
 }
 
@@ -113,23 +120,26 @@ impl WatchedTopic {
         }
     }
 
+    /// Its totals are zero, so that they replace earlier ones in the evidence.
+    pub fn excluded() -> WatchedTopic {
+        WatchedTopic { is_quiet: true, is_excluded: true, unread: Some(0), ..WatchedTopic::default() }
+    }
+
     pub fn uncopied(&self) -> u64 {
         self.partitions.iter().map(|partition| partition.uncopied).sum()
     }
 
     /// A topic that was created again may receive the records of a migration back, which must not return.
     pub fn copies_unasked(&self, now_ms: i64) -> bool {
-        now_ms < self.copies_until_ms && !self.was_deleted && !self.has_dual_writes
+        now_ms < self.copies_until_ms && !self.was_replaced && !self.has_dual_writes
     }
 
-    /// Applies what the source reports: the topic's ID and number of partitions, or `None` if it lacks the topic.
-    pub fn observe(&mut self, seen: Option<(Uuid, usize)>) {
-        let (id, partitions) = seen.unwrap_or((self.source_id, 0));
-        let has_other_id = id != self.source_id && !id.is_nil() && !self.source_id.is_nil();
-        if has_other_id || seen.is_none() {
-            self.lost += self.uncopied();
+    /// The source has the topic with this ID and number of partitions. Without IDs, only a deletion in between shows that
+    /// it is another topic.
+    pub fn observe(&mut self, id: Uuid, partitions: usize) {
+        if id != self.source_id && !id.is_nil() && !self.source_id.is_nil() {
+            self.observe_deletion();
             self.partitions.clear();
-            self.was_deleted = true;
         }
         if !id.is_nil() {
             self.source_id = id;
@@ -137,6 +147,26 @@ impl WatchedTopic {
         if partitions > self.partitions.len() {
             self.partitions.resize(partitions, WatchedPartition::at(0));
         }
+    }
+
+    /// If the same ID returns, the topic was only hidden. Its offsets are therefore kept, or all its records would count as
+    /// late writes.
+    pub fn observe_deletion(&mut self) {
+        for index in 0..self.partitions.len() {
+            self.observe_truncation(index, self.partitions[index].counted_to);
+        }
+        if self.source_id.is_nil() {
+            self.partitions.clear();
+        }
+        self.was_replaced = true;
+    }
+
+    /// The partition now ends at `end`, so later records reuse offsets that were already counted.
+    pub fn observe_truncation(&mut self, index: usize, end: i64) {
+        let partition = &mut self.partitions[index];
+        self.lost += partition.uncopied;
+        *partition = WatchedPartition { copied: partition.copied, ..WatchedPartition::at(end) };
+        self.was_replaced = true;
     }
 
     /// The partition has `records` further late writes before offset `to`, and had deleted `deleted` of those offsets.
@@ -165,7 +195,6 @@ impl WatchedTopic {
         partition.uncopied = partition.uncopied.saturating_sub(copy.records);
         partition.copied += copy.records;
         self.copied += copy.records;
-        self.repaired_keys += copy.repaired_keys;
         if partition.next >= partition.counted_to {
             let missing = std::mem::take(&mut partition.uncopied);
             if !is_compacted {
@@ -174,9 +203,21 @@ impl WatchedTopic {
         }
     }
 
+    /// The last write of a producer that is still expected on the source.
+    pub fn remaining_write_ms(&self, now_ms: i64) -> Option<i64> {
+        let last_ms = self.last_write_ms.or(self.unmoved_write_ms)?;
+        (self.uncopied() > 0 || now_ms < last_ms + self.quiet_ms).then_some(last_ms)
+    }
+
+    pub fn set_unread(&mut self, offsets: u64) {
+        if offsets > 0 || self.unread.is_some() {
+            self.unread = Some(offsets);
+        }
+    }
+
     /// `None` if the topic has had no late write.
     pub fn totals(&self, name: &str) -> Option<TopicLateWrites> {
-        if self.last_write_ms.is_none() && self.lost == 0 {
+        if self.last_write_ms.is_none() && self.lost == 0 && self.unread.is_none() {
             return None;
         }
         Some(TopicLateWrites {
@@ -184,23 +225,44 @@ impl WatchedTopic {
             copied: self.copied,
             uncopied: self.uncopied(),
             lost: self.lost,
+            unread: self.unread.unwrap_or(0),
             repaired_keys: self.repaired_keys,
         })
     }
 
-    /// `failure` is why the last attempt to copy has failed.
-    pub fn alarm(&self, name: &str, plan: &Plan, failure: Option<&str>, now_ms: i64) -> Option<Alarm> {
-        let last_write_ms = self.last_write_ms?;
+    /// `failure` is why the last attempt to read or copy has failed.
+    pub fn alarm(
+        &self,
+        name: &str,
+        plan: &Plan,
+        failure: Option<&WatchFailure>,
+        now_ms: i64,
+    ) -> Option<Alarm> {
         let (family, source, target) = (&plan.family, &plan.source, &plan.target);
         let redeploy = format!("redeploy the producer of {name} with the bootstrap.servers of {target}");
         let copy = FixAction::CopyDirectWrites.of(family);
         let release = FixAction::ReleaseFence.of(family);
         let uncopied = format_count(self.uncopied(), "record");
-        let alarm = if self.uncopied() == 0 || (self.copies_unasked(now_ms) && failure.is_none()) {
-            if now_ms >= last_write_ms + self.quiet_ms {
+        let unread = self.unread.unwrap_or(0);
+        let first = failure.map(|failure| format!("{}; then ", failure.fix)).unwrap_or_default();
+        let alarm = if self.uncopied() == 0
+            && unread > 0
+            && (failure.is_some() || self.last_write_ms.is_none())
+        {
+            let why = failure.map_or("a transaction is open", |failure| &failure.cause);
+            let cause = format!(
+                "{source} has {} in {name} that cannot be read yet: {why}",
+                format_count(unread, "new offset")
+            );
+            Alarm::new(AlarmKind::DirectWrites, cause, format!("{first}{redeploy}"))
+        } else if self.uncopied() == 0 || (self.copies_unasked(now_ms) && failure.is_none()) {
+            if now_ms >= self.last_write_ms? + self.quiet_ms {
                 return None;
             }
-            let cause = format!("a producer still writes to {source}: {}", self.totals(name)?.summary());
+            let cause = format!(
+                "a producer still writes {name} on {source}; `towpath strays list {}` counts its records",
+                shell_word(family)
+            );
             Alarm::new(AlarmKind::LateWrites, cause, redeploy)
         } else if self.has_dual_writes {
             let cause = format!(
@@ -215,13 +277,14 @@ impl WatchedTopic {
             });
             Alarm::new(AlarmKind::DualWrites, cause, fix)
         } else {
-            let why = failure.map(|failure| format!("; the copy fails: {failure}")).unwrap_or_default();
+            let why =
+                failure.map(|failure| format!("; the copy fails: {}", failure.cause)).unwrap_or_default();
             let cause = format!(
                 "only {source} has {uncopied} that a producer wrote to {name} after the completion{why}"
             );
             let fix = Fix::with(copy, |command| {
                 format!(
-                    "{redeploy}, and run {command}; if {source} is now used for tests, run `{release}` instead"
+                    "{first}{redeploy}, and run {command}; if {source} is now used for tests, run `{release}` instead"
                 )
             });
             Alarm::new(AlarmKind::DirectWrites, cause, fix)
@@ -230,13 +293,20 @@ impl WatchedTopic {
     }
 }
 
+/// Why the service cannot read or copy late writes.
+#[derive(Clone, Debug)]
+pub struct WatchFailure {
+    pub cause: String,
+    pub fix: String,
+}
+
 /// What the service has observed on the source, apart from the journaled topics.
 pub struct SourceObserved<'a> {
     /// Why the source has not been observed recently.
     pub unobserved: Option<&'a str>,
     /// The topics in which an open transaction or a backlog may hide late writes.
     pub undecided_topics: &'a [String],
-    /// The completed groups that have consumers on the source.
+    /// The groups that have consumers on the source, whether a plan names them or not.
     pub active_groups: &'a [String],
 }
 
@@ -248,7 +318,24 @@ pub struct SourceVerdict {
 
 /// When the last topic's late writes are no longer copied without a command.
 pub fn quiet_until_ms(topics: &WatchedTopics) -> i64 {
-    topics.values().filter(|topic| !topic.was_deleted).map(|topic| topic.copies_until_ms).max().unwrap_or(0)
+    topics.values().map(|topic| topic.copies_until_ms).max().unwrap_or(0)
+}
+
+/// Whether every topic has been observed at the end of its quiet period, so that the source may disappear.
+pub fn is_quiet(topics: &WatchedTopics) -> bool {
+    topics.values().all(|topic| topic.is_quiet)
+}
+
+pub fn unobserved_alarm(plan: &Plan, failure: &WatchFailure) -> Alarm {
+    let source = &plan.source;
+    let cause = format!(
+        "{source} cannot be observed during the quiet period, so late writes are not copied: {}",
+        failure.cause
+    );
+    let fix = Fix::with(FixAction::ReleaseFence.of(&plan.family), |command| {
+        format!("{}; if {source} is switched off for good, run {command}", failure.fix)
+    });
+    Alarm::new(AlarmKind::SourceUnobserved, cause, fix).of_cluster(source)
 }
 
 pub fn source_verdict(
@@ -262,17 +349,20 @@ pub fn source_verdict(
     let uncopied = Vec::from_iter(uncopied.map(|(name, _)| name.as_str()));
     let remaining_ms = quiet_until_ms(topics) - now_ms;
     let needed = if !uncopied.is_empty() {
-        format!("keep {source} running, because only it has the latest records of {}", uncopied.join(", "))
+        format!(
+            "keep {source} and this service running, because only it has the latest records of {}",
+            uncopied.join(", ")
+        )
     } else if let Some(cause) = seen.unobserved {
         format!("{source} is not observed, so late writes would not be noticed: {cause}")
-    } else if !seen.active_groups.is_empty() {
-        format!("keep {source} running until the consumers of {} have left it", seen.active_groups.join(", "))
     } else if remaining_ms > 0 {
         format!(
             "keep {source} and this service running for {} more, the rest of the quiet period; until then, a forgotten \
-             producer's records are copied, and a forgotten consumer receives nothing",
+             producer's records are copied, and a forgotten consumer raises an alarm",
             format_rounded(remaining_ms.unsigned_abs())
         )
+    } else if !seen.active_groups.is_empty() {
+        format!("keep {source} running until the consumers of {} have left it", seen.active_groups.join(", "))
     } else if !seen.undecided_topics.is_empty() {
         format!(
             "keep {source} running until its latest offsets of {} are read",
@@ -307,8 +397,7 @@ mod tests {
     }
 
     fn copy(topic: &mut WatchedTopic, to: i64, records: u64) {
-        let copy =
-            LateCopy { to, records, repaired_keys: 0, producer_id: 1, producer_epoch: 0, target_from: 0 };
+        let copy = LateCopy { to, records, producer_id: 1, producer_epoch: 0, target_from: 0 };
         topic.partitions[0].copy = Some(copy);
         topic.confirm_copy(0, false);
     }
@@ -356,19 +445,34 @@ mod tests {
         topic.count(0, 20, 8, 2, HOUR);
         copy(&mut topic, 20, 5);
         topic.count(0, 24, 4, 0, HOUR);
-        topic.observe(None);
+        topic.observe_deletion();
         assert_eq!((topic.copied, topic.uncopied(), topic.lost), (5, 0, 2 + 3 + 4));
     }
 
     #[test]
     fn a_topic_that_was_created_again_is_watched_from_its_start_but_not_copied_unasked() {
         let mut topic = WatchedTopic { source_id: Uuid::from_u128(1), ..topic() };
-        topic.observe(Some((Uuid::from_u128(1), 2)));
+        topic.observe(Uuid::from_u128(1), 2);
         assert_eq!(topic.partitions, [WatchedPartition::at(10), WatchedPartition::at(0)]);
         assert!(topic.copies_unasked(0));
-        topic.observe(Some((Uuid::from_u128(2), 1)));
+        topic.observe(Uuid::from_u128(2), 1);
         assert_eq!(topic.partitions, [WatchedPartition::at(0)]);
         assert!(!topic.copies_unasked(0));
+    }
+
+    #[test]
+    fn a_topic_that_was_only_hidden_keeps_its_offsets() {
+        let mut topic = WatchedTopic { source_id: Uuid::from_u128(1), ..topic() };
+        topic.observe_deletion();
+        topic.observe(Uuid::from_u128(1), 1);
+        assert_eq!(topic.partitions, [WatchedPartition::at(10)]);
+    }
+
+    #[test]
+    fn a_truncation_does_not_end_the_quiet_period() {
+        let mut topic = topic();
+        topic.observe_truncation(0, 5);
+        assert!(!can_switch_off(&topic, &QUIET, HOUR));
     }
 
     #[test]

@@ -63,6 +63,8 @@ struct Occurrence {
     since: At,
     state: State,
     entry: u64,
+    /// Whether the alarm began after the link had ended.
+    follows_link: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -164,7 +166,13 @@ impl AlarmRows {
             }
         }
         self.latest.insert(alarm.key(), self.occurrences.len());
-        self.occurrences.push(Occurrence { alarm: alarm.clone(), since: At(alarm.since_ms), state, entry });
+        self.occurrences.push(Occurrence {
+            alarm: alarm.clone(),
+            since: At(alarm.since_ms),
+            state,
+            entry,
+            follows_link: self.has_link_ended,
+        });
     }
 
     fn settle_restart(&mut self) {
@@ -251,7 +259,9 @@ impl Occurrence {
                 )
             }
             State::Interrupted => "still active when the service stopped".to_owned(),
-            State::Active if has_link_ended => "still active when the link ended".to_owned(),
+            State::Active if has_link_ended && !self.follows_link => {
+                "still active when the link ended".to_owned()
+            }
             State::Active => "without a recorded end".to_owned(),
         };
         let group = alarm.subject.group.as_ref().map(|group| format!("{group}: ")).unwrap_or_default();

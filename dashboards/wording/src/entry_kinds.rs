@@ -35,6 +35,7 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
         Body::HistoryOmitted(_) => ("history_omitted", Noted),
         Body::KeysReordered(_) => ("keys_reordered", Noted),
         Body::LateWrites(_) => ("late_writes", Noted),
+        Body::SourceWatched { .. } => ("source_watched", Noted),
         Body::LinkChanged { .. } => ("link_changed", Noted),
         Body::PartitionHalted { .. } => ("partition_halted", ALARMS),
         Body::Lost { .. } => ("lost", ALARMS),

@@ -65,6 +65,11 @@ fn link(body: &Body) -> Option<String> {
         }
         Body::TopicEnded { sentence, .. } => sentence.clone(),
         Body::KeysReordered(order) => order.summary(),
+        Body::SourceWatched { is_observed, is_quiet } => format!(
+            "the source {} for late writes; its quiet period {}",
+            if *is_observed { "was checked" } else { "could not be checked" },
+            if *is_quiet { "has passed" } else { "has not been seen to end" }
+        ),
         Body::LateWrites(totals) => format!("after the completion, {}", totals.summary()),
         Body::HistoryOmitted(omitted) => {
             let ranges = omitted.ranges.iter().map(|range| {

@@ -112,6 +112,10 @@ impl Summary<'_> {
             sentence
                 .push_str(&format!(" After the completion, the target received {records} from the source."));
         }
+        if self.tally.has_unread_late_writes() {
+            tone = tone.max(Tone::Caution);
+            sentence.push_str(" The latest offsets of the source could not be read.");
+        }
         if missing > 0 {
             tone = Tone::Bad;
             let records = plural(missing as i64, "record");

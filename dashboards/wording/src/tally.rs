@@ -19,6 +19,7 @@ pub struct Tally {
     pub unordered_keys: BTreeMap<String, u64>,
     /// The latest totals, by topic.
     late_writes: BTreeMap<String, TopicLateWrites>,
+    is_source_unobserved: bool,
     has_lost_target: bool,
     has_ended_topic: bool,
     has_written_to_target: bool,
@@ -53,6 +54,9 @@ impl Tally {
                     .insert(order.topic.clone(), order.reordered_keys.saturating_add(order.uncertain_keys));
             }
             Body::LateWrites(totals) => drop(self.late_writes.insert(totals.topic.clone(), totals.clone())),
+            Body::SourceWatched { is_observed, is_quiet } => {
+                self.is_source_unobserved = !is_observed && !is_quiet
+            }
             Body::TopicEnded { .. } => self.has_ended_topic = true,
             Body::TargetLost { .. } => self.has_lost_target = true,
             Body::ProducersChanged { side: Side::Target, .. } => self.has_written_to_target = true,
@@ -70,10 +74,16 @@ impl Tally {
         self.late_writes.values().map(TopicLateWrites::missing).fold(0, u64::saturating_add)
     }
 
+    pub fn has_unread_late_writes(&self) -> bool {
+        self.is_source_unobserved || self.late_writes.values().any(|totals| totals.unread > 0)
+    }
+
     /// A lost target may have had records that it had not written back, and a deleted topic records that
     /// the link had not copied.
     pub fn has_uncounted_losses(&self) -> bool {
-        self.has_ended_topic || (self.has_lost_target && self.has_written_to_target)
+        self.has_unread_late_writes()
+            || self.has_ended_topic
+            || (self.has_lost_target && self.has_written_to_target)
     }
 }
 

@@ -72,7 +72,7 @@ impl Service {
             self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
         let Activation { linked, resources, .. } =
             self.supervisor.check_activation(&mut checked, request).await?;
-        self.source_watches.check_all_copied(&linked.plan.family)?;
+        self.source_watches.check_all_copied(&linked.plan.family).await?;
         if !request.dry_run {
             self.supervisor.prepare_link(&checked, &linked).await?;
         }

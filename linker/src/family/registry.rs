@@ -101,7 +101,9 @@ impl Families {
             )),
             None if let Some(sentence) = self.completed(name) => Err(LinkerError::refused(
                 sentence,
-                format!("no action is needed; `towpath evidence list {name}` shows its history"),
+                format!(
+                    "`towpath status {name}` shows what is left to do, and `towpath evidence list {name}` shows its history"
+                ),
             )),
             None if self.was_linked(name) => Err(LinkerError::refused(
                 format!("family {name} is no longer linked"),

@@ -57,7 +57,7 @@ impl Running {
     ) -> BTreeSet<String> {
         let (link, mut writers) = (&self.link, self.writers());
         let is_kafka = !link.mirror.features.forwards_producers;
-        // Nothing copies the direct writes to the source after a cutover to the bundled broker.
+        // A writer that stays on the source would block the cutover to the bundled broker anyway.
         if (verb == MoveKind::Cutover && !is_kafka) || Safeguard::WriterMovesAlone.is_off() {
             return writers;
         }

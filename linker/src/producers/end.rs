@@ -12,6 +12,7 @@ use towpath_linker_base::state::Entry;
 use towpath_linker_groups::positions::ends;
 use towpath_linker_mirror::strays::handover::SourceTail;
 use towpath_plans::gates::{QUIET_MS_MIN, Risk, TopicQuietPeriod, shell_word};
+use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_rounded};
 use towpath_plans::source_watch::{WatchChange, WatchedPartition, WatchedTopic, WatchedTopics};
 use towpath_plans::transition::{ProducersEvent, ProducersMove, ProducersState};
@@ -37,12 +38,25 @@ impl Producers {
         let family = self.link.family();
         let record = self.record();
         if self.has_topics() && record.state != ProducersState::AtTarget {
+            let is_migrating = self.link.journal.with(|recorded| {
+                let options = recorded.migration_of(family).and_then(|armed| armed.migration.as_ref());
+                options.is_some_and(|it| it.until == Until::Producers && it.paused.is_none())
+                    && recorded.rolled_back_in(family).is_empty()
+            });
+            let fix = if is_migrating {
+                format!(
+                    "`migrate` cuts them over; `towpath status {}` shows what it waits for",
+                    shell_word(family)
+                )
+            } else {
+                format!("towpath cutover {family} --producers")
+            };
             return Err(LinkerError::refused(
                 format!(
                     "the producers of {family} are {}: after completion their records would not be mirrored",
                     record.state
                 ),
-                format!("towpath cutover {family} --producers"),
+                fix,
             ));
         }
         Ok(())
@@ -79,7 +93,7 @@ impl Producers {
                     left.join(", ")
                 ),
                 format!(
-                    "copy them with `towpath strays copy {family}`, or leave them on the source with `towpath complete \
+                    "copy them with `towpath strays copy {family}`, or complete without waiting for them: `towpath complete \
                      {family} --accept strays`"
                 ),
             ));
@@ -100,8 +114,17 @@ impl Producers {
         Err(LinkerError::overridable(Risk::Diff, alarm.cause, fix))
     }
 
+    /// By topic, the last write of a producer on the source, unless one has been seen on the target since.
+    pub fn unmoved_writes(&self) -> BTreeMap<String, i64> {
+        let unmoved = self
+            .topic_writes()
+            .into_iter()
+            .filter(|topic| topic.last_source_write_ms > topic.last_target_write_ms);
+        unmoved.filter_map(|topic| Some((topic.name, topic.last_source_write_ms?))).collect()
+    }
+
     fn copies_direct_writes(&self) -> bool {
-        self.link.mirrors_both_ways() || self.copies_late_writes()
+        self.copies_continuously() || self.copies_late_writes()
     }
 
     /// Blocks while a producer is observed. A rarer one is left to the watch that follows the completion. With deny ACLs,
@@ -253,6 +276,9 @@ impl Producers {
                 ..WatchedTopic::new(*period, cutover_ms)
             };
             topics.insert(name.clone(), topic);
+        }
+        for (name, at_ms) in self.unmoved_writes() {
+            topics.entry(name).and_modify(|topic| topic.unmoved_write_ms = Some(at_ms));
         }
         for tail in tails {
             let Some(topic) = topics.get_mut(&tail.id.topic) else { continue };

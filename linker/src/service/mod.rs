@@ -298,14 +298,14 @@ impl Service {
     /// The family's evidence as one bundle for an auditor.
     pub async fn evidence_bundle(&self, family: &str) -> Result<String, LinkerError> {
         self.measuring.flush_history(family, EXPORT_LAG_MS).await;
-        self.source_watches.refresh(family).await;
+        self.source_watches.refresh_for_export(family).await;
         self.evidence.evidence_bundle(family).await
     }
 
     /// The same bundle, without holding the chain in memory.
     pub async fn stream_evidence_bundle(&self, family: &str) -> Result<BundleStream, LinkerError> {
         self.measuring.flush_history(family, EXPORT_LAG_MS).await;
-        self.source_watches.refresh(family).await;
+        self.source_watches.refresh_for_export(family).await;
         self.evidence.stream_bundle(family).await
     }
 

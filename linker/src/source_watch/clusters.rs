@@ -10,7 +10,8 @@ use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_wire::client::ClusterObserver;
+use towpath_linker_groups::survey::{Denied, GroupSurvey};
+use towpath_wire::client::{Client, ClientConfig, ClusterObserver, ClusterPin};
 
 /// Within this time, one failed attempt to connect serves all watches.
 const CONNECT_BACKOFF: Duration = Duration::from_secs(5);
@@ -26,6 +27,9 @@ struct Slot {
     connection: tokio::sync::Mutex<Connection>,
     /// Merges the polls of all watches.
     observer: ClusterObserver,
+    survey: Arc<GroupSurvey>,
+    /// When the last survey began, on the monotonic clock. Locked while one is in progress.
+    surveyed_at: tokio::sync::Mutex<Option<Duration>>,
 }
 
 #[derive(Default)]
@@ -84,8 +88,12 @@ impl Clusters {
         names.sort_by_key(|configured| *configured != name);
         let mut failure = None;
         for configured in names {
-            match Cluster::connect(&self.config, configured, side, &self.env).await {
-                Ok(cluster) if cluster.id == id => return Ok(Some(cluster)),
+            match self.connect_unpinned(configured, side).await {
+                Ok(cluster) if cluster.id == id => {
+                    // The address of a retired source often leads to the target, whose groups must not be stopped.
+                    cluster.config.pin.set(id);
+                    return Ok(Some(cluster));
+                }
                 Ok(_) => {}
                 Err(error) if configured == name => return Err(error),
                 Err(error) => failure = Some(error),
@@ -94,17 +102,31 @@ impl Clusters {
         failure.map_or(Ok(None), Err)
     }
 
+    /// The client has a pin of its own, because that of the configuration follows only the running families.
+    async fn connect_unpinned(&self, name: &str, side: Side) -> Result<Cluster, LinkerError> {
+        let config = ClientConfig { pin: ClusterPin::default(), ..self.config.client(name)? };
+        let client = Client::connect(config.clone(), self.env.clone()).await;
+        let client = client.map_err(LinkerError::cluster(side, format!("connect to cluster {name}")))?;
+        Ok(Cluster { name: name.to_owned(), id: client.cluster_id(), client, config })
+    }
+
+    /// The cluster's groups, as of `age_max` ago or later.
+    pub async fn survey(&self, cluster: &Cluster, age_max: Duration) -> Arc<GroupSurvey> {
+        let slot = self.by_id.lock().entry(cluster.id.clone()).or_default().clone();
+        let mut surveyed_at = slot.surveyed_at.lock().await;
+        if surveyed_at.is_none_or(|at| self.env.elapsed() >= at + age_max) {
+            *surveyed_at = Some(self.env.elapsed());
+            Box::pin(slot.survey.refresh(cluster, Denied::Skip)).await;
+        }
+        slot.survey.clone()
+    }
+
     /// Whether the service has found out that its configuration lacks this cluster.
     pub fn is_unconfigured(&self, id: &str) -> bool {
         let slot = self.by_id.lock().get(id).cloned();
         slot.is_some_and(|slot| {
             slot.connection.try_lock().is_ok_and(|it| matches!(*it, Connection::Unconfigured))
         })
-    }
-
-    /// Drops a connection whose address now leads to another cluster.
-    pub fn forget(&self, id: &str) {
-        self.by_id.lock().remove(id);
     }
 
     pub fn disconnect(&self) {

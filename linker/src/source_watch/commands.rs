@@ -59,11 +59,15 @@ impl SourceWatches {
     ///
     /// # Errors
     /// The source has records that the target lacks.
-    pub fn check_all_copied(self: &Arc<Self>, family: &str) -> Result<(), LinkerError> {
-        let Some(commands) = self.of_completed(family).filter(|commands| commands.uncopied() > 0) else {
+    pub async fn check_all_copied(self: &Arc<Self>, family: &str) -> Result<(), LinkerError> {
+        self.refresh(family).await;
+        let uncopied = self
+            .of_completed(family)
+            .map_or(0, |commands| commands.total(|topic| topic.uncopied() + topic.unread.unwrap_or(0)));
+        if uncopied == 0 {
             return Ok(());
-        };
-        let (records, word) = (format_count(commands.uncopied(), "record"), shell_word(family));
+        }
+        let (records, word) = (format_count(uncopied, "record"), shell_word(family));
         Err(LinkerError::refused(
             format!(
                 "the previous source of family {family} has {records} that were written after its completion"
@@ -89,6 +93,9 @@ impl WatchCommands {
         loop {
             let before = self.0.topics();
             Box::pin(self.0.poll_topics(Copying::Nothing)).await?;
+            if let Some(failure) = self.0.observed.lock().read_failures.values().next() {
+                return Err(LinkerError::refused(&failure.cause, &failure.fix));
+            }
             if self.0.observed.lock().undecided.is_empty() || self.0.topics() == before {
                 return Ok(());
             }
@@ -138,8 +145,9 @@ impl WatchCommands {
                 watch.topics().unwrap_or_default().iter().filter(|(_, topic)| topic.uncopied() > 0)
             {
                 if let Some(failure) = watch.observed.lock().copy_failures.get(name) {
-                    let problem = format!("the direct writes of {name} were not all copied: {failure}");
-                    return Err(LinkerError::refused(problem, "resolve that error, then repeat the command"));
+                    let problem =
+                        format!("the direct writes of {name} were not all copied: {}", failure.cause);
+                    return Err(LinkerError::refused(problem, &failure.fix));
                 }
                 let alarm = topic.alarm(name, &watch.linked.plan, None, watch.env.now_ms());
                 if let Some(alarm) = alarm.filter(|_| topic.has_dual_writes) {

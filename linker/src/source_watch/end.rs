@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::state::{Entry, FamilyRecord};
+use towpath_linker_base::state::{Entry, FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body};
-use towpath_plans::source_watch::{WatchChange, WatchedTopics};
+use towpath_plans::model::TopicSelector;
+use towpath_plans::source_watch::{WatchChange, WatchedTopic, WatchedTopics};
+use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClientError;
 use uuid::Uuid;
 
@@ -17,26 +19,75 @@ use super::Watch;
 pub(super) type SeenTopics = BTreeMap<String, (Uuid, usize)>;
 
 impl Watch {
-    /// Another family whose link needs these topics or groups on the source: a migration back, or a repeated rehearsal.
+    /// Another family that writes these topics to the source or to the target: a migration back, or a repeated rehearsal.
     /// That link's records would otherwise be copied a second time.
     pub(super) fn succeeding_family(&self, topics: &WatchedTopics) -> Option<String> {
-        let source_id = &self.linked.source_cluster_id;
+        let Linked { source_cluster_id: source_id, target_cluster_id: target_id, .. } = &self.linked;
         let succeeds = |other: &&FamilyRecord| {
-            let linked = &other.linked;
-            !other.is_over()
-                && linked.plan.family != self.family()
-                && (linked.source_cluster_id == *source_id || linked.target_cluster_id == *source_id)
+            let Linked { source_cluster_id: from, target_cluster_id: to, .. } = &other.linked;
+            self.is_other_link(other) && (to == source_id || (from == source_id && to == target_id))
         };
+        let linked = self.with_record(|record| record.topics.clone()).unwrap_or_default();
+        let migrated = topics.keys().filter(|topic| linked.contains_key(*topic));
         self.journal.with(|recorded| {
-            let of_topics = topics.keys().flat_map(|topic| recorded.mirroring(topic));
-            let of_groups = self.linked.plan.groups.iter().flat_map(|group| recorded.with_group(&group.name));
-            of_topics.chain(of_groups).find(succeeds).map(|other| other.linked.plan.family.clone())
+            let other = migrated.flat_map(|topic| recorded.mirroring(topic)).find(succeeds)?;
+            Some(other.linked.plan.family.clone())
         })
+    }
+
+    /// Another family whose link moves `group` from or to the source, and therefore decides where it consumes.
+    pub(super) fn family_with_group(&self, group: &str) -> Option<String> {
+        let source_id = &self.linked.source_cluster_id;
+        let uses_source = |other: &&FamilyRecord| {
+            self.is_other_link(other)
+                && [&other.linked.source_cluster_id, &other.linked.target_cluster_id].contains(&source_id)
+        };
+        self.journal
+            .with(|recorded| Some(recorded.with_group(group).find(uses_source)?.linked.plan.family.clone()))
+    }
+
+    fn is_other_link(&self, record: &FamilyRecord) -> bool {
+        !record.is_over() && record.linked.plan.family != self.family()
+    }
+
+    /// Adds the source's new topics that a pattern of the plan selects, such as those with a date in their names. Their records are never copied without a command.
+    pub(super) async fn select_new_topics(
+        &self,
+        source: &Cluster,
+        topics: &mut WatchedTopics,
+    ) -> Result<(), LinkerError> {
+        let plan = &self.linked.plan;
+        if !plan.topics.iter().any(|selector| matches!(selector, TopicSelector::Pattern(_))) {
+            return Ok(());
+        }
+        let listed =
+            source.client.metadata_all().await.map_err(LinkerError::cluster(Side::Source, "list topics"))?;
+        let migrated = self.with_record(|record| record.topics.clone()).unwrap_or_default();
+        let is_other_family = |other: &FamilyRecord| {
+            other.linked.plan.family != self.family()
+                && other.link.state != LinkState::Cancelled
+                && other.linked.source_cluster_id == source.id
+        };
+        for name in
+            listed.topics.into_keys().filter(|name| plan.mirrors(name) && !migrated.contains_key(name))
+        {
+            if !self.journal.with(|recorded| recorded.mirroring(&name).any(is_other_family)) {
+                topics.entry(name).or_default();
+            } else if let Some(topic) = topics.get_mut(&name) {
+                *topic = WatchedTopic::excluded();
+            }
+        }
+        Ok(())
     }
 
     /// The watched topics, and those that the family's groups use.
     pub(super) fn topic_names(&self, topics: &WatchedTopics) -> Vec<String> {
-        topics.keys().chain(&self.linked.plan.uses).cloned().collect()
+        let watched = topics.iter().filter(|(_, topic)| !topic.is_excluded).map(|(name, _)| name);
+        watched.chain(&self.linked.plan.uses).cloned().collect()
+    }
+
+    pub(super) fn linked_source_id(&self, topic: &str) -> Uuid {
+        self.with_record(|record| Some(record.topics.get(topic)?.source_id)).flatten().unwrap_or_default()
     }
 
     /// Omits only the topics that the cluster is known to lack.
@@ -48,15 +99,6 @@ impl Watch {
     ) -> Result<SeenTopics, LinkerError> {
         let failed = || LinkerError::cluster(side, "describe the family's topics");
         let metadata = cluster.client.metadata(names).await.map_err(failed())?;
-        if metadata.cluster_id != cluster.id {
-            self.clusters.forget(&cluster.id);
-            let problem =
-                format!("the address of {} now leads to cluster {}", cluster.name, metadata.cluster_id);
-            return Err(LinkerError::refused(
-                problem,
-                "correct its `bootstrap` in the service configuration",
-            ));
-        }
         let mut seen = SeenTopics::new();
         for (name, topic) in metadata.topics {
             match topic.error {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use kafka_protocol::ResponseError;
+use towpath_api::Activity;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::Entry;
 use towpath_linker_groups::fence::{JoinOutcome, Membership};
@@ -18,6 +19,7 @@ use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, HoldKind, P
 use towpath_wire::client::{Client, Urgency};
 
 use super::{Watch, is_stopped};
+use crate::family::unplanned::{planned_groups, unplanned_groups};
 
 /// Kafka's default `heartbeat.interval.ms`.
 const HEARTBEAT: Duration = Duration::from_secs(3);
@@ -27,6 +29,8 @@ const DENIED_BACKOFF: Duration = Duration::from_secs(60);
 const COMMITS_INTERVAL: Duration = Duration::from_secs(60);
 /// A source that is switched off must not block a release.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
+/// A survey describes every group of the cluster, and all watches share it.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
 const GROUPS_AT_ONCE: usize = 32;
 
 /// By group ID.
@@ -40,7 +44,7 @@ pub(super) struct StoppedGroup {
     /// These times are on the monotonic clock.
     denied_at: Option<Duration>,
     commits_recorded_at: Option<Duration>,
-    /// Whether the fence was found expired, and the commits of that time have not been checked yet.
+    /// Whether the fence may have expired since the commits were last checked. That includes the time before a restart.
     has_expired: bool,
 }
 
@@ -51,6 +55,24 @@ impl Watch {
                 tracing::debug!(family = self.family(), error = error.one_line(), "cannot renew the fences");
             }
             self.env.sleep_until_tick(HEARTBEAT).await;
+        }
+    }
+
+    /// A group that no plan names has no fence, so it can only be reported.
+    pub(super) async fn keep_finding_unplanned_groups(&self) {
+        loop {
+            if self.topics().is_some()
+                && let Ok(source) = self.cluster(Side::Source).await
+            {
+                let survey = self.clusters.survey(&source, SURVEY_INTERVAL / 2).await;
+                let planned = self
+                    .journal
+                    .with(|recorded| planned_groups(&self.linked.plan, &source.id, recorded, &[]));
+                let mut groups = unplanned_groups(&survey, &self.linked.plan, &planned).groups;
+                groups.retain(|group| matches!(group.activity, Activity::Members | Activity::Committing));
+                self.observed.lock().unplanned = Some(groups);
+            }
+            self.env.sleep_until_tick(SURVEY_INTERVAL).await;
         }
     }
 
@@ -78,7 +100,7 @@ impl Watch {
                 record,
                 denied_at: None,
                 commits_recorded_at: None,
-                has_expired: false,
+                has_expired: true,
             };
             groups.insert(group.record.group.clone(), group);
         }
@@ -86,8 +108,14 @@ impl Watch {
     }
 
     pub(super) async fn renew_fences(&self) -> Result<(), LinkerError> {
-        let mut groups = self.groups.lock().await;
         self.journal.check_ownership()?;
+        for record in self.stopped_groups() {
+            if let Some(family) = self.family_with_group(&record.group) {
+                let reason = format!("family {family} links the group");
+                Box::pin(self.release_groups(Some(&record.group), None, &reason)).await?;
+            }
+        }
+        let mut groups = self.groups.lock().await;
         self.adopt_groups(&mut groups).await?;
         let stopped = BTreeSet::from_iter(self.stopped_groups().into_iter().map(|record| record.group));
         let mut renewals = Vec::new();

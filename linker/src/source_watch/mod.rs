@@ -4,8 +4,10 @@
 //! A watch needs no running family, and survives the source: its state is in the journal. It also keeps the fence of a
 //! group that was completed by itself.
 
+mod absences;
 mod clusters;
 mod commands;
+mod copies;
 mod end;
 mod groups;
 mod status;
@@ -24,7 +26,7 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body};
-use towpath_plans::source_watch::{WatchedTopics, quiet_until_ms};
+use towpath_plans::source_watch::{WatchedTopics, is_quiet, quiet_until_ms};
 use towpath_plans::transition::{GroupMove, GroupState};
 
 use self::clusters::Clusters;
@@ -38,7 +40,7 @@ const COPY_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval afterwards, and after a failure.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// A source that is switched off must not delay an export for long.
-const REFRESH_MAX: Duration = Duration::from_secs(3);
+const REFRESH_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct SourceWatches {
     env: Env,
@@ -47,6 +49,12 @@ pub(crate) struct SourceWatches {
     measuring: Arc<Measuring>,
     clusters: Arc<Clusters>,
     watches: Mutex<BTreeMap<String, Arc<Watch>>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Command,
+    Export,
 }
 
 /// The watch of one family.
@@ -98,10 +106,25 @@ impl SourceWatches {
 
     /// Polls the source now, and records the topics' totals, so that the status and the evidence are current.
     pub fn refresh(self: &Arc<Self>, family: &str) -> BoxFuture<'static, ()> {
-        let watch = self.watch_of(family);
+        self.refresh_for(family, Purpose::Command)
+    }
+
+    /// Also records whether the source has responded, because the report must not rest on old totals.
+    pub fn refresh_for_export(self: &Arc<Self>, family: &str) -> BoxFuture<'static, ()> {
+        self.refresh_for(family, Purpose::Export)
+    }
+
+    fn refresh_for(self: &Arc<Self>, family: &str, purpose: Purpose) -> BoxFuture<'static, ()> {
+        let watch = self.watch_of(family).filter(|watch| watch.topics().is_some());
         Box::pin(async move {
-            if let Some(watch) = watch {
-                watch.refresh().await;
+            if let Some(watch) = watch
+                && let Err(error) = watch.refresh(purpose).await
+            {
+                tracing::info!(
+                    family = watch.family(),
+                    error = error.one_line(),
+                    "cannot record the late writes yet"
+                );
             }
         })
     }
@@ -169,24 +192,35 @@ impl Watch {
         tokio::select! {
             () = topics => {}
             () = Box::pin(self.keep_groups_stopped()) => {}
+            () = Box::pin(self.keep_finding_unplanned_groups()) => {}
         }
         Box::pin(self.leave_groups()).await;
     }
 
-    async fn refresh(&self) {
+    async fn refresh(&self, purpose: Purpose) -> Result<(), LinkerError> {
+        let began_ms = self.env.now_ms();
         let is_reachable = self.observed.lock().failure.is_none();
         if is_reachable {
             let polls =
                 async { tokio::join!(self.poll_topics(writes::Copying::Unasked), self.renew_fences()) };
             let _ = tokio::time::timeout(REFRESH_MAX, Box::pin(polls)).await;
         }
-        if let Err(error) = Box::pin(self.record_totals(Duration::ZERO)).await {
-            tracing::info!(
-                family = self.family(),
-                error = error.one_line(),
-                "cannot record the late writes yet"
-            );
+        Box::pin(self.record_totals(Duration::ZERO)).await?;
+        let Some(topics) = self.topics().filter(|_| purpose == Purpose::Export) else { return Ok(()) };
+        // The periodic poll may have taken this poll's turn.
+        let is_observed = self
+            .observed
+            .lock()
+            .at_ms
+            .is_some_and(|at_ms| at_ms >= began_ms - COPY_INTERVAL.as_millis() as i64);
+        let is_observed = is_observed && self.observed.lock().failure.is_none();
+        let entry = Body::SourceWatched { is_observed, is_quiet: is_quiet(&topics) };
+        let is_recorded = self.observed.lock().exported.as_ref() == Some(&entry);
+        if !is_recorded {
+            self.record(None, vec![entry.clone()]).await?;
+            self.observed.lock().exported = Some(entry);
         }
+        Ok(())
     }
 
     fn family(&self) -> &str {

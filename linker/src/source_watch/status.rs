@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use towpath_api::{HeldGroup, LateWrites, SourceWatch};
+use towpath_api::{HeldGroup, LateWrites, SourceWatch, UnplannedGroup};
 use towpath_plans::alarms::{Alarm, AlarmKind, StartTimes};
-use towpath_plans::evidence::TopicLateWrites;
+use towpath_plans::evidence::{Body, TopicLateWrites};
 use towpath_plans::model::format_count;
-use towpath_plans::source_watch::{COPYING_MS_MIN, SourceObserved, quiet_until_ms, source_verdict};
+use towpath_plans::source_watch::{
+    COPYING_MS_MIN, SourceObserved, WatchFailure, is_quiet, quiet_until_ms, source_verdict, unobserved_alarm,
+};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 
@@ -23,19 +25,24 @@ pub(super) struct Observed {
     /// When the last successful poll of the topics began.
     pub at_ms: Option<i64>,
     /// Why the last poll of the topics has failed.
-    pub failure: Option<String>,
+    pub failure: Option<WatchFailure>,
     /// The first offset of each partition that could not be counted yet.
     pub undecided: BTreeMap<TopicPartition, i64>,
     /// By topic.
-    pub copy_failures: BTreeMap<String, String>,
+    pub read_failures: BTreeMap<String, WatchFailure>,
+    pub copy_failures: BTreeMap<String, WatchFailure>,
     /// By topic, the totals that the evidence has, and when they were recorded.
     pub recorded: BTreeMap<String, (TopicLateWrites, Duration)>,
+    /// The entry that the last export has recorded.
+    pub exported: Option<Body>,
     /// The groups that have been polled, each with the reason if its last poll has failed.
     pub groups: BTreeMap<String, Option<String>>,
     /// By group, the consumers that wait on the source.
     pub held: BTreeMap<String, Vec<GroupMember>>,
     /// By group, when a consumer's commit on the source was last found.
     pub committed_ms: BTreeMap<String, i64>,
+    /// The groups outside every plan that consume the topics on the source. `None` before the first survey.
+    pub unplanned: Option<Vec<UnplannedGroup>>,
     /// When each current alarm began.
     pub alarm_starts: StartTimes,
 }
@@ -86,16 +93,24 @@ impl Watch {
         let observed = self.observed.lock();
         let is_recent = observed.at_ms.is_some_and(|at_ms| now_ms - at_ms < OBSERVED_MS_MAX);
         let has_all_groups = stopped_groups.iter().all(|record| observed.groups.contains_key(&record.group));
-        let failure =
-            observed.failure.as_deref().or(observed.groups.values().flatten().next().map(String::as_str));
+        let failure = observed.failure.as_ref().map(|failure| failure.cause.as_str()).or(observed
+            .groups
+            .values()
+            .flatten()
+            .next()
+            .map(String::as_str));
         let mut undecided_topics = Vec::from_iter(observed.undecided.keys().map(|id| id.topic.clone()));
         undecided_topics.dedup();
         let mut active_groups =
             Vec::from_iter(observed.held.keys().chain(observed.committing_groups(now_ms)).cloned());
+        active_groups.extend(observed.unplanned.iter().flatten().map(|unplanned| unplanned.group.clone()));
         active_groups.sort();
         active_groups.dedup();
+        let remaining_ms = quiet_until_ms(&topics) - now_ms;
         let seen = SourceObserved {
-            unobserved: failure.or((!is_recent || !has_all_groups).then_some("it has not responded yet")),
+            unobserved: failure
+                .or((!is_recent || !has_all_groups || (observed.unplanned.is_none() && remaining_ms <= 0))
+                    .then_some("it has not responded yet")),
             undecided_topics: &undecided_topics,
             active_groups: &active_groups,
         };
@@ -134,8 +149,15 @@ impl Watch {
         let mut observed = self.observed.lock();
         let mut alarms = Vec::new();
         for (name, topic) in &topics {
-            let failure = observed.copy_failures.get(name).or(observed.failure.as_ref());
-            alarms.extend(topic.alarm(name, plan, failure.map(String::as_str), now_ms));
+            let failure = observed
+                .failure
+                .as_ref()
+                .or(observed.read_failures.get(name))
+                .or(observed.copy_failures.get(name).filter(|_| topic.uncopied() > 0));
+            alarms.extend(topic.alarm(name, plan, failure, now_ms));
+        }
+        if !is_quiet(&topics) && !self.clusters.is_unconfigured(&self.linked.source_cluster_id) {
+            alarms.extend(observed.failure.as_ref().map(|failure| unobserved_alarm(plan, failure)));
         }
         let redeploy =
             format!("stop that application, or redeploy it with the bootstrap.servers of {target}");
@@ -158,6 +180,17 @@ impl Watch {
                     .of_group(group)
                     .named("commits"),
             );
+        }
+        for unplanned in observed.unplanned.iter().flatten() {
+            let cause = format!(
+                "group {}, which is in no plan, consumes {} on {source}, where the target's records no longer arrive",
+                unplanned.group,
+                unplanned.topics.join(", ")
+            );
+            let fix = format!(
+                "{redeploy}; it has no committed offsets there, so choose its start with kafka-consumer-groups.sh"
+            );
+            alarms.push(Alarm::new(AlarmKind::LateConsumer, cause, fix).of_group(&unplanned.group));
         }
         observed.alarm_starts.stamp(&mut alarms, now_ms);
         alarms

@@ -238,8 +238,10 @@ alarm_kinds! {
     "After the producer cutover, a producer writes nearly as fast as it can on the bundled broker."
     LateWrites "late_writes" Warning, Nothing, Resolved;
     "A forgotten producer has written to the source, and its records are copied. The alarm ends with the topic's quiet period."
+    SourceUnobserved "source_unobserved" Warning, Nothing, Resolved;
+    "The service cannot poll a completed family's source, although its quiet period has not been seen to end."
     LateConsumer "late_consumer" Warning, Nothing, Resolved;
-    "A consumer of a completed group waits on the source, or has committed offsets there."
+    "After the completion, a consumer waits or consumes on the source."
     RollbackWindow "rollback_window" Warning, Nothing, Resolved, follows_from: OUTAGES;
     "The source will soon delete records that a moved group has not consumed, and that its rollback would need."
     KafkajsProducer "kafkajs_producer" Warning, Nothing, After(15 * MINUTE_MS);

@@ -267,6 +267,13 @@ pub enum Body {
     KeysReordered(TopicKeyOrder),
     /// The records that a topic of the source has received since the completion, or that the completion has left there.
     LateWrites(TopicLateWrites),
+    /// What the watch of a completed family's source knew at an export.
+    SourceWatched {
+        /// Whether the source had just responded, so that the preceding totals are current.
+        is_observed: bool,
+        /// Whether the source had been observed at the end of the quiet period.
+        is_quiet: bool,
+    },
     /// The link changed its state.
     LinkChanged {
         /// Before.

@@ -13,6 +13,8 @@ pub struct TopicLateWrites {
     pub uncopied: u64,
     /// The records that the completion has given up, or that the source deleted before they were copied.
     pub lost: u64,
+    /// Further offsets that could not be read yet.
+    pub unread: u64,
     /// In a compacted topic, the keys whose newer record on the target was appended again behind a copy.
     pub repaired_keys: u64,
 }
@@ -31,6 +33,12 @@ impl TopicLateWrites {
         }
         if self.lost > 0 {
             text.push_str(&format!(", {} given up or deleted before their copy", self.lost));
+        }
+        if self.unread > 0 {
+            text.push_str(&format!(
+                "; {} could not be read yet",
+                format_count(self.unread, "further offset")
+            ));
         }
         if self.repaired_keys > 0 {
             let keys = format_count(self.repaired_keys, "key");

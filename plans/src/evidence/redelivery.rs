@@ -25,6 +25,9 @@ pub struct Redelivery {
     /// the lag of those partitions, even if the members committed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_dropped_metadata: bool,
+    /// Whether the group repeats offsets so that it skips no direct write, even if the members committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_repeated_offsets: bool,
 }
 
 /// How the members of a group stopped on the cluster that it left.
@@ -61,6 +64,12 @@ impl fmt::Display for Redelivery {
             _ if self.records_max == 0 => write!(f, "no record redelivered"),
             RedeliveryBasis::Removed => {
                 write!(f, "at most {records} redelivered; removed members could not commit")
+            }
+            _ if self.has_repeated_offsets => {
+                write!(
+                    f,
+                    "at most {records} redelivered; the group resumes early, so that it skips no direct write"
+                )
             }
             _ if self.has_dropped_metadata => {
                 write!(f, "at most {records} redelivered; the commit metadata was not copied")

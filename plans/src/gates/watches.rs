@@ -85,7 +85,7 @@ pub const OTHER_CHECKS: &[(&str, Watch)] = &[
     ),
     (
         "No client returns to the source after `complete`",
-        Watched(&[A::LateWrites, A::DirectWrites, A::LateConsumer]),
+        Watched(&[A::LateWrites, A::DirectWrites, A::LateConsumer, A::SourceUnobserved]),
     ),
 ];
 

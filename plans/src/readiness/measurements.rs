@@ -189,10 +189,11 @@ impl Measurements {
         &self.history
     }
 
-    /// Whether the only measurements are the freshness of groups whose budget is undecided.
+    /// Whether nobody has asked for a measurement: there is only what the service samples for groups whose budget is undecided.
     pub fn has_only_undecided(&self, plan: &Plan) -> bool {
         self.latest.keys().all(|(check, group, _)| {
-            *check == Check::Freshness && plan.group(group).is_some_and(|group| group.is_budget_undecided)
+            matches!(check, Check::Freshness | Check::Capacity)
+                && plan.group(group).is_some_and(|group| group.is_budget_undecided)
         })
     }
 

@@ -1,4 +1,4 @@
-claim: A producer that was forgotten at the source is found by its exact offsets; its records come over once, also through a crash, the source stays complete, and groups and producers go on moving both ways.
+claim: After a cutover with the override, a producer that was forgotten at the source is found by its exact offsets; its records come over once, also through a crash, the source stays complete, and groups and producers go on moving both ways.
 tier: full
 timeout_s: 240
 nodes:
@@ -13,7 +13,7 @@ steps:
   - consume: { on: legacy, topics: [views], as: old, group: ranker }
   - consume: { on: target, topics: [views], as: new, group: ranker }
   - produce: { on: target, topic: views, as: first, records: { seed: 1, count: 500, partition: 0, bytes_max: 500, now: true } }
-  - towpath: { run: "cutover views --producers" }
+  - towpath: { run: "cutover views --producers --accept direct-writers" }
   - produce: { on: target, topic: views, as: second, records: { seed: 2, count: 500, partition: 0, bytes_max: 500, now: true } }
   - await_ends: { on: legacy, reach: target, topics: [views] }
   - towpath: { run: "strays list views", says: ["no direct writes"] }
@@ -46,7 +46,7 @@ steps:
   - expect_topic: { on: target, topic: views, holds: *all, copied: [forgotten, again] }
   - expect_topic: { on: legacy, topic: views, holds: *all, copied: [third, fourth] }
   - towpath: { run: "diff views --anew" }
-  - towpath: { run: "cutover views --producers" }
+  - towpath: { run: "cutover views --producers --accept direct-writers" }
   - produce: { on: legacy, topic: views, as: last, records: { seed: 8, count: 5, bytes_max: 500, now: true } }
   - stop_consumer: { name: old }
   - towpath: { run: "complete views --accept-no-stop", exit: 3, says: ["towpath strays copy views"] }

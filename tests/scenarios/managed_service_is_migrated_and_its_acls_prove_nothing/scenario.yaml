@@ -44,9 +44,8 @@ steps:
   # On Apache Kafka, this ACL would close the topic and the group to every application.
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:monitor --operation Describe --topic views --group ranker" }
   - towpath: { run: "complete views --reason revoked", says: ["the migration has ended"] }
-  - towpath: { run: "evidence list views --json", says: ["none; the service keeps watching the source", "the service keeps the group stopped"] }
   - finish: { load: forwarded }
   - expect_delivered: { consumers: [old, new], loads: [direct, forwarded], repeats: none }
   - towpath: { run: "evidence export views --output evidence" }
   - towpath: { run: "evidence verify evidence" }
-  - shell: { run: "grep -q 'none, as accepted' evidence && ! grep 'super users' evidence && ! grep unsupported legacy.rejected" }
+  - shell: { run: "grep -q 'the service keeps watching the source' evidence && ! grep 'super users' evidence && ! grep unsupported legacy.rejected" }

@@ -20,7 +20,7 @@ use towpath_plans::evidence::verify;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::clients::built;
-use towpath_tests::estate::cluster::{Cluster, LateProduce};
+use towpath_tests::estate::cluster::{Cluster, LateProduce, hide_private_apis};
 use towpath_tests::estate::{
     Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, partition, request, serve, topic,
 };
@@ -29,7 +29,8 @@ use towpath_tests::process::output_of;
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
 use towpath_wire::batch::BatchBuilder;
-use towpath_wire::client::admin::{create_topic, delete_records, delete_topics, describe_groups};
+use towpath_wire::client::TopicPartition;
+use towpath_wire::client::admin::{NewTopic, create_topic, delete_records, delete_topics, describe_groups};
 use towpath_wording::report::report_model;
 
 use crate::kafka_target::member::Member;
@@ -259,6 +260,8 @@ async fn a_late_write_does_not_replace_a_newer_value_of_a_compacted_topic() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_the_target_has_already_are_copied_only_with_the_override() {
     let estate = completed(&[], &[]).await;
+    write(&estate.source, "late").await;
+    await_counts(&estate, 1, 0).await;
     write(&estate.target, "twice").await;
     write(&estate.source, "twice").await;
     let alarm = wait::until("the alarm", LIMIT, async || {
@@ -266,9 +269,9 @@ async fn records_that_the_target_has_already_are_copied_only_with_the_override()
     });
     assert!(alarm.await.unwrap().fix.text.contains("--accept dual-writes"));
     assert_eq!(copy(&estate, &request()).await.exit_code, Some(exit::GATE_FAILED));
-    assert_eq!(values(&estate.target).await[3..], ["twice"]);
+    assert_eq!(values(&estate.target).await[4..], ["twice"]);
     assert_done(&copy(&estate, &request().allowing(Risk::DualWrites)).await);
-    assert_eq!(values(&estate.target).await[3..], ["twice", "twice"]);
+    assert_eq!(values(&estate.target).await[4..], ["twice", "twice"]);
     estate.stop().await;
 }
 
@@ -277,7 +280,7 @@ async fn a_forgotten_consumer_receives_nothing_until_the_watch_is_ended() {
     let estate = restart_later(completed(&[], &[GROUP]).await, 0, async |_, _| {}).await;
     let forgotten = Member::join(&estate.source, "forgotten", "range", &[TOPIC]).await;
     let watch = await_watch(&estate, "the consumer", |watch| !watch.held_groups.is_empty()).await;
-    assert!(watch.summary.contains(GROUP), "{watch:?}");
+    assert_eq!(watch.held_groups[0].group, GROUP);
     assert_eq!(only_alarm(&ended(&estate)).kind, AlarmKind::LateConsumer);
     write(&estate.source, "late").await;
     await_counts(&estate, 1, 0).await;
@@ -399,6 +402,97 @@ async fn an_override_for_all_families_covers_no_running_producer_and_one_for_its
     tokio::join!(producing, commands);
     assert_done(&copy(&estate, &request()).await);
     assert_eq!(values(&estate.target).await[2..], written);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_cannot_be_read_gives_no_green_report() {
+    let estate = completed(&[], &[]).await;
+    let mut producer = Producer::new(&estate.source.client, "job", Protocol::V1, LIMIT);
+    producer.init().await.unwrap();
+    producer.send(&[(partition(), vec![("key".into(), "open".into())])].into()).await.unwrap();
+    write(&estate.source, "acknowledged").await;
+    assert_eq!(report(&estate).await.1, "unknown");
+    producer.abort().await.unwrap();
+    await_counts(&estate, 1, 0).await;
+    assert_eq!(report(&estate).await.1, "0");
+
+    estate.source.rules.lock().hides_offsets = true;
+    await_watch(&estate, "the failure", |watch| watch.summary.contains("is not observed")).await;
+    assert!(ended(&estate).alarm_details.iter().any(|alarm| alarm.kind == AlarmKind::SourceUnobserved));
+    assert_eq!(report(&estate).await.1, "unknown");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_of_a_retired_source_may_lead_to_the_target() {
+    let estate = completed(&[], &[GROUP]).await;
+    await_watch(&estate, "an observation", |watch| watch.summary.contains("rest of the quiet period")).await;
+    let application = Member::join(&estate.target, "application", "range", &[TOPIC]).await;
+    let Estate { source, target, service, folder: _folder } = estate;
+    let address = source.address;
+    source.stop().await;
+    let listener = wait::until("the port", LIMIT, async || Ok(TcpListener::bind(address).await.ok()));
+    let relay = hide_private_apis(listener.await.unwrap(), target.broker.address());
+    let is_noticed = async || {
+        let watch = service.ended_family(FAMILY, &[]).unwrap().source_watch;
+        Ok(watch.filter(|watch| watch.summary.contains("now leads to cluster")))
+    };
+    let noticed = wait::until("the switch to be noticed", 2 * LIMIT, is_noticed).await;
+    let group = describe_groups(&target.client, &[GROUP]).await.unwrap().remove(GROUP).unwrap().unwrap();
+    application.stop().await;
+    noticed.unwrap();
+    assert_eq!(Vec::from_iter(group.members.iter().map(|member| member.client_id.as_str())), ["application"]);
+    service.close().await;
+    relay.abort();
+    target.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_topic_of_a_pattern_is_reported_until_another_family_links_it() {
+    let estate = Estate::start(&[]).await;
+    write(&estate.source, "recent").await;
+    let link = async |family: &str, topics: &str| {
+        let plan = format!(
+            "family: {family}\nsource: legacy\ntarget: cluster\ntopics: [{topics}]\ngates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
+        );
+        assert_done(&estate.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    };
+    link(FAMILY, "{ pattern: 'views.*' }").await;
+    estate.mirrored(Side::Source, 1).await;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    assert_done(&complete(&estate, &request()).await);
+    create_topic(&estate.source.client, NewTopic::new("views-tuesday", 1)).await.unwrap();
+    produce(&estate.source.client, &TopicPartition::new("views-tuesday", 0), 427).await.unwrap();
+    assert_eq!(report(&estate).await.1, "427");
+    link("tuesday", "views-tuesday").await;
+    assert_eq!(report(&estate).await.1, "0");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_during_a_copy_stays_the_latest_value() {
+    let estate = completed(&[("cleanup.policy", "compact")], &[]).await;
+    let paused = estate.target.pause_requests(ApiKey::InitProducerId);
+    write_at(&estate.source, "outdated", Env::real().now_ms() + 1).await;
+    paused.await_first().await;
+    write_at(&estate.target, "newer", Env::real().now_ms() + 2).await;
+    paused.release();
+    await_counts(&estate, 1, 0).await;
+    assert_eq!(values(&estate.target).await.last().unwrap(), "newer");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_outside_every_plan_raises_an_alarm() {
+    let estate = completed(&[], &[]).await;
+    let unplanned = Member::join(&estate.source, "report", "range", &[TOPIC]).await;
+    unplanned.await_delivered(1).await;
+    let estate = restart_later(estate, 0, async |_, _| {}).await;
+    let alarm = wait::until("the alarm", LIMIT, async || Ok(ended(&estate).alarm_details.pop())).await;
+    unplanned.stop().await;
+    let alarm = alarm.unwrap();
+    assert_eq!((alarm.kind, alarm.subject.group.as_deref()), (AlarmKind::LateConsumer, Some(GROUP)));
     estate.stop().await;
 }
 

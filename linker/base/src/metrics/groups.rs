@@ -113,7 +113,8 @@ impl GroupGauges {
             .with_label_values(&group)
             .set(others as i64 + self.stopped.with_label_values(&group).get());
         show(&self.way_back_until, &group, status.way_back_until_ms);
-        if status.record.fence.is_none() {
+        // The watch of the source renews the fence of a completed group, and has an alarm of its own.
+        if status.record.fence.is_none() || status.record.state.is_over() {
             show(&self.fence_confirmed, &group, None);
         }
     }

@@ -80,7 +80,17 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         ..CommandBody::default()
     };
     let api = arguments.talk.api()?;
-    let mut selected = match arguments.families.asked(&api).await? {
+    let known: Names = api.get(&["v1", "families"], &[]).await?;
+    let completed = known.families.iter().filter(|it| it.state == "completed");
+    let completed = Vec::from_iter(completed.map(|it| it.family.clone()));
+    let is_repeated =
+        arguments.families.are_all() && !completed.is_empty() && !known.families.iter().any(|it| it.linked);
+    let asked = if is_repeated {
+        families::Asked::Several(completed)
+    } else {
+        arguments.families.asked(&api).await?
+    };
+    let mut selected = match asked {
         families::Asked::One(family) => {
             let begun = api.post(&of_family(&family, "complete"), &body).await?;
             return follow::to_the_end(&api, begun, &output).await;
@@ -89,7 +99,6 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     };
     // A shared group depends on the links of the families whose topics it uses, so its own family is
     // completed first.
-    let known: Names = api.get(&["v1", "families"], &[]).await?;
     let shared: BTreeSet<String> =
         known.families.into_iter().filter(|it| !it.uses.is_empty()).map(|it| it.family).collect();
     selected.sort_by_key(|family| !shared.contains(family));

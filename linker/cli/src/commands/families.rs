@@ -62,6 +62,10 @@ impl Families {
         })
     }
 
+    pub fn are_all(&self) -> bool {
+        self.all
+    }
+
     /// Whether the command line is about more than one family.
     pub fn are_several(&self) -> bool {
         self.all || self.families.iter().any(|name| *name != self.families[0])

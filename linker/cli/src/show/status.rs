@@ -608,7 +608,13 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     }
     if !view.live {
         let first = status.families.first().map(|family| family.family.as_str());
-        let other = if status.tables.is_empty() { "towpath migrate PLAN" } else { "towpath table status" };
+        let other = if !status.tables.is_empty() {
+            "towpath table status"
+        } else if status.ended.iter().any(|family| family.source_watch.is_some()) {
+            "towpath evidence report"
+        } else {
+            "towpath migrate PLAN"
+        };
         let next = first.map_or(other.into(), |family| format!("towpath status {family}"));
         text.push_str(&format!("\n{next}"));
     }

@@ -1,7 +1,7 @@
 //! Reads the direct writes that follow a completion, and produces their copies. No offset map exists any more, so the
 //! caller journals each copy ([`LateCopy`]).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -111,45 +111,44 @@ impl LateWriteLog<'_> {
 }
 
 impl LateRecords {
-    /// For a compacted topic: the target's latest record of each key that is newer than the key's late write. Such a record
-    /// must follow the copy, or compaction would keep the older value.
+    /// For a compacted topic: of each key that ends with an outdated copy on the target, the newer record. That record must be
+    /// appended again, or compaction would keep the older value. Only the batches of `copiers` are copies.
     ///
     /// # Errors
-    /// The target does not respond.
-    pub async fn newer_records(
+    /// The target does not respond, or a transaction is open there.
+    pub async fn overtaken_records(
         &self,
         target: &Client,
         id: &TopicPartition,
         copiers: &BTreeSet<i64>,
-    ) -> Result<Vec<RecordView>, LinkerError> {
-        let keyed = self.records.iter().filter_map(|record| Some((record.key.clone()?, record.timestamp_ms)));
-        let written_ms: HashMap<Bytes, i64> = keyed.collect();
-        let Some(first_ms) = written_ms.values().min() else { return Ok(Vec::new()) };
-        let offsets = offsets_since(target, id, *first_ms).await?;
-        let mut latest: HashMap<Bytes, RecordView> = HashMap::new();
-        let keep_latest = |_: &Batch, records: Vec<RecordView>| {
+    ) -> Result<LateRecords, LinkerError> {
+        let keys = HashSet::<&Bytes>::from_iter(self.records.iter().filter_map(|record| record.key.as_ref()));
+        let first_ms = self.records.iter().map(|record| record.timestamp_ms).min().unwrap_or(i64::MAX);
+        // By key, the last record of the applications, and whether an older copy follows it.
+        let mut latest: HashMap<Bytes, (RecordView, bool)> = HashMap::new();
+        let keep_latest = |batch: &Batch, records: Vec<RecordView>| {
             for record in records {
-                let Some((key, late_ms)) = record.key.as_ref().and_then(|key| written_ms.get_key_value(key))
-                else {
-                    continue;
-                };
-                if record.timestamp_ms > *late_ms {
-                    latest.insert(key.clone(), record);
-                } else {
-                    latest.remove(key);
+                let Some(key) = record.key.clone().filter(|key| keys.contains(key)) else { continue };
+                if !copiers.contains(&batch.producer_id()) {
+                    latest.insert(key, (record, false));
+                } else if let Some((original, is_overtaken)) = latest.get_mut(&key) {
+                    *is_overtaken = record.timestamp_ms < original.timestamp_ms;
                 }
             }
             ControlFlow::Continue(())
         };
-        visit_records(target, Side::Target, id, offsets, copiers, keep_latest).await?;
-        let mut newer = Vec::from_iter(latest.into_values());
-        newer.sort_by_key(|record| record.offset);
-        Ok(newer)
+        let offsets = offsets_since(target, id, first_ms, OffsetSpec::Latest).await?;
+        visit_records(target, Side::Target, id, offsets, &BTreeSet::new(), keep_latest).await?;
+        let mut records = Vec::from_iter(
+            latest.into_values().filter(|(_, is_overtaken)| *is_overtaken).map(|(record, _)| record),
+        );
+        records.sort_by_key(|record| record.offset);
+        Ok(LateRecords { to: self.to, records, codec: self.codec })
     }
 }
 
 impl LateProducer {
-    /// Appends `late`, and then `newer`, to the target.
+    /// Appends the records to the target, as the first batch of this producer epoch.
     ///
     /// # Errors
     /// The target rejects the batch, or the outcome is unknown.
@@ -157,25 +156,28 @@ impl LateProducer {
         &self,
         target: &Client,
         id: &TopicPartition,
-        copy: &LateCopy,
+        (producer_id, epoch): (i64, i16),
         late: &LateRecords,
-        newer: &[RecordView],
     ) -> Result<(), LinkerError> {
-        let mut batch =
-            BatchBuilder::new(0).codec(late.codec).producer(copy.producer_id, copy.producer_epoch, 0);
-        for record in late.records.iter().chain(newer) {
+        let mut batch = BatchBuilder::new(0).codec(late.codec).producer(producer_id, epoch, 0);
+        for record in &late.records {
             append(&mut batch, record);
         }
-        let batch = batch.build().map_err(|error| corrupt(id, Side::Source, copy.to, &error))?;
+        let batch = batch.build().map_err(|error| corrupt(id, Side::Source, late.to, &error))?;
         self.0.produce(target, id, batch.freeze()).await.map(drop).map_err(failed(id, Side::Target))
     }
 }
 
 /// Whether the target's log has the batch of `copy`. A broker can forget the producer before the batch is sent again.
+/// Otherwise advances `copy` past the offsets that lack the batch.
 ///
 /// # Errors
 /// The target does not respond.
-pub async fn has_copy(target: &Client, id: &TopicPartition, copy: &LateCopy) -> Result<bool, LinkerError> {
+pub async fn has_copy(
+    target: &Client,
+    id: &TopicPartition,
+    copy: &mut LateCopy,
+) -> Result<bool, LinkerError> {
     let end = list_offset(target, id, OffsetSpec::Latest).await.map_err(failed(id, Side::Target))?.offset;
     let mut next = copy.target_from;
     while let Some(read) =
@@ -189,10 +191,11 @@ pub async fn has_copy(target: &Client, id: &TopicPartition, copy: &LateCopy) -> 
             return Ok(true);
         }
     }
+    copy.target_from = copy.target_from.max(end);
     Ok(false)
 }
 
-/// The target's stable offsets from the first record at or after `timestamp_ms` on.
+/// The target's offsets from the first record at or after `timestamp_ms` up to `end`.
 ///
 /// # Errors
 /// The target does not respond.
@@ -200,13 +203,14 @@ pub async fn offsets_since(
     target: &Client,
     id: &TopicPartition,
     timestamp_ms: i64,
+    end: OffsetSpec,
 ) -> Result<Range<i64>, LinkerError> {
     let offset_at = async |spec| list_offset(target, id, spec).await.map_err(failed(id, Side::Target));
     let first = offset_at(OffsetSpec::At(timestamp_ms.max(0))).await?.offset;
     if first < 0 {
         return Ok(0..0);
     }
-    Ok(first..offset_at(OffsetSpec::ReadCommittedLatest).await?.offset)
+    Ok(first..offset_at(end).await?.offset)
 }
 
 /// Passes the committed records at `offsets` to `visit`, batch by batch, except those of the producer IDs `skipped`.

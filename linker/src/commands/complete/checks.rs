@@ -74,6 +74,13 @@ impl Checks<'_> {
         found.add(Box::pin(self.running.check_name_switched()).await);
         if self.running.producers.check_moved().is_ok() {
             found.notes.push(format!("permanent block of producers on the source: {stop}"));
+            let unmoved = Vec::from_iter(self.running.producers.unmoved_writes().into_keys());
+            if !unmoved.is_empty() {
+                found.notes.push(format!(
+                    "warning: no producer of {} has been seen on the target since the last write to the source; fix: redeploy it",
+                    named(&Vec::from_iter(unmoved.iter().map(String::as_str)))
+                ));
+            }
         }
         found.add(direct);
         found.notes.extend(self.running.producers.key_order().iter().map(|topic| topic.summary()));
