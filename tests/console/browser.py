@@ -8,7 +8,18 @@ from playwright.sync_api import Browser, Page, Playwright
 
 WIDE = {"width": 1440, "height": 900}
 NARROW = {"width": 400, "height": 800}
-TABS = ["", "/groups", "/producers", "/topics", "/gates", "/differences", "/offsets", "/scorecard", "/plan", "/recovery"]
+TABS = [
+    "",
+    "/groups",
+    "/producers",
+    "/topics",
+    "/gates",
+    "/differences",
+    "/offsets",
+    "/scorecard",
+    "/plan",
+    "/recovery",
+]
 
 
 def launch(playwright: Playwright) -> Browser:
