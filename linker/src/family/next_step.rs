@@ -8,7 +8,7 @@ use towpath_linker_base::operation::Scope;
 use towpath_linker_base::outage::{named, second};
 use towpath_linker_base::state::{Armed, Part};
 use towpath_plans::Side;
-use towpath_plans::alarms::{Alarm, FixAction};
+use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::evidence::Actor;
 use towpath_plans::gates::{shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
@@ -30,6 +30,13 @@ pub(crate) fn alarm_wait(alarms: &[Alarm]) -> Option<Wait> {
     Some(Wait::new("an operator to resolve an alarm", alarm.headline(), &alarm.fix.text))
 }
 
+/// The rollback that lets a stopped group resume, if its alarm prints that command without a condition.
+pub(super) fn rollback_for(alarm: &Alarm) -> Option<&FixCommand> {
+    let command = alarm.fix.command.as_ref()?;
+    let is_rollback = alarm.kind == AlarmKind::GroupStopped && command.action == FixAction::Rollback;
+    (is_rollback && alarm.fix.text == Fix::run(command.clone()).text).then_some(command)
+}
+
 impl Running {
     /// Reads only the service's memory.
     pub(crate) fn next_step(&self, status: &FamilyStatus) -> NextStep {
@@ -42,7 +49,9 @@ impl Running {
         waiting_for.extend(self.admission_wait());
         let mut action = stage.as_ref().map_or("complete the migration".to_owned(), describe);
         let mut command = format!("towpath status {family} --watch");
-        let is_early = matches!(stage, Some(Stage::Groups(_))) && has_early_output(&self.link);
+        let is_early = matches!(stage, Some(Stage::Groups(_)))
+            && has_early_output(&self.link)
+            && status.alarm_details.iter().all(|alarm| alarm.kind != AlarmKind::DualWrites);
         if is_early {
             action = format!("cut over the producers early, and {action}");
         }
@@ -97,7 +106,41 @@ impl Running {
                 }
             }
         }
-        NextStep { action, waiting_for, operation: armed, command: unblock.unwrap_or(command), advice }
+        let returning = returning_groups(status, stage.as_ref());
+        if !returning.is_empty() {
+            action += &format!(
+                ", but only after the cause of the rollback is resolved; until then, the instances of {} belong on {}",
+                listed(&returning),
+                status.source.name
+            );
+        }
+        let next =
+            NextStep { action, waiting_for, operation: armed, command: unblock.unwrap_or(command), advice };
+        self.resume_step(status).unwrap_or(next)
+    }
+
+    /// A group that has stopped because its owner reverted the redeploy comes before every other step.
+    fn resume_step(&self, status: &FamilyStatus) -> Option<NextStep> {
+        let (alarm, rollback) =
+            status.alarm_details.iter().find_map(|alarm| Some((alarm, rollback_for(alarm)?)))?;
+        let is_armed = self.link.journal.with(|recorded| {
+            recorded.armed_in(self.link.family()).any(|armed| armed.verb == MoveKind::Rollback)
+        });
+        // A migration lets the group follow its instances, and reports what prevents that.
+        if is_armed || self.link.is_paused() || self.is_migrating() {
+            return None;
+        }
+        Some(NextStep {
+            action: format!("roll back {}, which has stopped", rollback.group.as_ref()?),
+            waiting_for: vec![Wait::new(
+                "an operator to resolve an alarm",
+                alarm.headline(),
+                &alarm.fix.text,
+            )],
+            operation: None,
+            command: rollback.to_string(),
+            advice: None,
+        })
     }
 
     /// The first stage that has not moved yet.
@@ -144,6 +187,13 @@ impl Running {
             }
             let rolled_back = recorded.rolled_back_in(name);
             for part in &rolled_back {
+                if let Part::Group(group) = part
+                    && let Some(record) = recorded.families.get(name).and_then(|it| it.groups.get(group))
+                    && record.verb == Some(MoveKind::Rollback)
+                {
+                    waits.push(Wait::new("a rollback", format!("it is in progress for group {group}"), ""));
+                    continue;
+                }
                 let moves_with_producers = |group: &str| {
                     let plan = &self.link.plan;
                     rolled_back.contains(&Part::Producers)
@@ -279,7 +329,20 @@ impl Running {
             waits.extend(self.readers_before_producers());
             let direct = status.producer_redeploy.iter().filter(|it| !it.direct_topics.is_empty());
             match blockers.get(&Part::Producers) {
-                Some(gates) => waits.extend(gates.clone()),
+                Some(gates) => {
+                    // Without an observed writer, the gate passes by itself, and nobody needs a fix or an override.
+                    let is_quiet =
+                        status.producer_redeploy.as_ref().is_some_and(|it| it.direct_topics.is_empty());
+                    let is_plain_wait =
+                        |wait: &Wait| wait.who == PRODUCERS_OWNERS && is_quiet && self.is_migrating();
+                    waits.extend(gates.iter().map(|wait| {
+                        if is_plain_wait(wait) {
+                            Wait::new(PRODUCERS_OWNERS, &wait.reason, "")
+                        } else {
+                            wait.clone()
+                        }
+                    }));
+                }
                 // The gate is more current than the count of the last minute.
                 None if self.armed_for(Some(stage)).is_some() => {}
                 None => waits.extend(
@@ -424,6 +487,16 @@ impl Running {
 
 fn group_answers(status: &FamilyStatus) -> BTreeMap<&String, &OwnerAnswer> {
     status.owners.iter().filter(|it| it.client == Client::Group).map(|it| (&it.name, it)).collect()
+}
+
+/// The rolled-back groups of this stage whose owners are told to redeploy to the source.
+fn returning_groups(status: &FamilyStatus, stage: Option<&Stage>) -> Vec<String> {
+    let Some(Stage::Groups(names) | Stage::Producers(names)) = stage else { return Vec::new() };
+    let answers = group_answers(status);
+    let is_returning = |name: &&String| {
+        answers.get(*name).is_some_and(|it| it.answer == Answer::Redeploy && it.side == Side::Source)
+    };
+    names.iter().filter(is_returning).cloned().collect()
 }
 
 fn owners_wait(answer: &OwnerAnswer) -> Wait {

@@ -7,7 +7,7 @@ use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::state::{Armed, FamilyRecord, Part};
 use towpath_plans::Side;
-use towpath_plans::alarms::{Alarm, AlarmKind};
+use towpath_plans::alarms::{Alarm, AlarmKind, FixAction};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::owners::{
@@ -16,7 +16,8 @@ use towpath_plans::owners::{
 use towpath_plans::transition::{GroupMove, GroupState, LinkState, MoveKind, Route};
 
 use super::Running;
-use super::next_step::alarm_wait;
+use super::next_step::{alarm_wait, rollback_for};
+use crate::producers::early::has_early_writes;
 
 impl Running {
     pub(crate) fn owner_answers(&self, status: &FamilyStatus) -> Vec<OwnerAnswer> {
@@ -33,6 +34,13 @@ impl Running {
             _ => Vec::new(),
         };
         let blockers = self.blockers.lock().clone();
+        let is_early_cutover_due =
+            migration.as_ref().is_some_and(|it| it.until == Until::Producers && it.paused.is_none())
+                && has_early_writes(link)
+                && !rolled_back.contains(&Part::Producers)
+                && blockers.get(&Part::Producers).is_none_or(Vec::is_empty)
+                && alarm_wait(&status.alarm_details).is_none();
+        let early_cutover = FixAction::CutoverProducers.of(link.family()).to_string();
         let planned = BTreeMap::from_iter(plan.groups.iter().map(|group| (&group.name, group)));
         let mut groups = Vec::new();
         for seen in &status.groups {
@@ -60,6 +68,12 @@ impl Running {
             };
             parts.extend(awaits_producers.then_some(Part::Producers));
             group.gates = gates_of(&parts, &blockers);
+            if is_early_cutover_due && !awaits_producers && matches!(group.gates, Gates::Blocked(_)) {
+                let waits = parts.iter().filter_map(|part| blockers.get(part)).flatten();
+                group.awaits_early_cutover = waits
+                    .filter(|wait| wait.group.is_none())
+                    .all(|wait| wait.fix.contains(&format!("`{early_cutover}` first")));
+            }
             if own.is_none()
                 && awaits_producers
                 && let Some(wait) = self.readers_before_producers().first()
@@ -116,6 +130,7 @@ impl Running {
             |alarm: &&Alarm| matches!(alarm.kind, AlarmKind::GroupStopped | AlarmKind::JobOnInactiveSide);
         let (outages, others): (Vec<&Alarm>, Vec<&Alarm>) = seen.alarm_details.iter().partition(is_outage);
         group.outage = outages.first().map(|alarm| alarm.cause.clone());
+        group.rollback = outages.iter().copied().find_map(rollback_for).map(ToString::to_string);
         group.alarm = others.into_iter().find(|alarm| alarm.stops_migration()).map(Alarm::sentence);
         // An undone move leaves the instances where they were.
         let is_current =
@@ -271,11 +286,12 @@ pub(crate) fn recorded_answers(
         });
         family.groups.push(group);
     }
+    let watched = record.source_watch.iter().flatten();
     let late = BTreeMap::from_iter(
-        watch.iter().flat_map(|watch| &watch.late_writes).map(|it| (&it.topic, it.last_write_ms)),
+        watched.map(|(name, topic)| (name, topic.remaining_write_ms(status.observed_ms))),
     );
     for name in BTreeSet::from_iter(record.topics.keys().chain(late.keys().copied())) {
-        let last_source_write_ms = late.get(name).copied();
+        let last_source_write_ms = late.get(name).copied().flatten();
         family.topics.push(Topic {
             name: name.clone(),
             is_observed: true,

@@ -1,4 +1,4 @@
-//! Cuts the producers over before their turn, in two cases. A redeployed service already writes to a Kafka target
+//! Cuts the producers over before their turn, in two cases. A redeployed producer already writes to a Kafka target
 //! ([`crate::producers::early`]), and the groups on the source would lack its records until their own moves. Or
 //! all instances of an application that moves with the producers already wait on the target.
 //!

@@ -58,7 +58,19 @@ impl ArmedMove {
         let (has_finished, ()) =
             tokio::join!(stages, Box::pin(self.follow_instances(running, &is_compared, &ended)));
         // A group may have followed its instances to the source meanwhile.
-        has_finished && running.next_stage(self.options().unwrap_or_default().until).is_none()
+        let has_finished =
+            has_finished && running.next_stage(self.options().unwrap_or_default().until).is_none();
+        if has_finished && !running.movers.is_empty() {
+            let family = shell_word(&self.armed.family);
+            self.operation.step(
+                None,
+                format!(
+                    "the groups no longer follow their instances: if an owner reverts a redeploy, \
+                     `towpath status {family}` prints the command that resumes the group"
+                ),
+            );
+        }
+        has_finished
     }
 
     async fn advance(&self, running: &Arc<Running>, is_compared: &AtomicBool) -> bool {

@@ -114,6 +114,9 @@ impl Producers {
                 .max(*last_ms);
             ends.insert(id, direct.to);
         }
+        for (topic, (last_ms, _)) in &topics {
+            self.topic_writes.lock().record_direct_write(topic, *last_ms);
+        }
         let remaining_ms = |last_ms: i64| u64::try_from(last_ms + QUIET_MS_MIN - now_ms).unwrap_or(0);
         seen.direct.retain(|direct| remaining_ms(topics[&direct.topic].0) > 0);
         seen.direct_remaining_ms =

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use towpath_linker_base::error::Side;
 use towpath_plans::alarms::{Fix, FixAction};
-use towpath_plans::topics::may_be_output_of;
+use towpath_plans::topics::{may_be_output_of, shows_redeployed_producer};
 
 use crate::link::Link;
 
@@ -27,8 +27,9 @@ pub(crate) fn has_early_writes(link: &Link) -> bool {
         && link.mirror.strays_waiting().iter().any(|(_, side, _)| *side == Side::Target)
 }
 
-/// Whether the early writes look like the output of a service whose group has moved. Only then does a migration
-/// move the producers early. Reads only the service's memory, and visits other families only during early writes.
+/// Whether the early writes look like those of a redeployed producer, or of a service whose group has moved. A
+/// migration then moves the producers early. Reads only the service's memory, and visits other families only during
+/// early writes.
 pub(crate) fn has_early_output(link: &Link) -> bool {
     if !is_early_write(link, Side::Target) {
         return false;
@@ -44,6 +45,9 @@ pub(crate) fn has_early_output(link: &Link) -> bool {
     }
     if written.is_empty() {
         return false;
+    }
+    if written.values().any(|count| shows_redeployed_producer(*count)) {
+        return true;
     }
     link.journal.with(|recorded| {
         for family in recorded.families.values().filter(|it| it.linked.target_cluster_id == link.target.id) {

@@ -22,6 +22,7 @@ pub(super) struct TopicWrites {
 
 struct Writes {
     observed_since_ms: i64,
+    has_direct_writes: bool,
     last_ms: Both<Option<i64>>,
 }
 
@@ -29,6 +30,17 @@ impl TopicWrites {
     /// Writes may have been missed, so the time until now does not show that a topic is quiet.
     pub(super) fn interrupt(&mut self, now_ms: i64) {
         self.topics.values_mut().for_each(|writes| writes.observed_since_ms = now_ms);
+    }
+
+    /// The gate `direct-writers` has found a write that was made by `by_ms`, possibly long before the link. The topic
+    /// is quiet only when that gate passes.
+    pub(super) fn record_direct_write(&mut self, topic: &str, by_ms: i64) {
+        if let Some(writes) = self.topics.get_mut(topic) {
+            writes.has_direct_writes = true;
+            if writes.last_ms.source.is_none() {
+                writes.observed_since_ms = writes.observed_since_ms.max(by_ms);
+            }
+        }
     }
 
     /// Records a write of an application that connects to `side`.
@@ -55,6 +67,7 @@ impl Producers {
                 name,
                 is_filling,
                 is_observed: now_ms - writes.observed_since_ms >= QUIET_MS_MIN,
+                has_direct_writes: writes.has_direct_writes,
                 last_source_write_ms: writes.last_ms.source,
                 last_target_write_ms: writes.last_ms.target,
             },
@@ -88,7 +101,8 @@ impl Producers {
             let id = &replicator.id;
             let Some(known) = seen.ends.get_mut(id) else {
                 seen.ends.insert(id.clone(), (origin, end));
-                let unwritten = Writes { observed_since_ms: now_ms, last_ms: Both::default() };
+                let unwritten =
+                    Writes { observed_since_ms: now_ms, has_direct_writes: false, last_ms: Both::default() };
                 seen.topics.entry(id.topic.clone()).or_insert(unwritten);
                 continue;
             };

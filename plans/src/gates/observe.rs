@@ -175,6 +175,9 @@ pub struct PositionsObserved {
     /// Partitions with direct writes that only one side has, each with its family.
     #[serde(default)]
     pub strays: BTreeMap<String, String>,
+    /// Whether all of them were written to a Kafka target before the producer cutover.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_strays_early: bool,
     /// Partitions with a committed offset.
     pub committed: u64,
     /// Partitions with records and without a committed offset.

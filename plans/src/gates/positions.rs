@@ -28,14 +28,15 @@ impl Evaluator<'_> {
                 let reason = format!(
                     "direct writes to {which} exist on only one cluster: records would be redelivered to the group"
                 );
-                return Finding::fail(
-                    observed,
-                    reason,
+                let fix = if positions.are_strays_early {
                     format!(
-                        "run `towpath strays copy {family}`, and let the group consume the copied records (for a \
-                         redeployed producer on a Kafka target, run `towpath cutover {family} --producers` instead)"
-                    ),
-                );
+                        "a producer already writes to the target, so run `towpath cutover {family} --producers` first; \
+                         `migrate` does that by itself"
+                    )
+                } else {
+                    format!("run `towpath strays copy {family}`, and let the group consume the copied records")
+                };
+                return Finding::fail(observed, reason, fix);
             }
             if !positions.before_start.is_empty() {
                 let which = named_ranges(&positions.before_start);

@@ -27,6 +27,10 @@ pub struct Group<'a> {
     pub has_committed_on_target: bool,
     /// The cause of the alarm that the group has stopped, or runs where it is inactive.
     pub outage: Option<String>,
+    /// The command that this alarm prints if all instances have returned to the source.
+    pub rollback: Option<String>,
+    /// Whether only early writes block its cutover, and the migration is about to cut the producers over.
+    pub awaits_early_cutover: bool,
     /// Another alarm of this group that stops a migration.
     pub alarm: Option<String>,
     /// The topics of the source's members to which no redeployed member subscribes.
@@ -134,6 +138,8 @@ impl<'a> Group<'a> {
             has_only_offset_requests: false,
             has_committed_on_target: false,
             outage: None,
+            rollback: None,
+            awaits_early_cutover: false,
             alarm: None,
             topics_without_member: None,
             armed: None,
@@ -170,7 +176,7 @@ impl<'a> Group<'a> {
         let Some(instances) = self.instances else {
             if self.has_moved() && !self.is_armed(MoveKind::Rollback) && family.target_obstacle.is_none() {
                 let reason = format!(
-                    "the group has moved to {}, and its instances have not been observed since",
+                    "the group has just moved to {}; this concerns only instances that were not redeployed yet",
                     family.plan.target
                 );
                 return Decision::redeploy(Side::Target, reason);
@@ -207,6 +213,13 @@ impl<'a> Group<'a> {
         if let Some(why) = self.why_stopped_first(family) {
             let reason = format!(
                 "{why}: stop the application, have the migration lead run `{cutover}`, and only then start it on {target}"
+            );
+            return Decision::wait(Side::Source, reason).noting(self.outage.as_ref());
+        }
+        if self.awaits_early_cutover {
+            let reason = format!(
+                "a producer already writes to {target}, so `migrate` cuts the producers over first; leave the \
+                 instances where they are"
             );
             return Decision::wait(Side::Source, reason).noting(self.outage.as_ref());
         }
@@ -331,9 +344,21 @@ impl<'a> Group<'a> {
                 format!("the group has moved, and may be unable to consume: {obstacle}"),
             );
         }
+        // A redeploy at the time of that rollback would stop the group again.
+        if let Some(rollback) = &self.rollback
+            && instances.on_target == 0
+        {
+            let reason = format!(
+                "the group has stopped: it has moved to {target}, but all its instances are on {source}; it resumes \
+                 there when the migration lead runs `{rollback}`; if the old address is a mistake, tell the lead, \
+                 and use bootstrap.servers={} instead",
+                family.target_bootstrap
+            );
+            return Decision::wait(Side::Target, reason);
+        }
         let left = format_count(instances.on_source, "instance");
         let reason = if instances.on_source > 0 && self.record.state == GroupState::Completed {
-            format!("the migration is completed, and the source still has {left}, which receive nothing")
+            format!("the migration is completed, and the source still has {left}, without partitions")
         } else if instances.on_source > 0 && instances.on_target == 0 {
             format!(
                 "the group has stopped: it has moved to {target}, and the source still has {left}, without partitions"

@@ -31,6 +31,8 @@ pub struct Topic {
     pub is_observed: bool,
     /// A write to the target would end the filling, so that the offsets differ.
     pub is_filling: bool,
+    /// Whether the gate `direct-writers` has found a direct write, which may precede the observation.
+    pub has_direct_writes: bool,
     pub last_source_write_ms: Option<i64>,
     pub last_target_write_ms: Option<i64>,
 }
@@ -118,15 +120,18 @@ impl Topic {
         let redeploy =
             |reason: String| Decision::redeploy(Side::Target, reason).noting(family.caution.as_ref());
         if self.is_written_on(Side::Source, family) {
-            return redeploy(format!("a producer has written to {source} in the last minute"));
+            let has_arrived = self.last_target_write_ms > self.last_source_write_ms;
+            let arrived = has_arrived
+                .then(|| format!("one writes to {target} now, so this may end without a further redeploy"));
+            return redeploy(format!("a producer has written to {source} in the last minute"))
+                .noting(arrived);
         }
         let is_completed = matches!(family.phase, Phase::Completed { .. });
         let age = |at_ms: i64| format_rounded((family.now_ms - at_ms).max(0).unsigned_abs());
         match (self.last_source_write_ms, self.last_target_write_ms) {
-            (Some(at_ms), _) if is_completed => redeploy(format!(
-                "a producer wrote to {source} {} ago, after the migration was completed",
-                age(at_ms)
-            )),
+            (Some(at_ms), _) if is_completed => {
+                redeploy(format!("a producer wrote to {source} {} ago", age(at_ms)))
+            }
             (Some(at_ms), on_target) if on_target < Some(at_ms) => redeploy(format!(
                 "a producer wrote to {source} {} ago, and none has been seen on {target} since",
                 age(at_ms)
@@ -142,14 +147,22 @@ impl Topic {
                     age(at_ms)
                 ),
             ),
+            (None, None) if self.has_direct_writes => redeploy(format!(
+                "a producer wrote to {source} earlier, and none has been seen on {target} since"
+            )),
+            (None, Some(_)) if self.has_direct_writes => Decision::done(
+                Side::Target,
+                format!(
+                    "a producer writes to {target}; one that wrote to {source} earlier has not written there again"
+                ),
+            ),
             (None, Some(_)) => Decision::done(
                 Side::Target,
                 format!("a producer writes to {target}, and none has been seen on {source}"),
             ),
-            (None, None) if is_completed => Decision::done(
-                Side::Target,
-                format!("no producer has been seen on {source} since the completion"),
-            ),
+            (None, None) if is_completed => {
+                Decision::done(Side::Target, format!("no producer is known to write to {source}"))
+            }
             (None, None) => Decision::done(Side::Target, NO_PRODUCER_SEEN),
         }
     }

@@ -324,6 +324,30 @@ fn after_their_cutover_the_producers_of_a_topic_are_answered_from_its_writes() {
 }
 
 #[test]
+fn a_write_from_before_the_link_is_not_forgotten() {
+    let earlier = |last_target_write_ms| {
+        Case::new("").first(|family| {
+            family.forwards_producers = true;
+            family.topics[0].has_direct_writes = true;
+            family.topics[0].last_target_write_ms = last_target_write_ms;
+        })
+    };
+    assert_says(&earlier(None), Redeploy, Target, "wrote to old earlier");
+    assert_says(&earlier(Some(NOW_MS)), Done, Target, "wrote to old earlier");
+}
+
+#[test]
+fn a_group_that_only_an_early_write_blocks_is_not_called_back() {
+    let answer = Case::new("groups: [a]").first(|family| {
+        let group = &mut family.groups[0];
+        group.instances = on(0, 2);
+        group.gates = Gates::Blocked("positions".into());
+        group.awaits_early_cutover = true;
+    });
+    assert_says(&answer, Wait, Source, "leave the instances where they are");
+}
+
+#[test]
 fn a_completed_family_is_done_only_while_its_source_is_watched() {
     let case = Case::new("groups: [a]").with_first(GroupState::Completed);
     let completed = |is_source_watched, held, late_ms| {

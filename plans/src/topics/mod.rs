@@ -16,7 +16,7 @@ pub use clients::{TopicRequest, client_stem, group_named_by, is_same_application
 pub use conventions::{
     Companion, CompanionKind, Consumer, companions, holds_state, is_per_cluster, is_state_topic,
 };
-pub use outputs::may_be_output_of;
+pub use outputs::{may_be_output_of, shows_redeployed_producer};
 pub use patterns::similar_topics;
 
 /// A principal that may use more topics beyond those of its groups has a team's permissions, which say little

@@ -11,6 +11,13 @@ use crate::transition::GroupMove;
 
 /// Fewer direct writes may be a person's test, unless a plan or the topic's name suggests their writer.
 const OUTPUT_OFFSETS_MIN: i64 = 5;
+/// Twice as many as reveal a producer that writes to both clusters, which then blocks the producer cutover.
+const PRODUCER_OFFSETS_MIN: i64 = 10;
+
+/// Whether `offsets` direct writes to one topic show a redeployed producer, even if no group has moved.
+pub fn shows_redeployed_producer(offsets: i64) -> bool {
+    offsets >= PRODUCER_OFFSETS_MIN
+}
 
 /// Whether `offsets` direct writes to `topic` may be the output of this group's application.
 pub fn may_be_output_of(group: &GroupPlan, record: &GroupMove, topic: &str, offsets: i64) -> bool {

@@ -381,7 +381,9 @@ impl Step<'_> {
     fn at_rest(&self, verb: MoveKind, state: GroupState, result: MoveConclusion) -> GroupMove {
         let because = match &result {
             MoveConclusion::Moved { alarms } if alarms.is_empty() => format!("{verb} done"),
-            MoveConclusion::Moved { alarms } => format!("{verb} done, with {} alarms", alarms.len()),
+            MoveConclusion::Moved { alarms } => {
+                format!("{verb} done, with {}", crate::model::format_count(alarms.len(), "alarm"))
+            }
             MoveConclusion::Refused { reason } => format!("{verb} blocked: {reason}"),
             MoveConclusion::Undone { reason } => format!("{verb} undone: {reason}"),
         };

@@ -501,6 +501,12 @@ impl Observer<'_> {
                         || mapping.strays(side).is_some_and(|strays| strays.start < at.offset)
                 })
             {
+                let is_early = may_have_early_writes
+                    && placed
+                        .replicator
+                        .mapping()
+                        .is_some_and(|mapping| mapping.lock().strays(Side::Source).is_none());
+                seen.are_strays_early = is_early && (seen.strays.is_empty() || seen.are_strays_early);
                 seen.strays.insert(id.to_string(), owning_link.link.family().to_owned());
             }
             if let Some(start) = logs.target_starts.get(&id)

@@ -42,6 +42,8 @@ pub struct Run {
     actor: Option<Actor>,
     /// Problems that did not stop the move.
     alarms: Vec<String>,
+    /// The alarms that no step has reported yet.
+    unreported: Vec<String>,
     /// Evidence that is not written yet. The group's pause does not wait for the store.
     evidence: Vec<Body>,
 }
@@ -59,6 +61,7 @@ impl Run {
             abort: None,
             actor: None,
             alarms: Vec::new(),
+            unreported: Vec::new(),
             evidence: Vec::new(),
         }
     }
@@ -95,12 +98,22 @@ impl Run {
     /// Reports a problem now, and again in the command's result.
     pub fn alarm(&mut self, text: String) {
         self.step(text.clone());
-        self.add_alarms([text]);
+        self.alarms.push(text);
     }
 
-    /// Reports problems in the command's result only.
+    /// Reports problems when the move has succeeded, and in the command's result.
     pub fn add_alarms(&mut self, alarms: impl IntoIterator<Item = String>) {
-        self.alarms.extend(alarms);
+        for alarm in alarms {
+            self.unreported.push(alarm.clone());
+            self.alarms.push(alarm);
+        }
+    }
+
+    /// `migrate` prints only the steps of its moves, and not their results.
+    pub fn report_alarms(&mut self) {
+        for alarm in std::mem::take(&mut self.unreported) {
+            self.step(alarm);
+        }
     }
 
     pub fn alarms(&self) -> &[String] {

@@ -144,6 +144,7 @@ impl<'a> Executor<'a> {
             if record.state.is_at_rest() && !before.state.is_at_rest() {
                 self.results.result = record.last.as_ref().map(|last| last.result.clone());
                 if matches!(self.results.result, Some(MoveConclusion::Moved { .. })) {
+                    self.run.report_alarms();
                     for alarm in self.group.findings.finish_move() {
                         self.run.step(format!("the move has ended an earlier alarm: {}", alarm.cause));
                     }

@@ -170,7 +170,7 @@ impl LinkedGroup {
             // Park the held members on the source while the group still consumes on the target, so that they
             // resume as soon as the holder leaves. Members that consume there after a partial cutover are not
             // stopped.
-            run.step("preparing the members on the source; the group is still consuming on the target");
+            run.step("preparing the members on the source; any members on the target continue to consume");
             run.report_parking(Side::Source, self.source.park(hold).await?);
         }
         if self.group.held() == Some(StopMode::InOrder) {

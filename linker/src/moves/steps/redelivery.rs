@@ -59,6 +59,7 @@ impl<'a> RedeliveryCounter<'a> {
                 basis,
                 committed_lag: None,
                 has_dropped_metadata: false,
+                has_repeated_offsets: false,
             });
         }
         let mut uncommitted = self.uncommitted(record, leaving(record), known).await?;
@@ -86,7 +87,13 @@ impl<'a> RedeliveryCounter<'a> {
         let repeated: u64 = committed_finals(record).filter_map(|at| at.repeated_offsets).sum();
         let records_max = uncommitted.values().sum::<u64>() + repeated + without_metadata;
         let has_dropped_metadata = committed_finals(record).any(FinalPosition::loses_metadata);
-        Some(Redelivery { records_max, basis, committed_lag, has_dropped_metadata })
+        Some(Redelivery {
+            records_max,
+            basis,
+            committed_lag,
+            has_dropped_metadata,
+            has_repeated_offsets: repeated > 0,
+        })
     }
 
     /// The number of offsets after the final offset of each moving partition, on one side.

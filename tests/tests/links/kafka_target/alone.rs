@@ -179,6 +179,38 @@ async fn one_early_write_does_not_keep_a_redeployed_reader_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_consumers_on_the_source_receive_the_records_of_a_producer_that_is_redeployed_early() {
+    let estate = two_readers("", "", "").await;
+    let reader = join(&estate, Side::Source, "old").await;
+    migrate(&estate, json!({})).await;
+    produce(&estate.target.client, &partition(), 10).await.unwrap();
+    reader.await_delivered(10).await;
+    assert_eq!(reader.stop().await, Vec::from_iter(10..20));
+    assert_eq!(state_of(&estate, GROUP), GroupState::OnSource);
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_after_an_early_write_names_its_fix_and_prints_the_redelivery() {
+    let estate = two_readers("", "", "").await;
+    produce(&estate.target.client, &partition(), 1).await.unwrap();
+    fix_of(&estate, AlarmKind::DirectWrites).await;
+    produce(&estate.source.client, &partition(), 2).await.unwrap();
+    estate.mirrored(Side::Source, 12).await;
+    estate.commit(12).await;
+    let blocked = estate.move_group(MoveKind::Cutover).await;
+    assert_fails_with(&blocked, &format!("run `towpath cutover {FAMILY} --producers` first"));
+    assert!(!format!("{:?}", blocked.problem).contains("strays copy"), "{blocked:#?}");
+
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    let moved = estate.move_group(MoveKind::Cutover).await;
+    assert_done(&moved);
+    assert!(moved.steps.iter().any(|step| step.text.contains("no direct write is skipped")), "{moved:#?}");
+    assert!(format!("{moved:?}").contains("has_repeated_offsets: true"), "{moved:#?}");
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_producer_cutover_leaves_an_ordinary_writer_running_that_is_not_redeployed() {
     let estate = two_readers("writes: [views.DLT]", "", "").await;
     let writer = join(&estate, Side::Source, "old").await;

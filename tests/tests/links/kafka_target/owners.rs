@@ -1,5 +1,6 @@
 //! What the status and the handbook tell each owner while a family moves.
 
+use kafka_protocol::messages::ApiKey;
 use towpath_api::{FamilyStatus, MigrateBody, Request};
 use towpath_linker::status;
 use towpath_plans::Side;
@@ -87,6 +88,70 @@ async fn an_owner_who_obeys_is_led_to_the_target_and_after_a_rollback_is_armed_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_revert_after_the_migration_has_one_fix() {
+    let (estate, old) = with_running_group().await;
+    old.stop().await;
+    let new = Member::join(&estate.target, "new", "range", &[TOPIC]).await;
+    let migration =
+        estate.service.migrate(FAMILY, &MigrateBody::default(), &request()).await.unwrap().ended().await;
+    assert_done(&migration);
+    assert!(migration.steps.iter().any(|step| step.text.contains("no longer follow")), "{migration:#?}");
+    new.stop().await;
+    let old = Member::join(&estate.source, "old", "range", &[TOPIC]).await;
+
+    let command = format!("towpath rollback {FAMILY} --group {GROUP}");
+    told(&estate, GROUP, Answer::Wait, Side::Target, &command).await;
+    let status = status_of(&estate);
+    assert_eq!(status.alarm_details[0].fix.text, format!("run `{command}`"));
+    assert_eq!(status.next.unwrap().command, command);
+    assert_done(&estate.move_group(MoveKind::Rollback).await);
+    produce(&estate.source.client, &partition(), 1).await.unwrap();
+    old.await_delivered(1).await;
+    old.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_claims_no_rollback_before_its_end_and_no_cutover_while_owners_return() {
+    let (estate, old) = with_running_group().await;
+    old.stop().await;
+    let new = Member::join(&estate.target, "new", "range", &[TOPIC]).await;
+    estate.assert_equal().await;
+    assert_done(&estate.move_group(MoveKind::Cutover).await);
+
+    let paused = estate.source.pause_requests(ApiKey::DescribeGroups);
+    let forced = Request { accept_outage: true, ..request() };
+    let rollback =
+        estate.service.move_groups(MoveKind::Rollback, FAMILY, Some(GROUP), &forced).await.unwrap();
+    let waits = wait::until("the rollback to begin", LIMIT, async || {
+        let waits = format!("{:?}", status_of(&estate).next);
+        Ok(waits.contains("in progress for group").then_some(waits))
+    });
+    assert!(!waits.await.unwrap().contains("was rolled back"));
+    estate.source.rules.lock().paused = None;
+    paused.release();
+    assert_done(&rollback.ended().await);
+
+    told(&estate, GROUP, Answer::Redeploy, Side::Source, "rolled back").await;
+    let action = status_of(&estate).next.unwrap().action;
+    assert!(action.ends_with("until then, the instances of ranker belong on legacy"), "{action}");
+    new.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_completion_leaves_the_producer_cutover_to_a_running_migration() {
+    let (estate, old) = with_running_group().await;
+    let refusal = || estate.service.family(FAMILY).unwrap().producers.check_moved().unwrap_err().one_line();
+    assert!(refusal().contains("--producers"), "{}", refusal());
+    migrate(&estate, None).await;
+    told(&estate, GROUP, Answer::Redeploy, Side::Target, "1 of 1 instance").await;
+    assert!(refusal().contains("`migrate` cuts them over"), "{}", refusal());
+    old.stop().await;
+    estate.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_an_owner_who_redeploys_during_a_pause_begins_with_the_outage() {
     let (estate, old) = with_running_group().await;
     migrate(&estate, None).await;
@@ -166,7 +231,7 @@ async fn a_completed_family_still_answers_its_producers() {
     let estate = with_moved_producers().await;
     let completion = estate.service.complete_family(FAMILY, &request().allowing(Risk::NoStop)).await.unwrap();
     assert_done(&completion.ended().await);
-    told(&estate, TOPIC, Answer::Done, Side::Target, "since the completion").await;
+    told(&estate, TOPIC, Answer::Done, Side::Target, "no producer is known").await;
     produce(&estate.source.client, &partition(), 3).await.unwrap();
     let late = told(&estate, TOPIC, Answer::Redeploy, Side::Target, "in the last minute").await;
     let owners = estate.service.producer_handbook(FAMILY).unwrap().owners;
