@@ -10,7 +10,7 @@ use towpath_linker_base::state::{Armed, Part};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::evidence::Actor;
-use towpath_plans::gates::{shell_option, shell_word};
+use towpath_plans::gates::{QUIET_MS_MIN, shell_option, shell_word};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::model::format_count;
 use towpath_plans::owners::{Answer, Client, OwnerAnswer};
@@ -331,8 +331,13 @@ impl Running {
             match blockers.get(&Part::Producers) {
                 Some(gates) => {
                     // Without an observed writer, the gate passes by itself, and nobody needs a fix or an override.
-                    let is_quiet =
-                        status.producer_redeploy.as_ref().is_some_and(|it| it.direct_topics.is_empty());
+                    let since_ms = Some(status.observed_ms - QUIET_MS_MIN);
+                    let is_quiet = !gates.is_empty()
+                        && self
+                            .producers
+                            .topic_writes()
+                            .iter()
+                            .all(|topic| topic.last_source_write_ms < since_ms);
                     let is_plain_wait =
                         |wait: &Wait| wait.who == PRODUCERS_OWNERS && is_quiet && self.is_migrating();
                     waits.extend(gates.iter().map(|wait| {

@@ -212,7 +212,7 @@ fn a_moved_group_is_done_only_when_it_is_observed_on_the_target_alone() {
         (on(0, 2), Done, "every running instance"),
         (on(1, 1), Redeploy, "the source still has 1 instance"),
         (on(2, 0), Redeploy, "the group has stopped"),
-        (None, Redeploy, "not been observed"),
+        (None, Redeploy, "not redeployed yet"),
     ] {
         assert_says(&case.first(|family| family.groups[0].instances = instances), answer, Target, reason);
     }
@@ -359,6 +359,8 @@ fn a_completed_family_is_done_only_while_its_source_is_watched() {
         })
     };
     completed(true, 0, None).iter().for_each(|answer| assert_says(answer, Done, Target, "old"));
-    completed(true, 1, Some(0)).iter().for_each(|answer| assert_says(answer, Redeploy, Target, "completed"));
+    let late = completed(true, 1, Some(0));
+    assert_says(&late[0], Redeploy, Target, "completed");
+    assert_says(&late[1], Redeploy, Target, "a producer wrote to old");
     completed(false, 0, None).iter().for_each(|answer| assert_says(answer, Redeploy, Target, "not known"));
 }
