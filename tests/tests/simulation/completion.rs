@@ -39,7 +39,7 @@ pub async fn obstacle_of(group: &'static str) -> String {
     ended.await.unwrap().problem.unwrap_or_default()
 }
 
-/// The source's absence raises no alarm, and the target's does.
+/// Only the target's absence is an outage. That of the source raises at most `source_unobserved`, in the quiet period.
 pub async fn check_outages() {
     faults::disarm();
     if !faults::have_ended() {
@@ -52,18 +52,24 @@ pub async fn check_outages() {
             && alarm.subject.cluster.as_deref() == Some(cluster_name(Side::Target))
             && alarm.fix.command.is_none()
     };
-    await_alarms("only the target's outage", |alarms| matches!(alarms, [alarm] if is_outage(alarm))).await;
+    let is_other = |alarm: &Alarm| alarm.kind != AlarmKind::SourceUnobserved;
+    let others = |alarms: &[Alarm]| Vec::from_iter(alarms.iter().filter(|alarm| is_other(alarm)).cloned());
+    await_alarms(
+        "only the target's outage",
+        |alarms| matches!(&others(alarms)[..], [alarm] if is_outage(alarm)),
+    )
+    .await;
     sleep(6_000).await;
-    let latest = checker::evidence().await.into_iter().rfind(|body| matches!(body, Body::Alarm { .. }));
+    let latest = checker::evidence().await.into_iter().rfind(|body| matches!(body, Body::Alarm { alarm, .. } if alarm.as_ref().is_none_or(|alarm| is_other(alarm))));
     assert!(
         matches!(&latest, Some(Body::Alarm { alarm: Some(alarm), until_ms: None, .. }) if is_outage(alarm)),
         "{latest:?}"
     );
     if Moment::of_run() != Moment::NoRestart {
-        restarts::assert_return(&status().await.alarm_details).await;
+        restarts::assert_return(&others(&status().await.alarm_details)).await;
     }
     world::restart(Host::Target, 0);
-    await_alarms("no alarm", <[Alarm]>::is_empty).await;
+    await_alarms("no other alarm", |alarms| others(alarms).is_empty()).await;
     if ESTATE.target == Target::Bundled {
         sleep(3_000).await;
         let brokers = daemons::call(|service| async move { service.brokers() }.boxed()).await.unwrap();
