@@ -234,6 +234,15 @@ pub fn producer_at_source() -> Acl {
     }
 }
 
+/// What `plan permissions --deny` creates.
+pub fn denials() -> BTreeSet<Acl> {
+    let producer = Acl { allows: false, ..producer_at_source() };
+    let (principal, name) = ("User:ranker".into(), GROUP.into());
+    let consumer =
+        Acl { principal, operation: Operation::Read, kind: ResourceType::Group, name, ..producer.clone() };
+    [consumer, producer].into()
+}
+
 /// Starts a bundled broker that checks ACLs. `changes` replace settings of its file.
 pub async fn bundled(folder: &Path, name: &str, changes: Value) -> (Broker, Cluster) {
     let users: serde_json::Map<_, _> =

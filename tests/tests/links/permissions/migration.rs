@@ -14,8 +14,7 @@ use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::wait;
 
-use super::denials;
-use super::estate::{Acl, FAMILY, GROUP, LIMIT, RestrictedService, TOPIC, partition};
+use super::estate::{Acl, FAMILY, GROUP, LIMIT, RestrictedService, TOPIC, denials, partition};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Command {

@@ -8,8 +8,6 @@ pub mod migration;
 mod own_acls;
 mod passwords;
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -25,7 +23,7 @@ use towpath_tests::wait;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use self::estate::{
-    Acl, FAMILY, GROUP, LIMIT, RestrictedService, bundled, forwarding_to, listeners, producer_at_source,
+    Acl, FAMILY, LIMIT, RestrictedService, bundled, denials, forwarding_to, listeners, producer_at_source,
 };
 use self::migration::Command;
 
@@ -54,15 +52,6 @@ impl Brokers {
             broker.stop().await;
         }
     }
-}
-
-/// What `plan permissions --deny` creates.
-fn denials() -> BTreeSet<Acl> {
-    let producer = Acl { allows: false, ..producer_at_source() };
-    let (principal, name) = ("User:ranker".into(), GROUP.into());
-    let consumer =
-        Acl { principal, operation: Operation::Read, kind: ResourceType::Group, name, ..producer.clone() };
-    [consumer, producer].into()
 }
 
 #[tokio::test(flavor = "multi_thread")]
