@@ -37,7 +37,7 @@ enum Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Forgotten {
+enum Oversight {
     NobodyForgotten,
     ForgottenProducer,
     ForgottenConsumer,
@@ -135,7 +135,7 @@ impl Layout {
         for part in PARTS.into_iter().rev().filter(|part| parts.contains(part)) {
             layout.add(part);
         }
-        use Forgotten::*;
+        use Oversight::*;
         let forgotten = choose(&[NobodyForgotten, ForgottenProducer, ForgottenConsumer, BothForgotten]);
         if matches!(forgotten, ForgottenProducer | BothForgotten) {
             layout.forgotten_producer = Some(choose(&layout.topics));
