@@ -320,10 +320,6 @@ async fn a_workers_own_login_is_exempt_but_an_applications_login_is_not() {
     estate.both_sides_end_at(11).await;
     assert_written_by_workers(service, record_bytes(&estate.source.admin, "views").await).await;
 
-    let obstacles = estate.blocked(Command::Complete).await;
-    let advised = estate.changes_in(&obstacles).added;
-    assert!(advised.iter().all(|acl| acl.principal == "User:ranker"), "{obstacles}");
-    estate.add(&advised).await;
     estate.succeeds(Command::Complete).await;
     service.close().await;
     target_broker.stop().await;

@@ -88,10 +88,6 @@ async fn discover_proposes_seven_families_and_the_first_is_completed_from_its_ge
         consumer.close_input();
         consumer.process().ended(LIMIT).await.unwrap();
     }
-    let obstacles = run("complete prices --dry-run").await.unwrap_err().to_string();
-    for command in obstacles.split("kafka-acls.sh ").skip(1) {
-        add_acls(&estate.admin, command.split([';', '\n']).next().unwrap()).await;
-    }
     once_allowed("complete prices").await;
     let first = TopicPartition::new("prices.0", 0);
     assert_eq!(produce(&target_admin, &first, 1).await.unwrap(), 10);

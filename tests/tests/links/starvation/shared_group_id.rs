@@ -65,6 +65,7 @@ impl Instance {
         instance
     }
 
+    /// A consumer whose broker has stopped may never close.
     async fn stop(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         (&mut self.task).await.unwrap();
@@ -146,7 +147,7 @@ async fn waits_for_the_second_service(kind: Target, protocol: &str) {
     let has_moved = async || Ok((state_of(&estate) == GroupState::OnTarget).then_some(()));
     wait::until("the cutover", LIMIT, has_moved).await.unwrap();
     ended(&estate.service, |alarm| alarm.kind == AlarmKind::GroupStopped).await;
-    drop((old_carts, first, second, new_carts));
+    tokio::join!(old_carts.stop(), first.stop(), second.stop(), new_carts.stop());
     estate.stop().await;
 }
 
@@ -225,6 +226,7 @@ async fn one_stuck_partition_blocks_the_completion_and_aborted_records_do_not() 
         estate.service.complete(FAMILY, GROUP, &request).await.unwrap().ended().await.problem.unwrap();
     assert!(problem.contains("since its cutover in views-1, although"), "{problem}");
     assert!(problem.contains("raise groups[ranker].freshness_max"), "{problem}");
-    drop((mover, views, carts));
+    drop(mover);
+    tokio::join!(views.stop(), carts.stop());
     estate.stop().await;
 }
