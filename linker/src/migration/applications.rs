@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use towpath_api::outcome::{GroupOutcome, MovesOutcome, ProducersOutcome, ProducersReport};
@@ -18,7 +19,7 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_plans::gates::{GateName, Verdict};
+use towpath_plans::gates::{GateName, GateReport, Verdict};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{MoveKind, Route};
 use towpath_wire::client::TopicPartition;
@@ -30,6 +31,10 @@ use crate::producers::early::has_early_writes;
 use crate::producers::joint::Coordinator;
 use crate::producers::{Direct, Producers};
 use crate::readiness::measuring::Measuring;
+
+/// How long a rollback waits for instances that have just been started, or that a cutover has removed from the source.
+const REJOIN_MAX: Duration = Duration::from_secs(10);
+const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Running {
     /// The groups that write the family's topics.
@@ -65,12 +70,14 @@ impl Running {
             verb == MoveKind::Cutover && (has_early_writes(link) || self.has_stopped_application());
         let request = Request { with_producers: true, ..request.clone() };
         let mut left_behind = BTreeSet::new();
+        let rejoin_deadline = link.env.elapsed() + REJOIN_MAX;
         for group in link.plan.move_order().into_iter().filter(|group| writers.contains(&group.name)) {
             let Some(mover) = self.movers.get(&group.name) else { continue };
             if !(is_urgent || group.is_ordinary()) {
                 continue;
             }
-            let Some(gates) = Box::pin(mover.gates(verb, &request)).await else { continue };
+            let evaluation = self.gates_after_rejoin(mover, verb, &request, rejoin_deadline);
+            let Some(gates) = Box::pin(evaluation).await else { continue };
             let lacks_members = gates.refusing().iter().any(|gate| gate.name == GateName::MembersReady);
             let stays = if verb == MoveKind::Cutover && group.after.iter().any(|it| left_behind.contains(it))
             {
@@ -91,6 +98,27 @@ impl Running {
         }
         writers.retain(|name| !left_behind.contains(name));
         writers
+    }
+
+    async fn gates_after_rejoin(
+        &self,
+        mover: &Mover,
+        verb: MoveKind,
+        request: &Request,
+        deadline: Duration,
+    ) -> Option<GateReport> {
+        loop {
+            let gates = mover.gates(verb, request).await?;
+            let may_rejoin = verb == MoveKind::Rollback
+                && gates
+                    .refusing()
+                    .iter()
+                    .any(|gate| gate.name == GateName::MembersReady && gate.catching_up);
+            if !may_rejoin || self.link.env.elapsed() >= deadline {
+                return Some(gates);
+            }
+            self.link.env.sleep(REJOIN_POLL_INTERVAL).await;
+        }
     }
 
     /// Moves the producers together with these `writers`.
