@@ -17,7 +17,12 @@ part_of() {
     esac
 }
 
-run_links() { run_test_binaries links; }
+# These tests mostly wait. In the full tier, no JVM runs beside them, so twice as many can run at once.
+run_links() {
+    local threads=$RUST_TEST_THREADS
+    [ "$tier" != full ] || threads=$((2 * threads))
+    RUST_TEST_THREADS=$threads run_test_binaries links
+}
 run_kafka() { RUST_TEST_THREADS=${TOWPATH_TEST_JVM_JOBS:-$RUST_TEST_THREADS} run_test_binaries kafka; }
 run_stores() { run_test_binaries stores; }
 run_readiness() {

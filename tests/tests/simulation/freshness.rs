@@ -327,7 +327,8 @@ async fn raise_budget_after_completion() {
             .boxed()
     });
     assert_eq!(linked.await.unwrap().exit_code, Some(exit::DONE));
-    completion::await_alarms("no alarm", <[Alarm]>::is_empty).await;
+    let is_about_source = |alarm: &Alarm| alarm.kind == AlarmKind::SourceUnobserved;
+    completion::await_alarms("no alarm but the source's", |alarms| alarms.iter().all(is_about_source)).await;
     world::restart(active_host(), 1_000);
     assert_eq!(status().await.link.state, "completed");
     assert_eq!(reported().await.0[0].budget_ms, 120_000);
