@@ -142,7 +142,7 @@ pub enum GateName {
     ///   is allowed only if `groups[].transactional_ids` lists its producer.
     /// - Fix: Abort a hanging transaction with `kafka-transactions.sh abort`. Stop a producer that commits
     ///   offsets, or add it to `transactional_ids`. For a producer cutover, point the transactional producers
-    ///   at the target and wait 15 minutes. For its rollback, stop them and pass
+    ///   at the target and wait one minute. For its rollback, stop them and pass
     ///   `--accept stranded-transactions`. If the group has read into a long transaction, set
     ///   `isolation.level=read_committed` or raise `groups[].pause_max`.
     OpenTransactions,

@@ -474,9 +474,9 @@ fn resume_on(side: Side, family: &Family) -> String {
 /// For example `2 of 6 instances still connect to the source`.
 fn remaining(instances: Instances, left: Side) -> String {
     let count = if left == Side::Source { instances.on_source } else { instances.on_target };
-    let verb = if count == 1 { "connects" } else { "connect" };
+    let connect = if count == 1 { "connects" } else { "connect" };
     format!(
-        "{count} of {} still {verb} to the {left}",
+        "{count} of {} still {connect} to the {left}",
         format_count(instances.on_source + instances.on_target, "instance")
     )
 }
