@@ -308,6 +308,8 @@ pub struct SourceObserved<'a> {
     pub undecided_topics: &'a [String],
     /// The groups that have consumers on the source, whether a plan names them or not.
     pub active_groups: &'a [String],
+    /// Why consumers on the source could go unnoticed.
+    pub hidden_groups: Option<&'a WatchFailure>,
 }
 
 /// Whether a family still needs its source, and a sentence that says why.
@@ -368,6 +370,11 @@ pub fn source_verdict(
             "keep {source} running until its latest offsets of {} are read",
             seen.undecided_topics.join(", ")
         )
+    } else if let Some(WatchFailure { cause, fix }) = seen.hidden_groups {
+        format!(
+            "no client of this family is seen on {source}, but a consumer could be hidden: {cause}; {fix}, or check the \
+             consumer groups of {source} yourself before you switch it off"
+        )
     } else {
         let summary = format!(
             "this family no longer needs {source}; until {source} is switched off, or until `towpath fence release {family}`, \
@@ -384,7 +391,7 @@ mod tests {
 
     const HOUR: i64 = COPYING_MS_MIN;
     const QUIET: SourceObserved =
-        SourceObserved { unobserved: None, undecided_topics: &[], active_groups: &[] };
+        SourceObserved { unobserved: None, undecided_topics: &[], active_groups: &[], hidden_groups: None };
 
     fn plan() -> Plan {
         Plan::new("orders", "legacy", "next")
@@ -478,10 +485,12 @@ mod tests {
     #[test]
     fn a_source_is_given_up_only_on_observation() {
         let names = ["orders".to_owned()];
+        let denied = WatchFailure { cause: "access is denied".into(), fix: "grant Describe".into() };
         for seen in [
             SourceObserved { unobserved: Some("no response"), ..QUIET },
             SourceObserved { undecided_topics: &names, ..QUIET },
             SourceObserved { active_groups: &names, ..QUIET },
+            SourceObserved { hidden_groups: Some(&denied), ..QUIET },
         ] {
             assert!(!can_switch_off(&topic(), &seen, 100 * HOUR));
         }

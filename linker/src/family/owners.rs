@@ -263,7 +263,8 @@ pub(crate) fn recorded_answers(
     status: &FamilyStatus,
 ) -> Vec<OwnerAnswer> {
     let plan = &record.linked.plan;
-    let watch = status.source_watch.as_ref().filter(|watch| watch.observed_ms.is_some());
+    let is_unobserved = status.alarm_details.iter().any(|alarm| alarm.kind == AlarmKind::SourceUnobserved);
+    let watch = status.source_watch.as_ref().filter(|watch| watch.observed_ms.is_some() && !is_unobserved);
     let phase = match record.link.state {
         LinkState::Completed => Phase::Completed { is_source_watched: watch.is_some() },
         LinkState::Cancelled => Phase::Cancelled,

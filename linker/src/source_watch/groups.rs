@@ -15,6 +15,7 @@ use towpath_linker_groups::pause_limit::PauseLimit;
 use towpath_linker_groups::positions::{committed, to_positions};
 use towpath_linker_groups::seats::Seats;
 use towpath_plans::evidence::{Actor, Body};
+use towpath_plans::source_watch::WatchFailure;
 use towpath_plans::transition::{FenceHold, FinalPosition, GroupMove, HoldKind, Position};
 use towpath_wire::client::{Client, Urgency};
 
@@ -68,9 +69,14 @@ impl Watch {
                 let planned = self
                     .journal
                     .with(|recorded| planned_groups(&self.linked.plan, &source.id, recorded, &[]));
-                let mut groups = unplanned_groups(&survey, &self.linked.plan, &planned).groups;
-                groups.retain(|group| matches!(group.activity, Activity::Members | Activity::Committing));
-                self.observed.lock().unplanned = Some(groups);
+                let mut found = unplanned_groups(&survey, &self.linked.plan, &planned);
+                found
+                    .groups
+                    .retain(|group| matches!(group.activity, Activity::Members | Activity::Committing));
+                let mut observed = self.observed.lock();
+                observed.unplanned = Some(found.groups);
+                observed.survey_gap =
+                    found.incomplete.pop().map(|gap| WatchFailure { cause: gap.cause, fix: gap.fix });
             }
             self.env.sleep_until_tick(SURVEY_INTERVAL).await;
         }
@@ -124,16 +130,25 @@ impl Watch {
                 continue;
             }
             renewals.push(Box::pin(async move {
-                let failure = match self.renew_fence(group).await {
-                    Ok(()) => None,
-                    Err(error) if error.code() == Some(ResponseError::GroupAuthorizationFailed) => {
-                        group.denied_at = Some(self.env.elapsed());
-                        self.observed.lock().held.remove(name);
-                        None
-                    }
-                    Err(error) => Some(error.problem().message),
-                };
-                self.observed.lock().groups.insert(name.clone(), failure);
+                let is_denied =
+                    |error: &LinkerError| error.code() == Some(ResponseError::GroupAuthorizationFailed);
+                let mut outcome = self.renew_fence(group).await;
+                if outcome.as_ref().is_err_and(is_denied) {
+                    group.denied_at = Some(self.env.elapsed());
+                    // The denial may apply only to this service, so it does not prove that the consumers are stopped.
+                    outcome = self.observe_members(group).await;
+                }
+                let mut observed = self.observed.lock();
+                observed.denied.remove(name);
+                if outcome.as_ref().is_err_and(is_denied) {
+                    let cause = format!("this service may not describe group {name}");
+                    observed
+                        .denied
+                        .insert(name.clone(), WatchFailure { cause, fix: "grant it that permission".into() });
+                    observed.held.remove(name);
+                    outcome = Ok(());
+                }
+                observed.groups.insert(name.clone(), outcome.err().map(|error| error.problem().message));
             }));
         }
         stream::iter(renewals).buffer_unordered(GROUPS_AT_ONCE).count().await;
@@ -153,20 +168,23 @@ impl Watch {
             }
             group.record = record;
         }
-        let members = Urgency::Periodic.scope(group.at_source.describe_group()).await?.live;
-        {
-            let held = &mut self.observed.lock().held;
-            if members.is_empty() {
-                held.remove(&group.record.group);
-            } else {
-                held.insert(group.record.group.clone(), members);
-            }
-        }
+        self.observe_members(group).await?;
         let is_due = group.commits_recorded_at.is_none_or(|at| self.env.elapsed() >= at + COMMITS_INTERVAL);
         // No member can stop a consumer that uses `assign()`. Its commits are the only trace that it leaves.
         if group.has_expired || (hold.kind() == HoldKind::Watch && is_due) {
             Box::pin(self.report_commits(group)).await?;
             group.has_expired = false;
+        }
+        Ok(())
+    }
+
+    async fn observe_members(&self, group: &StoppedGroup) -> Result<(), LinkerError> {
+        let members = Urgency::Periodic.scope(group.at_source.describe_group()).await?.live;
+        let held = &mut self.observed.lock().held;
+        if members.is_empty() {
+            held.remove(&group.record.group);
+        } else {
+            held.insert(group.record.group.clone(), members);
         }
         Ok(())
     }

@@ -43,6 +43,10 @@ pub(super) struct Observed {
     pub committed_ms: BTreeMap<String, i64>,
     /// The groups outside every plan that consume the topics on the source. `None` before the first survey.
     pub unplanned: Option<Vec<UnplannedGroup>>,
+    /// Why the last survey may have missed such groups.
+    pub survey_gap: Option<WatchFailure>,
+    /// By group, why the service can neither keep the group stopped nor describe it.
+    pub denied: BTreeMap<String, WatchFailure>,
     /// When each current alarm began.
     pub alarm_starts: StartTimes,
 }
@@ -51,6 +55,7 @@ impl Observed {
     pub fn forget_group(&mut self, group: &str) {
         self.groups.remove(group);
         self.held.remove(group);
+        self.denied.remove(group);
         self.committed_ms.remove(group);
     }
 
@@ -113,6 +118,7 @@ impl Watch {
                     .then_some("it has not responded yet")),
             undecided_topics: &undecided_topics,
             active_groups: &active_groups,
+            hidden_groups: observed.denied.values().next().or(observed.survey_gap.as_ref()),
         };
         let verdict = source_verdict(&self.linked.plan, &topics, &seen, now_ms);
         let late_writes = topics.iter().filter_map(|(name, topic)| {
