@@ -140,6 +140,11 @@ pub fn is_outage(error: &ObjectError) -> bool {
         }
 }
 
+/// Whether a disk or a quota has no room for the object.
+pub fn is_full(error: &ObjectError) -> bool {
+    cause(error) == Cause::Full
+}
+
 /// Whether the same request may succeed a moment later.
 pub(crate) fn is_transient(error: &ObjectError) -> bool {
     let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::Other);
@@ -187,6 +192,8 @@ fn cause(error: &ObjectError) -> Cause {
     }
     match error {
         ObjectError::NotFound { .. } => Cause::Bucket,
+        // ENOSPC and EDQUOT of a folder.
+        _ if says(&["(os error 28)", "(os error 122)"]) => Cause::Full,
         ObjectError::PermissionDenied { .. } | ObjectError::Unauthenticated { .. } => Cause::Permission,
         _ if says(&["operation timed out"]) && !says(&["(Connect)"]) => Cause::Slow,
         _ if says(&["error sending request", "dns error", "tcp connect"]) => Cause::Unreachable,

@@ -29,22 +29,41 @@ impl SharedLog {
         self.put_with_retries(self.numbered("checkpoint", upto), bytes).await
     }
 
+    /// Writes a checkpoint, and trims the log up to the previous one. A replay then survives the loss of either
+    /// checkpoint, and readers that lag a little still find their entries.
+    pub async fn compact(&self, upto: u64, body: Bytes) -> Result<(), LogError> {
+        self.checkpoint(upto, body).await?;
+        self.trim_before(upto).await
+    }
+
+    /// The second half of [`SharedLog::compact`], for the checkpoint that was just written.
+    pub async fn trim_before(&self, upto: u64) -> Result<(), LogError> {
+        self.require_checkpoint(upto).await?;
+        let earlier = self.numbers_under("checkpoint").await?.into_iter().filter(|other| *other < upto);
+        self.trim(earlier.max().unwrap_or(0)).await
+    }
+
+    /// Writes a checkpoint in the place of damaged entries, and trims all of them. A reader that lags would otherwise
+    /// take a missing entry for the end of the log.
+    pub async fn replace_history(&self, upto: u64, body: Bytes) -> Result<(), LogError> {
+        self.checkpoint(upto, body).await?;
+        self.require_checkpoint(upto).await?;
+        self.trim(upto).await
+    }
+
     /// The newest readable checkpoint: its `upto` and its body. A damaged one is skipped for the one before
-    /// it, unless the entries in between are trimmed.
+    /// it, or for the log's first entry, unless the entries in between are trimmed.
     pub async fn latest_checkpoint(&self) -> Result<Option<(u64, Bytes)>, LogError> {
+        let mut previous_listing = None;
         loop {
-            let mut numbers = self.numbers_under("checkpoint").await?;
-            numbers.sort_unstable();
-            let Some(newest) = numbers.last().copied() else { return Ok(None) };
+            let numbers = self.numbers_under("checkpoint").await?;
             let mut damage = None;
-            for upto in numbers.into_iter().rev() {
+            for &upto in numbers.iter().rev() {
                 match self.read_checkpoint(upto).await {
                     Ok(Some(body)) if self.proved_boundary(upto).await? <= upto => {
                         self.learn_end(upto);
                         return Ok(Some((upto, body)));
                     }
-                    // Deleted or replaced since the listing: there is a newer one.
-                    Ok(_) if upto == newest => break,
                     Ok(_) => {}
                     Err(error @ LogError::Corrupt { .. }) => {
                         tracing::warn!(%error, "the checkpoint is corrupt; trying the previous checkpoint");
@@ -53,10 +72,25 @@ impl SharedLog {
                     Err(error) => return Err(error),
                 }
             }
-            if let Some(damage) = damage {
-                return Err(damage);
+            let boundary = self.proved_boundary(0).await?;
+            if boundary == 0 {
+                return Ok(None);
             }
+            // A writer may have replaced the listed checkpoints with a newer one.
+            if previous_listing.as_ref() == Some(&numbers) {
+                return Err(damage.unwrap_or_else(|| self.no_checkpoint(boundary)));
+            }
+            previous_listing = Some(numbers);
         }
+    }
+
+    /// Reads a checkpoint back, because the entries that it replaces are about to be deleted.
+    pub(crate) async fn require_checkpoint(&self, upto: u64) -> Result<(), LogError> {
+        self.read_checkpoint(upto).await?.map(drop).ok_or_else(|| self.no_checkpoint(upto))
+    }
+
+    pub(crate) fn no_checkpoint(&self, boundary: u64) -> LogError {
+        LogError::NoCheckpoint { prefix: self.inner.prefix.clone(), boundary }
     }
 
     /// The keys of the checkpoints that do not match their checksums. Reads every checkpoint.
@@ -82,8 +116,7 @@ impl SharedLog {
     /// Trims the entries below `upto`, which a checkpoint must cover. A later call deletes them, once the
     /// grace period has passed since this handle first saw the boundary.
     pub async fn trim(&self, upto: u64) -> Result<(), LogError> {
-        let mut checkpoints = self.numbers_under("checkpoint").await?;
-        checkpoints.sort_unstable();
+        let checkpoints = self.numbers_under("checkpoint").await?;
         let covered = checkpoints.last().copied().unwrap_or(0);
         if upto > covered {
             return Err(LogError::NotCheckpointed { prefix: self.inner.prefix.clone(), upto, covered });
@@ -143,17 +176,20 @@ impl SharedLog {
     async fn read_checkpoint(&self, upto: u64) -> Result<Option<Bytes>, LogError> {
         let path = self.numbered("checkpoint", upto);
         let read = self.with_retries(|| async {
-            let found = self.request("read", &path, self.inner.store.get(&path)).await?;
-            let object = found.meta.clone();
-            if object.size <= PART_BYTES {
-                return self.transfer("read", &path, object.size, found.bytes()).await.map(Some);
+            loop {
+                let found = self.request("read", &path, self.inner.store.get(&path)).await?;
+                let object = found.meta.clone();
+                if object.size <= PART_BYTES {
+                    return self.transfer("read", &path, object.size, found.bytes()).await;
+                }
+                drop(found);
+                if let Some(bytes) = self.read_in_parts(&path, &object).await? {
+                    return Ok(bytes);
+                }
             }
-            drop(found);
-            self.read_in_parts(&path, &object).await
         });
         match read.await {
-            Ok(None) => Ok(None),
-            Ok(Some(bytes)) => {
+            Ok(bytes) => {
                 let stored = entry::decode(upto, bytes);
                 let damaged = |reason| LogError::Corrupt { index: upto, path: path.to_string(), reason };
                 stored.map(|stored| Some(stored.payload)).map_err(damaged)
@@ -247,6 +283,37 @@ mod tests {
         let end = reader.read_from(0).await.unwrap().len() as u64;
         let refused = reader.check_no_hole(end).await.unwrap_err();
         assert!(matches!(refused, LogError::Hole { index: 3, later: 4, .. }), "{refused}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_compacted_log_survives_the_loss_of_any_one_checkpoint() {
+        for compactions in 1..=3 {
+            let (store, env) = (Arc::new(InMemory::new()), Env::seeded(1, 0));
+            let log = open(&store, &env).await;
+            for round in 1..=compactions {
+                fill(&log, 3).await;
+                log.compact(3 * round, Bytes::new()).await.unwrap();
+                env.sleep(GRACE).await;
+            }
+            store.put(&log.numbered("checkpoint", 3 * compactions), "corrupt".into()).await.unwrap();
+            let reader = open(&store, &env).await;
+            let from = reader.latest_checkpoint().await.unwrap().map_or(0, |(upto, _)| upto);
+            assert_eq!((from, reader.read_from(from).await.unwrap().len()), (3 * compactions - 3, 3));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_loss_of_the_only_usable_checkpoint_is_an_error() {
+        let (store, env) = (Arc::new(InMemory::new()), Env::seeded(1, 0));
+        let log = open(&store, &env).await;
+        fill(&log, 9).await;
+        log.checkpoint(4, Bytes::new()).await.unwrap();
+        log.replace_history(8, Bytes::new()).await.unwrap();
+        for upto in [8, 4] {
+            store.delete(&log.numbered("checkpoint", upto)).await.unwrap();
+            let error = open(&store, &env).await.latest_checkpoint().await.unwrap_err();
+            assert!(matches!(error, LogError::NoCheckpoint { boundary: 8, .. }), "{error}");
+        }
     }
 
     async fn entries_in(store: &InMemory) -> usize {

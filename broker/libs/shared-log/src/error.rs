@@ -103,6 +103,12 @@ pub enum LogError {
         /// A later slot that is taken.
         later: u64,
     },
+    /// The checkpoint that has replaced the trimmed entries was deleted from the store.
+    NoCheckpoint {
+        prefix: String,
+        /// The first entry that still counts.
+        boundary: u64,
+    },
     /// The entries asked for were trimmed.
     #[error("entry {index} of {prefix} is trimmed, up to {boundary}; start from the latest checkpoint")]
     Trimmed {
@@ -146,9 +152,19 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// Whether an object of the log is missing or corrupt.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, LogError::Corrupt { .. } | LogError::Hole { .. } | LogError::NoCheckpoint { .. })
+    }
+
     /// What failed, and what to do about it.
     pub fn problem(&self) -> Problem {
         const SILENT: &str = "check that the store is available, then retry";
+        if let LogError::Store { source: object_store::Error::NotSupported { source }, .. } = self
+            && let Some(violation) = source.downcast_ref::<Problem>()
+        {
+            return violation.clone();
+        }
         match self {
             LogError::Store { action, path, source } => {
                 Problem::new(format!("{action} {path}: {source}"), SILENT)
@@ -163,6 +179,12 @@ impl LogError {
             LogError::Hole { index, path, later } => Problem::new(
                 format!("entry {index} at {path} is missing, but entry {later} after it exists"),
                 "restore the object from a backup or an earlier object version before you start anything on this store",
+            ),
+            LogError::NoCheckpoint { prefix, boundary } => Problem::new(
+                format!(
+                    "the checkpoint in {prefix}/checkpoint that replaces the entries below {boundary} is missing"
+                ),
+                "restore the object from a backup or an earlier object version",
             ),
             LogError::Unknown { .. }
             | LogError::Trimmed { .. }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload, ObjectMeta,
@@ -50,6 +50,8 @@ pub struct Faults {
     /// A put or delete is rejected with 429 for this long after another one of the same name, as on Google
     /// Cloud Storage.
     pub change_interval: Duration,
+    /// A put is rejected if the objects would exceed this size with it.
+    pub quota_bytes: Option<u64>,
     /// Treats every put-if-absent as a plain put.
     pub ignores_conditions: bool,
     /// Implements put-if-absent as a check followed by a put: two concurrent ones both succeed.
@@ -77,6 +79,7 @@ impl Faults {
         listing: Duration::ZERO,
         lock_wait: Duration::ZERO,
         change_interval: Duration::ZERO,
+        quota_bytes: None,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -98,6 +101,7 @@ impl Faults {
         listing: Duration::ZERO,
         lock_wait: Duration::ZERO,
         change_interval: Duration::ZERO,
+        quota_bytes: None,
         ignores_conditions: false,
         non_atomic_create: false,
         ignores_ranges: false,
@@ -313,6 +317,12 @@ impl ObjectStore for FaultyStore {
         self.requests.lock().puts += 1;
         *self.last_put_thread.lock() = Some(thread::current().id());
         self.changes.admit(location, self.env.elapsed(), self.faults().change_interval)?;
+        if let Some(quota_bytes) = self.faults().quota_bytes {
+            let sizes: Vec<_> = self.inner.list(None).map_ok(|object| object.size).try_collect().await?;
+            if sizes.iter().sum::<u64>() + payload.content_length() as u64 > quota_bytes {
+                return Err(broken("403 Forbidden: <Code>QuotaExceeded</Code>"));
+            }
+        }
         let mut opts = opts;
         if self.faults().ignores_conditions {
             opts.mode = PutMode::Overwrite;

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod advice;
+mod checked_store;
 mod checkpoint;
 pub mod disk_pace;
 mod entry;
@@ -16,6 +17,7 @@ pub mod fault;
 #[cfg(test)]
 mod growth;
 mod incomplete_uploads;
+mod integrity;
 mod lifecycle;
 mod log;
 mod mounts;
@@ -27,8 +29,10 @@ mod read;
 mod simulation;
 mod tail;
 
+pub use checked_store::{CHECK_FOLDER, CheckedStore};
 pub use error::{LogError, StoreError};
 pub use incomplete_uploads::remove_incomplete_uploads;
+pub use integrity::IntegrityCheck;
 pub use lifecycle::Lifecycle;
 pub use log::{Appended, LogOptions, SharedLog};
 pub use mounts::check_mount;

@@ -22,12 +22,15 @@ use object_store::{Error as ObjectError, ObjectStore, ObjectStoreExt, PutMode, P
 use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_env::retry::RetryPolicy;
+use uuid::Uuid;
 
 use crate::LogError;
 use crate::entry::{self, Stored};
 
 /// The time of a larger put depends on the bandwidth.
 const SMALL_PUT_BYTES: usize = 256 << 10;
+/// More than the entries between two checkpoints.
+const NONCES_MAX: usize = 4_096;
 
 /// The time that a body of this size adds to a time limit. A connection that transfers less than 1 MB/s counts
 /// as broken.
@@ -62,6 +65,8 @@ pub(crate) struct Known {
     pub(crate) boundary_read_at: Duration,
     /// When each boundary was first seen by this handle.
     pub(crate) boundaries_seen: BTreeMap<u64, Duration>,
+    /// Of the latest entries, once an [`crate::IntegrityCheck`] needs them.
+    pub(crate) nonces: Option<BTreeMap<u64, Uuid>>,
 }
 
 /// The outcome of a conditional append.
@@ -86,7 +91,7 @@ enum Slot {
 pub struct LogOptions {
     /// Largest entry, bytes.
     pub entry_bytes_max: usize,
-    /// Time limit of one request or one page of a listing. Each megabyte of a body adds a second.
+    /// Time limit of one request. Each megabyte of a body adds a second.
     pub request_timeout: Duration,
     /// A shorter limit for the first attempt to read an entry, or to put a small one. A store leaves single
     /// requests hanging, and a second attempt is then faster than waiting.
@@ -128,6 +133,12 @@ impl SharedLog {
         let log = SharedLog { inner: Arc::new(Inner { store, prefix, env, options, known, append_lock }) };
         log.read_boundary().await?;
         Ok(log)
+    }
+
+    /// Another handle, which knows only what the store has now.
+    pub async fn reopen(&self) -> Result<SharedLog, LogError> {
+        let Inner { store, prefix, env, options, .. } = &*self.inner;
+        SharedLog::open_with(store.clone(), prefix, env.clone(), *options).await
     }
 
     /// Appends an entry at the end and returns its index. When another writer wins the slot, tries the next.
@@ -194,14 +205,16 @@ impl SharedLog {
                 }
             };
             match created {
-                Ok(()) => return self.confirm(index, in_doubt).await,
+                Ok(()) => return self.confirm(index, nonce, in_doubt).await,
                 Err(error) if !in_doubt && is_refusal(&error) => return Err(error),
                 // "Already exists" too: the store's client retries by itself, and may collide with its first
                 // attempt.
                 Err(error) => in_doubt |= !is_refusal(&error),
             }
             match self.get_entry_once(index).await {
-                Ok(Some(stored)) if stored.nonce == nonce => return self.confirm(index, in_doubt).await,
+                Ok(Some(stored)) if stored.nonce == nonce => {
+                    return self.confirm(index, nonce, in_doubt).await;
+                }
                 Ok(Some(_)) => {
                     self.learn_end(index + 1);
                     return Ok(Slot::Theirs);
@@ -218,12 +231,13 @@ impl SharedLog {
 
     /// A created slot counts unless it is trimmed. If an earlier put of the same entry is in doubt, that one
     /// may have counted, been read and been trimmed since: then the outcome is unknown.
-    async fn confirm(&self, index: u64, in_doubt: bool) -> Result<Slot, LogError> {
+    async fn confirm(&self, index: u64, nonce: Uuid, in_doubt: bool) -> Result<Slot, LogError> {
         let unknown = || LogError::Unknown { index, path: self.entry_path(index).to_string() };
         // The entry is written: if the boundary cannot be read, the outcome is unknown.
         let boundary = self.proved_boundary(index).await.map_err(|_| unknown())?;
         if boundary <= index {
             self.learn_end(index + 1);
+            self.remember(index, nonce);
             return Ok(Slot::Mine);
         }
         if in_doubt { Err(unknown()) } else { Ok(Slot::Trimmed) }
@@ -253,15 +267,7 @@ impl SharedLog {
         size_bytes: u64,
         request: impl Future<Output = Result<T, ObjectError>>,
     ) -> Result<T, LogError> {
-        let timeout = self.inner.options.request_timeout + transfer_time(size_bytes);
-        match tokio::time::timeout(timeout, request).await {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(source)) => Err(LogError::Store { action, path: path.to_string(), source }),
-            Err(_) => {
-                let timeout_ms = timeout.as_millis() as u64;
-                Err(LogError::Timeout { action, path: path.to_string(), timeout_ms })
-            }
-        }
+        within(self.inner.options.request_timeout + transfer_time(size_bytes), action, path, request).await
     }
 
     /// Reads the slot, without retries; `None`: it is empty.
@@ -304,9 +310,33 @@ impl SharedLog {
         known.end = known.end.max(end);
     }
 
+    pub(crate) fn remember(&self, index: u64, nonce: Uuid) {
+        if let Some(nonces) = &mut self.inner.known.lock().nonces {
+            nonces.entry(index).or_insert(nonce);
+            if nonces.len() > NONCES_MAX {
+                nonces.pop_first();
+            }
+        }
+    }
+
     /// `PREFIX/00000000000000000042`: names sort as indexes do.
     pub(crate) fn entry_path(&self, index: u64) -> Path {
         Path::from(format!("{}/{index:020}", self.inner.prefix))
+    }
+}
+
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    action: &'static str,
+    path: &Path,
+    request: impl Future<Output = Result<T, ObjectError>>,
+) -> Result<T, LogError> {
+    match tokio::time::timeout(timeout, request).await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(source)) => Err(LogError::Store { action, path: path.to_string(), source }),
+        Err(_) => {
+            Err(LogError::Timeout { action, path: path.to_string(), timeout_ms: timeout.as_millis() as u64 })
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use object_store::{
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
 
+use crate::read::PAGE_TIMEOUT;
 use crate::{StoreError, advice};
 
 /// Concurrent puts-if-absent in one race. They are few, because a store may lock the object and let the
@@ -25,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while the store is busy or still starting.
 const RETRY_TOTAL: Duration = Duration::from_secs(10);
 /// Google Cloud Storage allows one change of a name per second, and rejects further ones with 429.
-const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
+pub(crate) const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
 /// The object's content.
 const BODY: &str = "towpath probe";
 
@@ -248,7 +249,7 @@ async fn read(store: &Arc<dyn ObjectStore>, path: &Path) -> Result<Bytes, StoreE
 
 async fn list(store: &Arc<dyn ObjectStore>, folder: &Path) -> Result<Vec<Path>, StoreError> {
     let listed = store.list(Some(folder)).map_ok(|object| object.location).try_collect();
-    within("list", folder, listed).await
+    within_limit(PAGE_TIMEOUT, "list", folder, listed).await
 }
 
 /// Creates or deletes an object, and waits out the rate limit of its name. A new attempt of the whole probe
@@ -274,11 +275,18 @@ async fn within<T>(
     path: &Path,
     request: impl Future<Output = Result<T, ObjectError>>,
 ) -> Result<T, StoreError> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+    within_limit(REQUEST_TIMEOUT, action, path, request).await
+}
+
+async fn within_limit<T>(
+    limit: Duration,
+    action: &'static str,
+    path: &Path,
+    request: impl Future<Output = Result<T, ObjectError>>,
+) -> Result<T, StoreError> {
+    match tokio::time::timeout(limit, request).await {
         Ok(answer) => answer.map_err(|answer| failed(action, path, answer)),
-        Err(_) => {
-            Err(StoreError::Timeout { action, path: path.to_string(), limit_ms: REQUEST_TIMEOUT.as_millis() })
-        }
+        Err(_) => Err(StoreError::Timeout { action, path: path.to_string(), limit_ms: limit.as_millis() }),
     }
 }
 

@@ -1,15 +1,16 @@
 //! Reading: entries in order, the end of the log, and the trim boundary, below which slots may be deleted.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
-use object_store::{Error as ObjectError, ObjectStoreExt};
+use object_store::{Error as ObjectError, ObjectMeta, ObjectStoreExt};
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 
 use crate::entry::Stored;
-use crate::log::is_refusal;
+use crate::log::{is_refusal, within};
 use crate::{LogError, SharedLog};
 
 /// Concurrent requests while catching up.
@@ -24,6 +25,11 @@ const SMALL_ENTRY_BYTES: usize = 64 << 10;
 const READ_ENTRIES_MAX: usize = 4_096;
 /// One call stops after this many bytes.
 const READ_BYTES_MAX: usize = 32 << 20;
+/// The time limit for one page of a listing. A bucket with many delete markers needs seconds to fill a page.
+pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The objects directly in one folder, by the numbers that name them.
+pub(crate) type Listing = BTreeMap<u64, ObjectMeta>;
 
 impl SharedLog {
     /// The entries from `index` on, in order; empty at the end of the log. Returns at most 4,096 entries or
@@ -43,6 +49,7 @@ impl SharedLog {
             while let Some(stored) = window.try_next().await? {
                 let Some(stored) = stored else { break 'all };
                 bytes += stored.payload.len();
+                self.remember(next, stored.nonce);
                 entries.push((next, stored.payload));
                 next += 1;
             }
@@ -81,28 +88,46 @@ impl SharedLog {
         }
     }
 
-    /// The indexes of all entries, or of those after one, in no order. Costs a listing: never on a hot path.
+    /// The indexes of all entries, or of those after one. Costs a listing: never on a hot path.
     pub(crate) async fn entries(&self, after: Option<u64>) -> Result<Vec<u64>, LogError> {
+        Ok(self.list_entries(after).await?.into_keys().collect())
+    }
+
+    pub(crate) async fn list_entries(&self, after: Option<u64>) -> Result<Listing, LogError> {
         self.list(&Path::from(self.inner.prefix.clone()), after.map(|index| self.entry_path(index))).await
     }
 
-    /// The numbers that name the objects directly in `folder`. The time limit applies to each page.
-    async fn list(&self, folder: &Path, after: Option<Path>) -> Result<Vec<u64>, LogError> {
-        let depth = folder.parts().count() + 1;
+    async fn list(&self, folder: &Path, after: Option<Path>) -> Result<Listing, LogError> {
         self.with_retries(|| async {
-            let mut objects = match &after {
-                Some(after) => self.inner.store.list_with_offset(Some(folder), after),
-                None => self.inner.store.list(Some(folder)),
+            // The store may have lost the first request, or may only be slow.
+            let second = async {
+                self.inner.env.sleep(self.inner.options.request_timeout).await;
+                self.list_once(folder, after.as_ref()).await
             };
-            let mut numbers = Vec::new();
-            while let Some(object) = self.request("list", folder, objects.try_next()).await? {
-                if object.location.parts().count() == depth {
-                    numbers.extend(object.location.filename().and_then(|name| name.parse::<u64>().ok()));
-                }
+            tokio::select! {
+                biased;
+                listed = self.list_once(folder, after.as_ref()) => listed,
+                Ok(listed) = second => Ok(listed),
             }
-            Ok(numbers)
         })
         .await
+    }
+
+    async fn list_once(&self, folder: &Path, after: Option<&Path>) -> Result<Listing, LogError> {
+        let depth = folder.parts().count() + 1;
+        let mut objects = match after {
+            Some(after) => self.inner.store.list_with_offset(Some(folder), after),
+            None => self.inner.store.list(Some(folder)),
+        };
+        let mut listed = Listing::new();
+        while let Some(object) = within(PAGE_TIMEOUT, "list", folder, objects.try_next()).await? {
+            if object.location.parts().count() == depth
+                && let Some(number) = object.location.filename().and_then(|name| name.parse().ok())
+            {
+                listed.insert(number, object);
+            }
+        }
+        Ok(listed)
     }
 
     /// Finds the end by exponential, then binary search, from the known end or from `from`, whichever is
@@ -169,8 +194,12 @@ impl SharedLog {
         }
     }
 
-    /// The indexes of the objects in one folder of the log. Costs a listing: never on a hot path.
+    /// The indexes of the objects in one folder of the log, ascending. Costs a listing: never on a hot path.
     pub(crate) async fn numbers_under(&self, folder: &str) -> Result<Vec<u64>, LogError> {
+        Ok(self.list_under(folder).await?.into_keys().collect())
+    }
+
+    pub(crate) async fn list_under(&self, folder: &str) -> Result<Listing, LogError> {
         self.list(&Path::from(format!("{}/{folder}", self.inner.prefix)), None).await
     }
 
