@@ -295,6 +295,7 @@ impl SourceGroup {
                     metadata: at.metadata.unwrap_or_default().to_string(),
                     commit_ms: -1,
                     expire_ms: None,
+                    topic_id: None,
                 };
                 partitions.push((at.partition_index, Some(record)));
             }

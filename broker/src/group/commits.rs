@@ -100,12 +100,7 @@ impl Groups {
             let expire_ms =
                 (commit.retention_ms >= 0).then(|| now.wall_ms.saturating_add(commit.retention_ms));
             let values: Vec<_> = accepted
-                .map(|(offset, _)| {
-                    (
-                        offset.clone(),
-                        record_of(offset, inner.commit_ms(&offset.topic, now.wall_ms), expire_ms),
-                    )
-                })
+                .map(|(offset, _)| (offset.clone(), record_of(inner, offset, now.wall_ms, expire_ms)))
                 .collect();
             store(group, inner, values)?;
             Ok(group.pending_write())
@@ -239,13 +234,19 @@ impl Groups {
     }
 }
 
-pub(super) fn record_of(offset: &CommittedOffset, commit_ms: i64, expire_ms: Option<i64>) -> OffsetRecord {
+pub(super) fn record_of(
+    inner: &Inner,
+    offset: &CommittedOffset,
+    commit_ms: i64,
+    expire_ms: Option<i64>,
+) -> OffsetRecord {
     OffsetRecord {
         offset: offset.offset,
         leader_epoch: offset.leader_epoch,
         metadata: offset.metadata.clone(),
         commit_ms,
         expire_ms,
+        topic_id: inner.topic_id(&offset.topic),
     }
 }
 

@@ -136,7 +136,7 @@ impl Inner {
             RouteChange::To(record) => (Some(record), true),
             RouteChange::Forget => (None, false),
         };
-        let values = offsets_to_write(group, offsets, rewrites_unchanged, now.wall_ms);
+        let values = offsets_to_write(self, group, offsets, rewrites_unchanged, now.wall_ms);
         let mut records: Vec<_> = values
             .iter()
             .map(|(at, value)| Record::offset(&group.name, &at.topic, at.partition, value.as_ref()))
@@ -212,6 +212,7 @@ fn is_held_route(route: Option<&RouteRecord>) -> bool {
 /// The committed offsets to write; without `rewrites_unchanged` only those that changed. A negative offset
 /// removes one: `None`.
 fn offsets_to_write<'a>(
+    inner: &Inner,
     group: &Group,
     offsets: &'a [GroupOffset],
     rewrites_unchanged: bool,
@@ -230,10 +231,11 @@ fn offsets_to_write<'a>(
             metadata: at.metadata.clone().unwrap_or_default(),
             commit_ms: now_ms,
             expire_ms: None,
+            topic_id: inner.topic_id(&at.topic),
         };
         let same = current.is_some_and(|current| {
-            (current.offset, current.leader_epoch, &current.metadata)
-                == (value.offset, value.leader_epoch, &value.metadata)
+            (current.offset, current.leader_epoch, &current.metadata, current.topic_id)
+                == (value.offset, value.leader_epoch, &value.metadata, value.topic_id)
         });
         if rewrites_unchanged || !same {
             values.push((at, Some(value)));

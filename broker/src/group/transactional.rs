@@ -39,11 +39,9 @@ impl PendingOffsets {
         self.0.values().map(|Pending { key, .. }| (key.topic.clone(), key.partition)).collect()
     }
 
-    /// Each with its topic.
-    pub fn values(&self) -> impl Iterator<Item = (&String, &OffsetRecord)> {
-        self.0
-            .values()
-            .flat_map(|Pending { key, values }| values.iter().map(|(_, value)| (&key.topic, value)))
+    /// Each with its key.
+    pub fn values(&self) -> impl Iterator<Item = (&OffsetKey, &OffsetRecord)> {
+        self.0.values().flat_map(|Pending { key, values }| values.iter().map(move |(_, value)| (key, value)))
     }
 
     /// A record outside of a transaction follows the pending offsets with its key.
@@ -124,9 +122,8 @@ impl Groups {
         let write = inner.change(&group, |group, now, _| {
             check_transactional_committer(group, now, commit)?;
             let accepted = commit.offsets.iter().zip(&results).filter(|(_, result)| result.is_ok());
-            let values: Vec<_> = accepted
-                .map(|(at, _)| (at, record_of(at, inner.commit_ms(&at.topic, now.wall_ms), None)))
-                .collect();
+            let values: Vec<_> =
+                accepted.map(|(at, _)| (at, record_of(inner, at, now.wall_ms, None))).collect();
             let records: Vec<_> = values
                 .iter()
                 .map(|(at, value)| Record::offset(group_id, &at.topic, at.partition, Some(value)))
@@ -202,9 +199,10 @@ pub(super) fn copy_pending(
     from_topic: &str,
     to: &mut Group,
     to_topic: &str,
+    selects: &dyn Fn(&OffsetRecord) -> bool,
 ) -> Result<(), ResponseError> {
     for Pending { key, values } in from.pending.0.values().filter(|pending| pending.key.topic == from_topic) {
-        for (producer_id, value) in values {
+        for (producer_id, value) in values.iter().filter(|(_, value)| selects(value)) {
             let Some(producer) = inner.backing.producer(to.partition, *producer_id) else { continue };
             let record = Record::offset(&to.name, to_topic, key.partition, Some(value));
             to.last_write = Some(inner.backing.append_transactional(

@@ -4,7 +4,7 @@
 //! *keeper*: a hidden group for one topic ID in the same partition of `__consumer_offsets`, which has group IDs in
 //! the place of topic names. Loading, compaction and transaction markers treat a keeper like any group.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -13,7 +13,7 @@ use super::admin;
 use super::commits::remove;
 use super::coordinator::Inner;
 use super::expire::{delete_if_unused, remove_if_dead};
-use super::records::Record;
+use super::records::{OffsetRecord, Record};
 use super::state::Group;
 use super::transactional::copy_pending;
 use crate::metadata::Image;
@@ -26,10 +26,42 @@ pub(super) fn kept_topic(group_id: &str) -> Option<Uuid> {
 }
 
 impl Inner {
-    /// The time of a commit, which follows the deletions of earlier topics of this name whatever the clocks say.
-    pub fn commit_ms(&self, topic: &str, now_ms: i64) -> i64 {
-        let Some(metadata) = self.backing.metadata() else { return now_ms };
-        metadata.image().trash.named(topic).iter().map(|it| it.deleted_ms + 1).fold(now_ms, i64::max)
+    pub fn topic_id(&self, name: &str) -> Option<Uuid> {
+        Some(self.backing.metadata()?.image().topic(name)?.id)
+    }
+}
+
+/// Finds the topics to which the offsets of one group belong.
+struct Owners<'a> {
+    before: &'a Image,
+    image: &'a Image,
+    is_held: bool,
+}
+
+impl Owners<'_> {
+    /// The ID of the offset's topic, if that topic no longer has the name.
+    fn former_topic(&self, name: &str, offset: &OffsetRecord) -> Option<Uuid> {
+        match offset.topic_id {
+            Some(id) if self.image.topic(name).is_some_and(|topic| topic.id == id) => None,
+            Some(id) => Some(id),
+            None => self.former_topic_by_time(name, offset.commit_ms),
+        }
+    }
+
+    /// For the offsets of version 0.6, which dated each commit after the deletions of earlier topics of the name.
+    fn former_topic_by_time(&self, name: &str, commit_ms: i64) -> Option<Uuid> {
+        let trashed = self.image.trash.named(name);
+        let mut owner =
+            trashed.iter().find(|it| self.before.topic(name).is_some_and(|known| known.id == it.id));
+        // The partition may have had no coordinator at the deletion. A held group's offsets are its link's.
+        if owner.is_none() && !self.is_held {
+            owner =
+                trashed.iter().find(|it| it.previous_deleted_ms < commit_ms && commit_ms <= it.deleted_ms);
+            if self.image.topic(name).is_none() {
+                owner = owner.or(trashed.last());
+            }
+        }
+        owner.map(|owner| owner.id)
     }
 }
 
@@ -44,26 +76,22 @@ pub(super) fn relocate(inner: &Inner, before: &Image, image: &Image, selects: &d
         if !selects(partition) {
             continue;
         }
-        let is_held = group.lock().is_held();
-        let commits = latest_commits(&group.lock());
-        for (topic, commit_ms) in commits {
-            let trashed = image.trash.named(&topic);
-            let mut owner =
-                trashed.iter().find(|it| before.topic(&topic).is_some_and(|known| known.id == it.id));
-            // The partition may have had no coordinator at the deletion. A held group's offsets are its link's.
-            if owner.is_none() && !is_held {
-                owner = trashed
-                    .iter()
-                    .find(|it| it.previous_deleted_ms < commit_ms && commit_ms <= it.deleted_ms);
-                if image.topic(&topic).is_none() {
-                    owner = owner.or(trashed.last());
-                }
-            }
-            let Some(owner) = owner else { continue };
-            let keeper = inner.find_or_insert(&format!("{KEEPER_PREFIX}{}:{partition}", owner.id), partition);
+        let owners = Owners { before, image, is_held: group.lock().is_held() };
+        let mut misplaced = BTreeSet::new();
+        for (topic, _, offset) in offsets_of(&group.lock()) {
+            misplaced.extend(owners.former_topic(topic, offset).map(|owner| (topic.clone(), owner)));
+        }
+        // A commit may have seen a newer image than this call, which the next call has.
+        misplaced.retain(|(topic, owner)| inner.topic_id(topic) != Some(*owner));
+        for (topic, owner) in misplaced {
+            // The keeper of a purged topic is emptied below.
+            let keeper = inner.find_or_insert(&format!("{KEEPER_PREFIX}{owner}:{partition}"), partition);
             inner.change(&group, |group, now, effects| {
                 let group_id = group.name.clone();
-                is_complete &= transfer(inner, group, &topic, &mut keeper.lock(), &group_id).is_ok();
+                let selects = |offset: &OffsetRecord| owners.former_topic(&topic, offset) == Some(owner);
+                let transfer =
+                    Transfer { topic_id: owner, from_key: &topic, to_key: &group_id, selects: &selects };
+                is_complete &= transfer.run(inner, group, &mut keeper.lock()).is_ok();
                 delete_if_unused(group, inner, now, effects);
             });
             remove_if_dead(inner, &group);
@@ -80,11 +108,13 @@ pub(super) fn relocate(inner: &Inner, before: &Image, image: &Image, selects: &d
             continue;
         }
         if let Some(topic) = topic {
-            let commits = latest_commits(&keeper.lock());
-            for group_id in commits.keys() {
+            let group_ids = BTreeSet::from_iter(offsets_of(&keeper.lock()).map(|(key, ..)| key.clone()));
+            for group_id in &group_ids {
                 let group = inner.find_or_insert(group_id, partition);
                 let mut group = group.lock();
-                is_complete &= transfer(inner, &mut keeper.lock(), group_id, &mut group, &topic.name).is_ok();
+                let transfer =
+                    Transfer { topic_id, from_key: group_id, to_key: &topic.name, selects: &|_| true };
+                is_complete &= transfer.run(inner, &mut keeper.lock(), &mut group).is_ok();
             }
         } else {
             // The tombstones of all groups may not fit in one batch.
@@ -104,45 +134,50 @@ pub(super) fn relocate(inner: &Inner, before: &Image, image: &Image, selects: &d
     is_complete
 }
 
-/// By topic, including the offsets of open transactions.
-fn latest_commits(group: &Group) -> BTreeMap<String, i64> {
-    let committed =
-        group.offsets.iter().flat_map(|(topic, values)| values.values().map(move |value| (topic, value)));
-    let mut latest = BTreeMap::new();
-    for (topic, value) in committed.chain(group.pending.values()) {
-        let latest_ms = latest.entry(topic.clone()).or_default();
-        *latest_ms = value.commit_ms.max(*latest_ms);
-    }
-    latest
+/// With their topics and partitions, including the offsets of open transactions.
+fn offsets_of(group: &Group) -> impl Iterator<Item = (&String, i32, &OffsetRecord)> {
+    let committed = group
+        .offsets
+        .iter()
+        .flat_map(|(topic, values)| values.iter().map(move |(index, value)| (topic, *index, value)));
+    committed.chain(group.pending.values().map(|(key, value)| (&key.topic, key.partition, value)))
 }
 
-/// Writes the copies before the tombstones, so a crash in between only repeats the transfer. An offset that `to`
-/// already has stays.
-fn transfer(
-    inner: &Inner,
-    from: &mut Group,
-    from_key: &str,
-    to: &mut Group,
-    to_key: &str,
-) -> Result<(), ResponseError> {
-    if to.is_dead() {
-        return Err(ResponseError::GroupIdNotFound);
+/// Moves the offsets of one topic between a group and its keeper.
+struct Transfer<'a> {
+    topic_id: Uuid,
+    from_key: &'a str,
+    to_key: &'a str,
+    selects: &'a dyn Fn(&OffsetRecord) -> bool,
+}
+
+impl Transfer<'_> {
+    /// Writes the copies before the tombstones, so a crash in between only repeats the transfer. An offset that `to`
+    /// already has stays.
+    fn run(&self, inner: &Inner, from: &mut Group, to: &mut Group) -> Result<(), ResponseError> {
+        let Transfer { topic_id, from_key, to_key, selects } = *self;
+        if to.is_dead() {
+            return Err(ResponseError::GroupIdNotFound);
+        }
+        let selected = offsets_of(from).filter(|(key, _, value)| *key == from_key && selects(value));
+        let moved = BTreeSet::from_iter(selected.map(|(key, index, _)| (key.clone(), index)));
+        let mut values = from.offsets.get(from_key).cloned().unwrap_or_default();
+        values.retain(|index, value| {
+            selects(value) && to.offsets.get(to_key).is_none_or(|existing| !existing.contains_key(index))
+        });
+        for value in values.values_mut() {
+            value.commit_ms = inner.env.now_ms();
+            value.topic_id = Some(topic_id);
+        }
+        if !values.is_empty() {
+            let records: Vec<_> = values
+                .iter()
+                .map(|(index, value)| Record::offset(&to.name, to_key, *index, Some(value)))
+                .collect();
+            to.append(&*inner.backing, &records)?;
+            to.offsets.entry(to_key.to_owned()).or_default().extend(values);
+        }
+        copy_pending(inner, from, from_key, to, to_key, selects)?;
+        remove(from, inner, &Vec::from_iter(moved))
     }
-    let commit_ms = inner.commit_ms(to_key, inner.env.now_ms());
-    let mut values = from.offsets.get(from_key).cloned().unwrap_or_default();
-    let mut moved = from.pending.partitions();
-    moved.retain(|(key, _)| key == from_key);
-    moved.extend(values.keys().map(|index| (from_key.to_owned(), *index)));
-    values.retain(|index, _| to.offsets.get(to_key).is_none_or(|existing| !existing.contains_key(index)));
-    values.values_mut().for_each(|value| value.commit_ms = commit_ms);
-    if !values.is_empty() {
-        let records: Vec<_> = values
-            .iter()
-            .map(|(index, value)| Record::offset(&to.name, to_key, *index, Some(value)))
-            .collect();
-        to.append(&*inner.backing, &records)?;
-        to.offsets.entry(to_key.to_owned()).or_default().extend(values);
-    }
-    copy_pending(inner, from, from_key, to, to_key)?;
-    remove(from, inner, &Vec::from_iter(moved))
 }

@@ -16,6 +16,7 @@ mod consumer;
 
 use bytes::Bytes;
 use towpath_wire::private::{GroupForwarding, Route};
+use uuid::Uuid;
 
 pub use codec::RecordError;
 use codec::{Reader, Writer};
@@ -59,6 +60,8 @@ pub struct OffsetRecord {
     pub commit_ms: i64,
     /// UTC ms of its own expiry, if the client set one.
     pub expire_ms: Option<i64>,
+    /// The topic that had the key's name at the commit. `None` in the records of version 0.6.
+    pub topic_id: Option<Uuid>,
 }
 
 /// The value of a group's generation and members.
@@ -192,6 +195,10 @@ fn encode_offset(offset: &OffsetRecord) -> Bytes {
     if let Some(expire_ms) = offset.expire_ms {
         out.i64(expire_ms);
     }
+    // Kafka has this field only in version 4, which many monitors cannot read. They ignore bytes after the last field.
+    if let Some(topic_id) = offset.topic_id {
+        out.uuid(topic_id);
+    }
     out.finish()
 }
 
@@ -202,10 +209,11 @@ fn decode_offset(value: &Bytes) -> Result<OffsetRecord, RecordError> {
     let metadata = reader.string()?;
     let commit_ms = reader.i64()?;
     let expire_ms = if version == EXPIRING_OFFSET_VERSION { Some(reader.i64()?) } else { None };
-    // Version 4 may have the topic's id as a tagged field. It is ignored: the key has the topic's name.
+    // Version 4 may have the topic's id as a tagged field. It is ignored, because another cluster has assigned that ID.
     reader.tagged_fields()?;
+    let topic_id = reader.uuid().ok();
     let expire_ms = expire_ms.filter(|expire_ms| *expire_ms >= 0);
-    Ok(OffsetRecord { offset, leader_epoch, metadata, commit_ms, expire_ms })
+    Ok(OffsetRecord { offset, leader_epoch, metadata, commit_ms, expire_ms, topic_id })
 }
 
 fn encode_group(group: &GroupRecord) -> Bytes {

@@ -22,8 +22,14 @@ fn read(record: &Record) -> Entry {
 
 #[test]
 fn an_offset_has_kafkas_layout() {
-    let value =
-        OffsetRecord { offset: 5, leader_epoch: -1, metadata: "m".to_owned(), commit_ms: 7, expire_ms: None };
+    let value = OffsetRecord {
+        offset: 5,
+        leader_epoch: -1,
+        metadata: "m".to_owned(),
+        commit_ms: 7,
+        expire_ms: None,
+        topic_id: None,
+    };
     let record = Record::offset("g", "t", 3, Some(&value));
     assert_eq!(&record.key[..], b"\0\x01\0\x01g\0\x01t\0\0\0\x03");
     let expected = b"\0\x03\0\0\0\0\0\0\0\x05\xff\xff\xff\xff\0\x01m\0\0\0\0\0\0\0\x07";
@@ -40,6 +46,7 @@ fn a_commit_with_its_own_expiry_keeps_it() {
         metadata: String::new(),
         commit_ms: 7,
         expire_ms: Some(9),
+        topic_id: Some(Uuid::from_u128(1)),
     };
     let record = Record::offset("g", "t", 0, Some(&value));
     assert_eq!(&record.value.as_ref().unwrap()[..2], b"\0\x01");

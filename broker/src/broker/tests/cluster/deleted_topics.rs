@@ -38,7 +38,7 @@ fn create(world: &mut World, values: &'static [i64]) {
     });
 }
 
-fn delete(world: &mut World, name: &'static str) -> i16 {
+pub fn delete(world: &mut World, name: &'static str) -> i16 {
     let request = DeleteTopicsRequest::default().with_topic_names(vec![text(name)]);
     world.run(async |mut client| client.call(To::Any, 5, request, |_| 0).await.responses[0].error_code)
 }
@@ -117,6 +117,29 @@ fn topics_of_one_name_keep_their_own_records_and_offsets() {
     let TopicRestore::Ambiguous(both) = restore(&mut world, "events", false) else { panic!("no choice") };
     restore(&mut world, both[0].id, false);
     assert_has(&mut world, &[8, 9]);
+}
+
+#[test]
+fn offsets_stay_with_their_topic_through_replacements_while_the_brokers_are_stopped() {
+    for replacements in 1..=4 {
+        let mut world = started(1);
+        let first = world.image().topic("events").unwrap().id;
+        delete(&mut world, "events");
+        create(&mut world, &[8, 9]);
+        let mut topics = [(first, &[7][..]), (world.image().topic("events").unwrap().id, &[8, 9])];
+        world.stop(1);
+        for _ in 0..replacements {
+            let (now, objects, id) = (world.now, world.objects.clone(), topics[0].0.to_string());
+            world
+                .run(async move |client| trash::restore(&location(&client, now, objects), &id, true).await)
+                .unwrap();
+            topics.reverse();
+        }
+        world.start_all(1..=1);
+        assert_has(&mut world, topics[1].1);
+        restore(&mut world, topics[0].0, true);
+        assert_has(&mut world, topics[0].1);
+    }
 }
 
 #[test]
