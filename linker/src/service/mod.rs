@@ -9,6 +9,7 @@ mod scans;
 mod standby;
 mod startup;
 mod status;
+mod store_watch;
 mod test_access;
 mod workers;
 
@@ -38,6 +39,7 @@ use towpath_linker_mirror::workers::Workers;
 use towpath_plans::alarms::StartTimes;
 use towpath_plans::evidence::{Line, PublicKey};
 use towpath_plans::readiness::history::EXPORT_LAG_MS;
+use towpath_shared_log::CheckedStore;
 
 use self::history::History;
 use self::scans::Scans;
@@ -67,6 +69,7 @@ pub struct Service {
     pub(crate) env: Env,
     registry: Registry,
     pub(crate) journal: Journal,
+    checked_store: Arc<CheckedStore>,
     lease: LeaseHolder,
     cache: Cache,
     pub(crate) evidence: Arc<Evidence>,

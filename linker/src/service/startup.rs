@@ -22,11 +22,12 @@ use towpath_linker_base::state::lease::LeaseHolder;
 use towpath_linker_base::state::undelivered::Undelivered;
 use towpath_linker_mirror::budget::Budgets;
 use towpath_plans::evidence::Signer;
-use towpath_shared_log::{check_mount, open_store, probe};
+use towpath_shared_log::{CheckedStore, check_mount, open_store, probe};
 
 use super::Service;
 use super::history::History;
 use super::scans::Scans;
+use super::store_watch::CHECK_VALID_FOR;
 use crate::claims::own_name;
 use crate::evidence::Evidence;
 use crate::family::Families;
@@ -49,6 +50,8 @@ pub(crate) struct Prepared {
     pub(crate) config: ServiceConfig,
     pub(crate) env: Env,
     pub(crate) store: Arc<dyn ObjectStore>,
+    /// The same store.
+    checked_store: Arc<CheckedStore>,
     registry: Registry,
     cache: Cache,
     signer: Arc<Signer>,
@@ -86,6 +89,7 @@ impl Prepared {
         let store = open_store(&config.store).await?;
         probe(&store, &env).await?;
         Box::pin(require_original(&store, &config.store, &env)).await?;
+        let checked_store = CheckedStore::new(store, &config.store, "service", CHECK_VALID_FOR, env.clone());
         let signer = Arc::new(signer(&config, &env)?);
         let former_signer = former_signer(&config)?.map(Arc::new);
         let cache = Cache::open(&config.data)?;
@@ -110,7 +114,8 @@ impl Prepared {
                 .map_err(|error| LinkerError::Bug(format!("metrics of alarms: {error}")))?,
             config,
             env,
-            store,
+            store: checked_store.clone(),
+            checked_store,
             registry,
             cache,
             signer,
@@ -137,6 +142,8 @@ impl Prepared {
         let (watching, renewing) = (service.clone(), service.clone());
         service.tasks.spawn(async move { watching.watch_journal().await });
         service.tasks.spawn(async move { renewing.lease.keep(renewing.tasks.stop()).await });
+        let checking = service.clone();
+        service.tasks.spawn(async move { checking.watch_store().await });
         service.clusters.watch_clusters();
         service.export_alarms();
         service.scans.repeat_scans();
@@ -220,6 +227,7 @@ impl Prepared {
             families: shared.families,
             tasks: shared.tasks,
             registry: shared.registry,
+            checked_store: self.checked_store,
             lease,
             cache: self.cache,
             reachability: self.reachability,

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::{Mutex, watch};
-use towpath_env::Env;
+use towpath_env::{Env, Problem};
 use towpath_plans::alarms::Alarm;
 use towpath_plans::topic_claims::Process;
 use towpath_plans::transition::GroupMove;
-use towpath_shared_log::{Appended, LogError, Queue, SharedLog};
+use towpath_shared_log::{Appended, IntegrityCheck, LogError, Queue, SharedLog};
 
 use super::lease::TAKEOVER_MIN;
 use super::ownership::JournalOwnership;
@@ -31,7 +31,7 @@ use crate::safeguard::Safeguard;
 
 /// Where the journal lives in the store.
 pub(super) const PREFIX: &str = "linker/journal";
-/// A checkpoint is written every so many entries, and the entries that it covers are deleted.
+/// A checkpoint is written every so many entries, and the entries before the previous one are deleted.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
 /// A checkpoint has the state of all families, so its interval grows with every so many of them.
 const CHECKPOINT_FAMILIES: usize = 500;
@@ -44,6 +44,7 @@ pub struct Journal {
 
 struct Inner {
     log: SharedLog,
+    env: Env,
     /// Nonce of this service process; every entry carries its writer's.
     instance: String,
     /// The value of `next` when this process opened the journal.
@@ -102,7 +103,8 @@ impl Journal {
             batch_written: watch::Sender::new(()),
             confirmed: AtomicU64::new(next),
             ownership: JournalOwnership::default(),
-            store_health: StoreHealth::new(env),
+            store_health: StoreHealth::new(env.clone()),
+            env,
             changes: FamilyChanges::default(),
         };
         Journal { inner: Arc::new(inner) }
@@ -246,7 +248,7 @@ impl Journal {
         if next.is_multiple_of(checkpoint_interval(self.with(|recorded| recorded.families.len()))) {
             let body = Bytes::from(json(&*self.inner.recorded.read()));
             // A checkpoint that fails costs time at the next start, nothing else.
-            if let Err(error) = self.checkpoint(*next, body).await {
+            if let Err(error) = self.inner.log.compact(*next, body).await {
                 tracing::info!(%error, "cannot write a journal checkpoint; the next checkpoint includes its changes");
             }
         }
@@ -302,6 +304,42 @@ impl Journal {
     /// The alarm while [`Journal::check_superseded`] gets no response from the store, or only errors.
     pub fn store_alarm(&self) -> Option<Alarm> {
         self.inner.store_health.alarm(self.may_be_superseded())
+    }
+
+    /// Makes [`Journal::store_alarm`] report that the store has lost put-if-absent, or ends that report.
+    pub fn report_store_violation(&self, violation: Option<Problem>) {
+        self.inner.store_health.set_violation(violation);
+    }
+
+    pub fn integrity_check(&self) -> IntegrityCheck {
+        IntegrityCheck::new(self.inner.log.clone())
+    }
+
+    /// Replaces missing or corrupt objects of the journal with a checkpoint, while this service still has their state.
+    /// Returns the damage that it has ended.
+    ///
+    /// # Errors
+    /// The store fails, or has the journal of another service.
+    pub async fn repair(&self, check: &mut IntegrityCheck) -> Result<Option<Problem>, LinkerError> {
+        let Some(damage) = check.find_damage(self.end()).await? else { return Ok(None) };
+        // An operator may have emptied the store and started another service on it.
+        match Replay::of_log(self.inner.log.reopen().await?, self.inner.env.clone()).await {
+            Ok(replay)
+                if replay.owner.as_ref().is_some_and(|owner| owner.instance != self.inner.instance) =>
+            {
+                return Err(LinkerError::refused(
+                    "the store has the journal of another service",
+                    "stop one of the services",
+                ));
+            }
+            Err(LinkerError::Log(error)) if error.is_damage() => {}
+            replayed => drop(replayed?),
+        }
+        let mut next = self.inner.next.lock().await;
+        self.replay_own_entries(&mut next).await?;
+        let body = Bytes::from(json(&*self.inner.recorded.read()));
+        self.inner.log.replace_history(*next, body).await?;
+        Ok(Some(damage.problem()))
     }
 
     /// As [`Journal::check_superseded`], without waiting for an append that is in progress.
@@ -365,11 +403,6 @@ impl Journal {
         }
         Ok(())
     }
-
-    async fn checkpoint(&self, upto: u64, body: Bytes) -> Result<(), LinkerError> {
-        self.inner.log.checkpoint(upto, body).await?;
-        Ok(self.inner.log.trim(upto).await?)
-    }
 }
 
 /// Each interval is a multiple of the shorter ones, so a growing estate cannot skip its checkpoints forever.
@@ -426,6 +459,7 @@ mod tests {
 
     use futures::FutureExt;
     use futures::future::join_all;
+    use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
     use tempfile::tempdir;
     use towpath_plans::Plan;
@@ -455,6 +489,40 @@ mod tests {
         let after = Journal::open(store, Env::seeded(2, 0), "two").await.unwrap().recorded();
         assert_eq!(after, before);
         assert!(after.families["views"].groups.contains_key("ranker"));
+    }
+
+    #[tokio::test]
+    async fn a_lost_entry_blocks_a_start_unless_the_running_service_has_replaced_it() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let journal = Journal::open(store.clone(), Env::seeded(1, 0), "one").await.unwrap();
+        for family in ["views", "carts", "prices"] {
+            journal.append(linked(family)).await.unwrap();
+        }
+        let mut check = journal.integrity_check();
+        assert_eq!(journal.repair(&mut check).await.unwrap(), None);
+        store.delete(&format!("{PREFIX}/{:020}", 2).into()).await.unwrap();
+        let error = Journal::open(store.clone(), Env::seeded(2, 0), "two").await.err().unwrap();
+        assert!(error.to_string().contains("entry 2 at linker/journal"), "{error}");
+        assert!(journal.repair(&mut check).await.unwrap().is_some());
+        assert_eq!(
+            Journal::open(store, Env::seeded(3, 0), "two").await.unwrap().recorded(),
+            journal.recorded()
+        );
+    }
+
+    #[tokio::test]
+    async fn a_service_writes_no_checkpoint_into_the_journal_that_has_replaced_its_own() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let overlooked = Journal::open(store.clone(), Env::seeded(1, 0), "one").await.unwrap();
+        overlooked.append(linked("views")).await.unwrap();
+        for index in 0..2 {
+            store.delete(&format!("{PREFIX}/{index:020}").into()).await.unwrap();
+        }
+        Journal::open(store.clone(), Env::seeded(2, 0), "two").await.unwrap();
+        assert!(overlooked.repair(&mut overlooked.integrity_check()).await.is_err());
+        assert!(
+            Journal::open_for_reading(store, Env::seeded(3, 0)).await.unwrap().recorded().families.is_empty()
+        );
     }
 
     /// A single entry gets its own journal slot, as in version 0.1.0.

@@ -40,11 +40,15 @@ impl Replay {
     /// # Errors
     /// The store fails, or an entry cannot be parsed.
     pub(super) async fn open(store: Arc<dyn ObjectStore>, env: Env) -> Result<Replay, LinkerError> {
-        let log = SharedLog::open(store, PREFIX, env.clone()).await?;
+        Replay::of_log(SharedLog::open(store, PREFIX, env.clone()).await?, env).await
+    }
+
+    pub(super) async fn of_log(log: SharedLog, env: Env) -> Result<Replay, LinkerError> {
         let instance = env.uuid().to_string();
         let mut replay = Replay { log, env, instance, next: 0, recorded: Recorded::default(), owner: None };
         replay.load_checkpoint().await?;
         replay.catch_up().await?;
+        replay.log.check_no_hole(replay.next).await?;
         Ok(replay)
     }
 

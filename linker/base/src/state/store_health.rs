@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use towpath_env::Env;
+use towpath_env::{Env, Problem};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 
 use crate::error::LinkerError;
@@ -18,6 +18,8 @@ pub(super) struct StoreHealth {
     unanswered: Mutex<Option<Unanswered>>,
     /// When the last successful request was sent, on the monotonic clock.
     confirmed_at: Mutex<Duration>,
+    /// While the store does not enforce put-if-absent.
+    violation: Mutex<Option<Alarm>>,
 }
 
 /// The first request after the last successful one.
@@ -31,7 +33,28 @@ struct Unanswered {
 
 impl StoreHealth {
     pub(super) fn new(env: Env) -> StoreHealth {
-        StoreHealth { confirmed_at: Mutex::new(env.elapsed()), env, unanswered: Mutex::default() }
+        StoreHealth {
+            confirmed_at: Mutex::new(env.elapsed()),
+            env,
+            unanswered: Mutex::default(),
+            violation: Mutex::default(),
+        }
+    }
+
+    pub(super) fn set_violation(&self, violation: Option<Problem>) {
+        let mut alarm = self.violation.lock();
+        let Some(problem) = violation else {
+            *alarm = None;
+            return;
+        };
+        alarm.get_or_insert_with(|| {
+            let cause = format!(
+                "{}; no group can move, and neither the journal nor the evidence is written",
+                problem.message
+            );
+            Alarm::new(AlarmKind::StoreUnavailable, cause, problem.fix().unwrap_or_default())
+                .since(self.env.now_ms())
+        });
     }
 
     pub(super) fn unconfirmed_for(&self) -> Duration {
@@ -71,6 +94,9 @@ impl StoreHealth {
 
     /// The alarm, during an outage.
     pub(super) fn alarm(&self, may_be_superseded: bool) -> Option<Alarm> {
+        if let Some(alarm) = self.violation.lock().clone() {
+            return Some(alarm);
+        }
         let unanswered = self.unanswered.lock();
         let outage = unanswered.as_ref().filter(|first| self.env.elapsed() - first.since >= OUTAGE_AFTER)?;
         let paused = if may_be_superseded {

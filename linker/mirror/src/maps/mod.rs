@@ -111,6 +111,7 @@ impl Maps {
             *next = upto;
         }
         maps.catch_up(&mut next).await?;
+        maps.log.check_no_hole(*next).await?;
         drop(next);
         Ok(maps)
     }
@@ -276,8 +277,7 @@ impl Maps {
             .iter()
             .map(|(id, mapping)| SavedPartition::of(id, &mapping.lock(), 0))
             .collect();
-        self.log.checkpoint(upto, self.encode(BTreeSet::new(), whole)?).await?;
-        Ok(self.log.trim(upto).await?)
+        Ok(self.log.compact(upto, self.encode(BTreeSet::new(), whole)?).await?)
     }
 
     async fn catch_up(&self, next: &mut u64) -> Result<(), LinkerError> {
