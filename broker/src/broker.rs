@@ -9,6 +9,7 @@ mod initial_defaults;
 mod outage;
 mod process;
 mod sockets;
+mod store_watch;
 mod wal_store;
 
 use std::net::SocketAddr;
@@ -24,7 +25,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use towpath_env::{Env, Problem};
-use towpath_shared_log::LogOptions;
+use towpath_shared_log::{CheckedStore, LogOptions};
 use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
@@ -72,6 +73,9 @@ pub enum Failed {
     /// It cannot start, or cannot join its cluster again.
     #[error(transparent)]
     Start(Problem),
+    /// A store has lost a guarantee without which records would be lost.
+    #[error(transparent)]
+    Store(Problem),
     /// One of its background tasks panicked.
     #[error(transparent)]
     Panicked(Panicked),
@@ -95,7 +99,7 @@ impl Failed {
                 "another broker declared this broker down, and took over its partitions",
                 "restart the broker; the other broker's log names the cause",
             ),
-            Failed::Start(problem) => problem.clone(),
+            Failed::Start(problem) | Failed::Store(problem) => problem.clone(),
             Failed::Panicked(panicked) => panicked.problem(),
         }
     }
@@ -155,6 +159,10 @@ impl Broker {
         front.spawn_until("the controller of backups", shared.stopping.clone(), Box::pin(backups));
         let purges = crate::trash::purge_when_due(Arc::clone(&shared));
         front.spawn_until("the purge of deleted topics", shared.stopping.clone(), Box::pin(purges));
+        let conditions = store_watch::watch_put_if_absent(Arc::clone(&shared));
+        front.spawn_until("the check of put-if-absent", shared.stopping.clone(), Box::pin(conditions));
+        let log = store_watch::watch_metadata_log(Arc::clone(&shared));
+        front.spawn_until("the check of the metadata log", shared.stopping.clone(), Box::pin(log));
         let broker = Broker { shared, process, connections, listener: front };
         let Shared { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
@@ -192,7 +200,11 @@ impl Broker {
             let Shared { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
             let cluster_tasks =
                 shared.cluster.as_ref().map_or_else(Background::new, |cluster| cluster.tasks().clone());
+            let violation = store_watch::first_problem(shared.store_violation.subscribe());
             let panicked = tokio::select! {
+                // A violation also ends the WAL.
+                biased;
+                problem = violation => return Failed::Store(problem),
                 error = partitions.failed() => return wal_failure(&shared, error),
                 panicked = cluster_tasks.panicked() => panicked,
                 panicked = partitions.tasks().panicked() => panicked,
@@ -278,6 +290,7 @@ async fn shut_down(shared: &Shared, connections: Option<&TaskTracker>) {
     if let Some(cluster) = &shared.cluster {
         cluster.leave().await;
     }
+    let _ = timeout(limit, shared.metadata.checkpoint_if_stopped()).await;
     shared.forwarding.close();
 }
 
@@ -376,8 +389,10 @@ async fn open(
         first_attempt_timeout: peers.is_some().then_some(cluster::LEASE / 2),
         ..LogOptions::default()
     };
-    let metadata =
-        with_progress(&env, Metadata::open_with(store.clone(), env.clone(), config.node_id, options), report);
+    let writer = store_watch::writer_name(config.node_id);
+    let checked_store = CheckedStore::new(store.clone(), &store_url, &writer, Duration::ZERO, env.clone());
+    let metadata = Metadata::open_with(checked_store.clone(), env.clone(), config.node_id, options);
+    let metadata = with_progress(&env, metadata, report);
     let metadata = metadata.await.map_err(|error| error.problem())?;
     // Other brokers and the next start name this one by its first listener.
     let (host, port) = endpoints[0].advertised.clone();
@@ -458,6 +473,8 @@ async fn open(
         tokens,
         failed_logins: FailedLogins::default(),
         store_url,
+        checked_store,
+        store_violation: Default::default(),
         metadata,
         partitions,
         groups,

@@ -92,8 +92,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
     let _usage = shared.metrics.usage.refresh(&shared).await;
     shared.metrics.refresh_process();
     shared.metadata.jobs().export(&shared.metrics.failing_jobs);
-    let backup_age_ms = shared.metadata.image().backups.age_ms(shared.env.now_ms());
-    shared.metrics.backup_age_seconds.set(backup_age_ms.map_or(-1, |ms| (ms / 1_000) as i64));
+    shared.metrics.refresh_backups(&shared.metadata.image().backups, shared.env.now_ms());
     shared.objects.refresh(shared.partitions.appended_bytes());
     shared.objects.cost.refresh(shared.env.elapsed());
     match TextEncoder::new().encode_to_string(&registry.gather()) {

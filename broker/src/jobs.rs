@@ -28,6 +28,7 @@ pub enum Job {
     Checkpoint,
     MetadataTrim,
     MetadataRead,
+    MetadataCheck,
     WalCollection,
     FormerWalCollection,
     Balancing,
@@ -52,6 +53,7 @@ impl Job {
             Job::Checkpoint => "checkpoint",
             Job::MetadataTrim => "metadata_trim",
             Job::MetadataRead => "metadata_read",
+            Job::MetadataCheck => "metadata_check",
             Job::WalCollection => "wal_collection",
             Job::FormerWalCollection => "former_wal_collection",
             Job::Balancing => "balancing",
@@ -65,7 +67,15 @@ impl Job {
     }
 
     fn runs_on_controller(self) -> bool {
-        matches!(self, Job::Collection | Job::Sweep | Job::Checkpoint | Job::MetadataTrim | Job::Balancing)
+        matches!(
+            self,
+            Job::Collection
+                | Job::Sweep
+                | Job::Checkpoint
+                | Job::MetadataTrim
+                | Job::MetadataCheck
+                | Job::Balancing
+        )
     }
 
     /// Whether the attempts can be more than [`FORGOTTEN_AFTER`] apart.

@@ -11,7 +11,10 @@ use prometheus::{
 };
 
 use self::usage::UsageMetrics;
+use towpath_wire::private::BackupDestination;
+
 use crate::config::Limits;
+use crate::metadata::entry::Backups;
 
 /// Seconds; from a tail read out of memory to a long poll.
 const REQUEST_SECONDS_BUCKETS: [f64; 12] =
@@ -52,7 +55,10 @@ pub struct ServerMetrics {
     pub fetch_sessions_evicted: IntCounter,
     /// `job_failing_seconds{task}`. Prometheus uses the label `job` for the scraped target.
     pub failing_jobs: IntGaugeVec,
+    pub metadata_repairs: IntCounter,
     pub backup_age_seconds: IntGauge,
+    destination_age_seconds: IntGaugeVec,
+    destination_failing: IntGaugeVec,
     pub usage: UsageMetrics,
     resident: Gauge,
     cpu_seconds: Gauge,
@@ -114,6 +120,20 @@ impl ServerMetrics {
             )?,
             backup_age_seconds: make
                 .gauge("backup_age_seconds", "Age of the newest finished backup, or -1 without one")?,
+            destination_age_seconds: make.gauges(
+                "backup_destination_age_seconds",
+                "Age of the newest complete backup at each destination, or -1 without one",
+                "destination",
+            )?,
+            destination_failing: make.gauges(
+                "backup_destination_failing",
+                "1 if the last backup to a destination has failed or was partial",
+                "destination",
+            )?,
+            metadata_repairs: make.counter(
+                "metadata_repairs_total",
+                "Number of checkpoints that have replaced a missing or corrupt object of the metadata log",
+            )?,
             usage: UsageMetrics::new(&make)?,
             resident: make.float("resident_bytes", "Resident memory of the process")?,
             cpu_seconds: make.float("cpu_seconds", "User and system CPU time of the process")?,
@@ -125,6 +145,18 @@ impl ServerMetrics {
     pub fn answered(&self, api: &str, took: Duration) {
         self.requests.with_label_values(&[api]).inc();
         self.request_seconds.with_label_values(&[api]).observe(took.as_secs_f64());
+    }
+
+    /// Called at each scrape.
+    pub fn refresh_backups(&self, backups: &Backups, now_ms: i64) {
+        let seconds = |age_ms: Option<u64>| age_ms.map_or(-1, |ms| (ms / 1_000) as i64);
+        self.backup_age_seconds.set(seconds(backups.age_ms(now_ms)));
+        self.destination_age_seconds.reset();
+        self.destination_failing.reset();
+        for BackupDestination { url, age_ms, failing_ms } in backups.destinations(now_ms) {
+            self.destination_age_seconds.with_label_values(&[&url]).set(seconds(age_ms));
+            self.destination_failing.with_label_values(&[&url]).set(failing_ms.is_some().into());
+        }
     }
 
     /// Reads the process's own figures; called at each scrape. A system without `/proc` shows none.

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use towpath_env::Env;
+use towpath_env::{Env, Problem};
+use towpath_shared_log::CheckedStore;
 
 use crate::api::fetch::session::FetchSessions;
 use crate::api::produce::lingering::KafkaJsActivity;
@@ -35,6 +37,10 @@ pub struct Shared {
     pub env: Env,
     /// URL of the object store.
     pub store_url: String,
+    /// The store as the metadata log uses it.
+    pub checked_store: Arc<CheckedStore>,
+    /// Why the broker has stopped acknowledging records, if a store has lost a guarantee.
+    pub store_violation: watch::Sender<Option<Problem>>,
     /// Who can log in with a password.
     pub users: Users,
     /// Judges the access tokens of others; `None`: no listener takes them.

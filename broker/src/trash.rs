@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use towpath_env::Problem;
 use uuid::Uuid;
 
-use crate::backup::{COMMAND_POLLING, Location, stopped_brokers};
+use crate::backup::{COMMAND_POLLING, Location};
 use crate::metadata::config::{ConfigDef, DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETENTION};
 use crate::metadata::entry::PARTITIONS_MAX;
 use crate::metadata::entry::trash_changed::{TrashChanged, TrashStep};
@@ -118,7 +118,7 @@ impl SteadyClock {
             let offset_ms =
                 known.get(&deletion).copied().unwrap_or(now_ms.max(topic.deleted_ms) - elapsed_ms);
             self.offsets_ms.insert(deletion, offset_ms);
-            now_ms.min(offset_ms + elapsed_ms)
+            image.backups.expiry_clock_ms(now_ms.min(offset_ms + elapsed_ms))
         })
     }
 }
@@ -180,7 +180,7 @@ pub enum TopicRestore {
 /// With `replaces`, a newer topic of the name goes to the trash in the same step, so that no client can create
 /// another one in between.
 pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Result<TopicRestore, Problem> {
-    let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
+    let metadata = store.open_metadata().await?;
     let image = metadata.image();
     let all = if retention_ms(&image) == 0 { Vec::new() } else { list(&image) };
     let mut matching = all.clone();
@@ -204,6 +204,7 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
     match metadata.propose_all(entries).await {
         Ok(_) => {
             let is_served = await_confirmation(&metadata, topic.id).await;
+            metadata.checkpoint_if_stopped().await;
             Ok(TopicRestore::Restored { topic, replaced: replaced.map(|newer| newer.id), is_served })
         }
         Err(ProposeError::Rejected(Rejection::TopicExists(name))) => blocked(
@@ -220,7 +221,7 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
 /// Until a broker has read the entry, it appends to the replaced topic.
 async fn await_confirmation(metadata: &Metadata, topic_id: Uuid) -> bool {
     let confirmed = metadata.wait_for(|image| !image.backups.unconfirmed_topics.contains(&topic_id));
-    stopped_brokers(&metadata.image()).is_none()
+    !metadata.image().has_only_sealed_wals()
         && metadata.set_polling(COMMAND_POLLING).await.is_ok()
         && timeout(CONFIRMATION_TIMEOUT, confirmed).await.is_ok()
 }

@@ -414,15 +414,33 @@ groups:
           description: >-
             Consumers stop at the offsets of these objects. Damage in an internal topic can also stop groups and transactions.
           fix: Run `towpath broker status`, which names the offsets, and then `towpath broker audit` with `--repair-from`.
+      - alert: TowpathBrokerMetadataRepaired
+        expr: increase(towpath_broker_metadata_repairs_total[1h]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: An object of the metadata log of {{ $labels.job }} was missing or corrupt
+          description: >-
+            A checkpoint has replaced the object, so no metadata is lost. The cause may also have damaged segments.
+          fix: Find out what deletes or changes the store's objects with `towpath doctor`, and run `towpath broker audit`.
       - alert: TowpathBrokerBackupStale
-        expr: max by (job) (towpath_broker_backup_age_seconds) > 2 * 86400
+        expr: max by (job, destination) (towpath_broker_backup_destination_age_seconds) > 2 * 86400
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old
+          summary: The last backup of {{ $labels.job }} in {{ $labels.destination }} is {{ $value | humanizeDuration }} old
           description: >-
-            The newest backup is more than two days old. A cluster that has never had a backup does not raise this alert.
-          fix: Run `towpath broker backup`, and check why its schedule has failed.
+            The newest complete backup at a destination is more than two days old. A cluster that has never had a backup does
+            not raise this alert.
+          fix: Run `towpath broker backup`, and check its schedule. If you have deleted the destination, add `--forget`.
+      - alert: TowpathBrokerBackupFailing
+        expr: max by (job, destination) (towpath_broker_backup_destination_failing) > 0
+        for: 90m
+        labels: { severity: ticket }
+        annotations:
+          summary: The backups of {{ $labels.job }} to {{ $labels.destination }} fail
+          description: >-
+            The last backup to a destination has failed or was partial, and none has succeeded in the 90 minutes since.
+          fix: Run `towpath broker backup` with that destination, and follow its fix.
       - alert: TowpathBrokerJobFailing
         expr: towpath_broker_job_failing_seconds > 0
         for: 5m

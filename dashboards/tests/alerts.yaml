@@ -348,13 +348,29 @@ tests:
       - expr: ALERTS{job="east"}
         eval_time: 9m
         exp_samples: []
+  - name: A failing destination fires after its second hourly failure, and a repaired metadata log for an hour.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_broker_backup_destination_failing{job="east", destination="far"}', values: 1x100 0x20 }
+      - { series: 'towpath_broker_backup_destination_failing{job="east", destination="near"}', values: 1x60 0x60 }
+      - { series: 'towpath_broker_metadata_repairs_total{job="east", instance="a"}', values: 0x50 1x70 }
+    promql_expr_test:
+      - expr: count by (alertname, destination) (ALERTS{alertstate="firing", job="east"})
+        eval_time: 95m
+        exp_samples:
+          - { labels: '{alertname="TowpathBrokerBackupFailing", destination="far"}', value: 1 }
+          - { labels: '{alertname="TowpathBrokerMetadataRepaired"}', value: 1 }
+      - expr: ALERTS{job="east"}
+        eval_time: 119m
+        exp_samples: []
   - name: Damage and a stale backup fire once for a cluster, and resolve. A cluster without backups is silent.
     interval: 1m
     input_series:
       - { series: 'towpath_broker_damaged_objects{job="east", instance="a"}', values: 1x7 0 }
       - { series: 'towpath_broker_damaged_objects{job="east", instance="b"}', values: 1x7 0 }
-      - { series: 'towpath_broker_backup_age_seconds{job="east", instance="a"}', values: 172801+60x7 30 }
-      - { series: 'towpath_broker_backup_age_seconds{job="west", instance="c"}', values: -1x8 }
+      - { series: 'towpath_broker_backup_destination_age_seconds{job="east", destination="far"}', values: 172801+60x7 30 }
+      - { series: 'towpath_broker_backup_destination_age_seconds{job="east", destination="near"}', values: 4x8 }
+      - { series: 'towpath_broker_backup_destination_age_seconds{job="west", destination="new"}', values: -1x8 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing", job=~"east|west"})
         eval_time: 6m

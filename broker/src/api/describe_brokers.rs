@@ -9,6 +9,7 @@ use towpath_wire::private::{
 
 use super::routing::Routing;
 use crate::config::address;
+use crate::metadata::entry::Origin;
 use crate::metadata::{Format, Image, MemberState, Placement, TransferRecord};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
@@ -82,6 +83,12 @@ pub async fn handle(broker: &Shared, ctx: &ClientContext) -> DescribeBrokersResp
         has_previous_format: image.format < Format::V2,
         backup_age_ms: image.backups.age_ms(broker.env.now_ms()),
         separate_backup_age_ms: image.backups.separate_age_ms(broker.env.now_ms()),
+        destinations: image.backups.destinations(broker.env.now_ms()),
+        expiry_paused_ms: image.backups.origin.as_ref().and_then(|origin| {
+            let remaining_ms =
+                origin.expiry_resumes_ms.map_or(Origin::EXPIRY_PAUSE_MS, |ms| ms - broker.env.now_ms());
+            u64::try_from(remaining_ms).ok()
+        }),
         damaged: gaps.iter().map(|gap| gap.describe(&image)).collect(),
     };
     let status = BrokersStatus {

@@ -28,7 +28,7 @@ pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
 pub mod describe_acls;
-mod describe_brokers;
+pub(crate) mod describe_brokers;
 pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStore};
 use towpath_env::Env;
+use towpath_shared_log::CHECK_FOLDER;
 
 use super::{Account, AuditError, Finding, FindingKind};
 use crate::metadata::{Contents, Image, ObjectId, WalImage};
@@ -185,7 +186,7 @@ pub(super) fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'s
 }
 
 fn orphan_finding(name: &str) -> Finding {
-    let what = "unreferenced for longer than two grace periods; the broker's next sweep should delete it";
+    let what = "unreferenced for longer than two grace periods";
     Finding::of(FindingKind::Orphan, name, what)
 }
 
@@ -228,7 +229,7 @@ fn classify(
         ["topic-use", _] => ("the topics that clients request", None),
         ["staging", _] if listed.old => orphan(name, listed),
         ["staging", _] => ("produce requests in transit between zones", None),
-        ["probe", _, ..] if listed.old => orphan(name, listed),
+        ["probe", _, ..] if listed.old && !name.starts_with(CHECK_FOLDER) => orphan(name, listed),
         ["probe", _, ..] => ("start-up probes", None),
         [folder, _, ..] => match LINKER_FOLDERS.iter().find(|(known, _)| known == folder) {
             Some((_, what)) => (*what, None),

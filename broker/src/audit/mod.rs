@@ -33,7 +33,7 @@ use towpath_wire::private::DamagedOffsets;
 use self::account::Listing;
 use self::assess::{Assessment, assess};
 use self::index::{Unsealed, unseal_all};
-pub use self::repair::{accept_loss, repair};
+pub use self::repair::{accept_loss, repair, repair_restored};
 use crate::metadata::{Contents, Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
 use crate::partition::{is_snapshot, snapshot_keys};
 use crate::storage::{SegmentError, SegmentStore, Stores, open_by_url};
@@ -80,6 +80,10 @@ pub struct Audit {
     pub accepted_gaps: Vec<DamagedOffsets>,
     /// The objects that this command has copied from a backup or rebuilt.
     pub repaired: Vec<String>,
+    /// The URLs at which the metadata knows of backups.
+    pub destinations: Vec<String>,
+    /// The backups and destinations that may have lost offsets, but could not be searched.
+    pub unsearched: Vec<String>,
     #[serde(skip)]
     assessment: Assessment,
 }
@@ -292,6 +296,8 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         lost: Vec::new(),
         accepted_gaps: image.damage.accepted.iter().map(|gap| gap.describe(&image)).collect(),
         repaired: Vec::new(),
+        destinations: image.backups.kept.keys().cloned().collect(),
+        unsearched: Vec::new(),
         assessment,
     };
     audit.count_losses(&image);

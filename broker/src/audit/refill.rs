@@ -1,43 +1,87 @@
-//! Finds the batches of a gap in a backup that lacks the damaged segment itself. Merging keeps replacing
-//! segments, so a backup often has the same batches in the segments' predecessors.
+//! Finds the batches of a gap in the backups. Merging keeps replacing segments, so a backup that lacks the damaged
+//! segment often has the same batches in the segment's predecessors.
+//!
+//! The search reads every backup until no offset is missing, because only then may the audit say that none has a copy.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use towpath_env::Problem;
 use towpath_wire::batch::Batch;
 
+use super::assess::DamagedObject;
 use super::salvage::{Salvaged, salvage};
-use crate::backup::{Location, backup_key, list_backups};
-use crate::metadata::config::{BrokerDefaults, TopicSettings};
+use crate::backup::{Backup, Location, backup_key, list_backups};
 use crate::metadata::entry::Gap;
 use crate::metadata::{Image, ObjectId, PartitionId, SegmentRange, Span};
 
-pub(super) struct Backups<'a> {
-    location: &'a Location,
-    /// Of the newest backup, and of the newest complete one.
-    images: Vec<Image>,
+/// The result of a search.
+#[derive(Default)]
+pub(super) struct Copies<'a> {
+    /// In the order in which they were found.
+    copies: Vec<Copy<'a>>,
+    /// The backups that may have further offsets, each with the reason why it was not searched.
+    pub unsearched: Vec<String>,
 }
 
-impl<'a> Backups<'a> {
-    pub async fn open(location: &'a Location, store_url: &str) -> Result<Backups<'a>, Problem> {
-        let mut backups = list_backups(location, "").await?;
-        // A plain copy of the store has the same ID, but may have other records.
-        backups.retain(|backup| backup.store == store_url);
-        let mut chosen = Vec::from_iter(backups.last());
-        chosen.extend(backups.iter().rfind(|backup| backup.is_complete));
-        chosen.dedup();
-        let mut images = Vec::new();
-        for backup in chosen {
-            images.push(backup.image(location).await?);
+/// A segment of a backup, and the missing offsets that it has.
+struct Copy<'a> {
+    location: &'a Location,
+    object: ObjectId,
+    ranges: Vec<SegmentRange>,
+    offsets: Vec<Gap>,
+}
+
+struct Search<'a, 'b> {
+    store_url: &'b str,
+    image: &'b Image,
+    missing: Vec<Gap>,
+    /// The ranges that were already read at the current destination. Most backups share them.
+    tried: HashSet<(ObjectId, PartitionId)>,
+    found: Copies<'a>,
+}
+
+impl<'a> Copies<'a> {
+    pub async fn search(
+        destinations: &'a [Location],
+        store_url: &str,
+        image: &Image,
+        damaged: &BTreeMap<ObjectId, DamagedObject>,
+    ) -> Result<Copies<'a>, Problem> {
+        let missing = damaged.values().flat_map(|object| object.gaps.clone()).collect();
+        let mut search =
+            Search { store_url, image, missing, tried: HashSet::new(), found: Copies::default() };
+        for location in destinations {
+            search.tried.clear();
+            // The copy of a corrupt segment may be corrupt in another place.
+            search
+                .read(location, image, damaged.values().flat_map(|object| object.ranges.clone()).collect())
+                .await?;
+            search.in_backups(location).await?;
         }
-        Ok(Backups { location, images })
+        if search.missing.is_empty() {
+            search.found.unsearched.clear();
+        }
+        Ok(search.found)
     }
 
-    /// Replaces those parts of the gaps that a backup has.
+    /// Replaces those parts of the gaps that the search has found.
     pub async fn refill(&self, image: &Image, salvaged: &mut [Salvaged]) -> Result<(), Problem> {
         let originals = Vec::from_iter(salvaged.iter().map(|left| (left.batches.len(), left.gaps.clone())));
-        self.fill_all(image, salvaged).await?;
+        for copy in &self.copies {
+            let is_wanted =
+                |offsets: &Gap| salvaged.iter().flat_map(|left| &left.gaps).any(|gap| contains(gap, offsets));
+            if !copy.offsets.iter().any(is_wanted) {
+                continue;
+            }
+            for intact in salvage(image, &copy.ranges, &content(copy.location, copy.object).await?) {
+                let partition = (intact.range.topic_id, intact.range.partition);
+                for offsets in copy.offsets.iter().filter(|offsets| offsets.partition == partition) {
+                    salvaged.iter_mut().for_each(|left| fill(left, offsets, &intact));
+                }
+            }
+        }
         // After a compaction, a backup would bring back values whose tombstones may be gone. Such a backup has more
         // bytes than the range.
         for (left, (batches, gaps)) in salvaged.iter_mut().zip(originals) {
@@ -50,82 +94,170 @@ impl<'a> Backups<'a> {
         }
         Ok(())
     }
+}
 
-    async fn fill_all(&self, image: &Image, salvaged: &mut [Salvaged]) -> Result<(), Problem> {
-        let mut by_partition: HashMap<PartitionId, &mut Salvaged> =
-            salvaged.iter_mut().map(|left| ((left.range.topic_id, left.range.partition), left)).collect();
-        for backup in self.images.iter().filter(|backup| has_same_history(backup, image)) {
-            let gaps = Vec::from_iter(by_partition.values().flat_map(|left| left.gaps.clone()));
-            let mut by_object = BTreeMap::<ObjectId, Vec<SegmentRange>>::new();
-            for gap in gaps {
-                for range in self.ranges_in(backup, gap).await? {
-                    by_object.entry(range.object).or_default().push(range);
+impl<'a> Search<'a, '_> {
+    async fn in_backups(&mut self, location: &'a Location) -> Result<(), Problem> {
+        if self.missing.is_empty() {
+            return Ok(());
+        }
+        let listed = list_backups(location, "").await?;
+        let mut unreadable = listed.unreadable;
+        let mut has_reused_offsets = false;
+        for backup in listed.backups.iter().rev() {
+            if self.missing.is_empty() {
+                break;
+            }
+            match backup.image(location).await? {
+                None => unreadable.push(backup.name.clone()),
+                Some(stored) if !self.shares_history(location, backup, &stored) => {}
+                Some(stored) if stored.damage.wal_lost_version != self.image.damage.wal_lost_version => {
+                    has_reused_offsets = true;
+                }
+                Some(stored) => {
+                    let ranges = self.ranges_in(location, &stored).await?;
+                    self.read(location, &stored, ranges).await?;
                 }
             }
-            for (object, mut ranges) in by_object {
-                ranges.dedup();
-                for copy in salvage(backup, &ranges, &self.content(object).await?) {
-                    if copy.gaps.is_empty()
-                        && let Some(left) = by_partition.get_mut(&(copy.range.topic_id, copy.range.partition))
-                    {
-                        fill(left, &copy);
+        }
+        if has_reused_offsets {
+            let url = &location.url;
+            let cause = "whose offsets may have been assigned again; restore one as a new cluster to read it";
+            self.found
+                .unsearched
+                .push(format!("the backups at {url} from before the loss of a WAL, {cause}"));
+        }
+        let describe =
+            |name| format!("backup {name} at {}, whose metadata is missing or corrupt", location.url);
+        self.found.unsearched.extend(unreadable.into_iter().map(describe));
+        Ok(())
+    }
+
+    /// A restore and a disk that was rolled back both assign offsets again.
+    fn shares_history(&self, location: &Location, backup: &Backup, stored: &Image) -> bool {
+        let image = self.image;
+        if stored.store_id == image.store_id {
+            // A plain copy of the store has the same ID, but may have other records.
+            let newest_ms = image.backups.kept.get(&location.url).and_then(|kept| kept.newest_ms);
+            let is_own = backup.store == self.store_url || newest_ms >= Some(backup.began_ms);
+            return is_own && stored.version <= image.version;
+        }
+        let ancestors = &image.backups.ancestors;
+        let Some(shared_version) = ancestors.get(&stored.store_id) else { return false };
+        // Until a broker serves a restored store, all of its offsets are its parent's.
+        let is_unchanged_child = image.brokers.is_empty() && ancestors.values().max() == Some(shared_version);
+        stored.version <= *shared_version || is_unchanged_child
+    }
+
+    async fn ranges_in(&self, location: &Location, backup: &Image) -> Result<Vec<SegmentRange>, Problem> {
+        let mut all = Vec::new();
+        for gap in &self.missing {
+            let Some(stored) = backup.segments(gap.partition.0, gap.partition.1) else { continue };
+            let mut ranges = Vec::new();
+            for span in
+                stored.spans_from(gap.first_offset).take_while(|it| it.base_offset() <= gap.last_offset)
+            {
+                match span {
+                    Span::Range(range) => ranges.push(*range),
+                    Span::Page(page) => {
+                        let sealed =
+                            page.decode_whole(content(location, page.object.id).await?).unwrap_or_default();
+                        ranges.extend(sealed.iter().map(|it| it.range));
                     }
                 }
+            }
+            ranges.retain(|range| {
+                range.last_offset >= gap.first_offset && range.base_offset <= gap.last_offset
+            });
+            // Only the size of a compacted range shows whether a copy has the right batches.
+            ranges.retain(|range| !may_be_compacted(backup, range) || may_be_compacted(self.image, range));
+            all.extend(ranges);
+        }
+        Ok(all)
+    }
+
+    /// Notes the missing offsets that these ranges of `backup` have.
+    async fn read(
+        &mut self,
+        location: &'a Location,
+        backup: &Image,
+        ranges: Vec<SegmentRange>,
+    ) -> Result<(), Problem> {
+        let mut by_object = BTreeMap::<ObjectId, Vec<SegmentRange>>::new();
+        for range in ranges {
+            if self.tried.insert((range.object, (range.topic_id, range.partition))) {
+                by_object.entry(range.object).or_default().push(range);
+            }
+        }
+        for (object, ranges) in by_object {
+            let mut offsets = Vec::new();
+            for intact in salvage(self.image, &ranges, &content(location, object).await?) {
+                for available in self.available_in(backup, &intact) {
+                    offsets.extend(remove(
+                        &mut self.missing,
+                        available.partition,
+                        available.first_offset..=available.last_offset,
+                    ));
+                }
+            }
+            if !offsets.is_empty() {
+                self.found.copies.push(Copy { location, object, ranges, offsets });
             }
         }
         Ok(())
     }
 
-    async fn ranges_in(&self, backup: &Image, gap: Gap) -> Result<Vec<SegmentRange>, Problem> {
-        let mut ranges = Vec::new();
-        let Some(stored) = backup.segments(gap.partition.0, gap.partition.1) else { return Ok(ranges) };
-        for span in stored.spans_from(gap.first_offset).take_while(|it| it.base_offset() <= gap.last_offset) {
-            match span {
-                Span::Range(range) => ranges.push(*range),
-                Span::Page(page) => {
-                    let sealed = page.decode_whole(self.content(page.object.id).await?).unwrap_or_default();
-                    ranges.extend(sealed.iter().map(|it| it.range));
-                }
-            }
+    /// The offsets of a backup's range, without those that are damaged there, or that its cluster had given up.
+    fn available_in(&self, backup: &Image, intact: &Salvaged) -> Vec<Gap> {
+        let range = &intact.range;
+        let mut available = vec![Gap::within(range, range.base_offset, range.last_offset)];
+        let log_start = backup.partition(range.topic_id, range.partition).map_or(0, |it| it.log_start);
+        remove(&mut available, (range.topic_id, range.partition), 0..=log_start - 1);
+        let given_up = backup.damage.accepted.iter().filter(|gap| !self.image.damage.accepted.contains(gap));
+        for gap in intact.gaps.iter().chain(given_up) {
+            remove(&mut available, gap.partition, gap.first_offset..=gap.last_offset);
         }
-        ranges.retain(|range| range.last_offset >= gap.first_offset && range.base_offset <= gap.last_offset);
-        Ok(ranges)
-    }
-
-    async fn content(&self, object: ObjectId) -> Result<Bytes, Problem> {
-        Ok(self.location.get(&backup_key(object)).await?.unwrap_or_default())
+        available
     }
 }
 
-/// A restore, a disk that was rolled back, and the loss of a WAL all assign offsets again.
-fn has_same_history(backup: &Image, image: &Image) -> bool {
-    backup.store_id == image.store_id
-        && backup.version <= image.version
-        && backup.damage.wal_lost_version == image.damage.wal_lost_version
+async fn content(location: &Location, object: ObjectId) -> Result<Bytes, Problem> {
+    Ok(location.get(&backup_key(object)).await?.unwrap_or_default())
 }
 
-/// A pass rewrites ranges before it advances `compacted_to`.
 fn may_be_compacted(image: &Image, range: &SegmentRange) -> bool {
-    let Some(topic) = image.topic_by_id(range.topic_id) else { return true };
-    let compacts = |node_id: &i32| {
-        TopicSettings::of(&topic.configs, BrokerDefaults::of(&image.broker_configs, *node_id)).cleanup.compact
-    };
-    image.brokers.keys().any(compacts)
-        || image.partition(topic.id, range.partition).is_some_and(|it| it.compacted_to > range.base_offset)
+    image.may_be_compacted((range.topic_id, range.partition), range.base_offset)
 }
 
-fn fill(left: &mut Salvaged, copy: &Salvaged) {
-    for gap in std::mem::take(&mut left.gaps) {
-        let first = gap.first_offset.max(copy.range.base_offset);
-        let last = gap.last_offset.min(copy.range.last_offset);
-        if first > last {
-            left.gaps.push(gap);
+/// Removes these offsets from `gaps`, and returns the parts that it has removed.
+fn remove(gaps: &mut Vec<Gap>, partition: PartitionId, offsets: RangeInclusive<i64>) -> Vec<Gap> {
+    let mut removed = Vec::new();
+    for gap in std::mem::take(gaps) {
+        let first_offset = gap.first_offset.max(*offsets.start());
+        let last_offset = gap.last_offset.min(*offsets.end());
+        if gap.partition != partition || first_offset > last_offset {
+            gaps.push(gap);
             continue;
         }
+        removed.push(Gap { first_offset, last_offset, ..gap });
+        let rest =
+            [Gap { last_offset: first_offset - 1, ..gap }, Gap { first_offset: last_offset + 1, ..gap }];
+        gaps.extend(rest.into_iter().filter(|gap| gap.first_offset <= gap.last_offset));
+    }
+    removed
+}
+
+fn contains(gap: &Gap, offsets: &Gap) -> bool {
+    gap.partition == offsets.partition && (gap.first_offset..=gap.last_offset).contains(&offsets.first_offset)
+}
+
+fn fill(left: &mut Salvaged, offsets: &Gap, copy: &Salvaged) {
+    for filled in remove(&mut left.gaps, offsets.partition, offsets.first_offset..=offsets.last_offset) {
+        let inside = copy
+            .batches
+            .iter()
+            .filter(|batch| (filled.first_offset..=filled.last_offset).contains(&batch.last_offset()));
         // A slice would keep the backup's whole object in memory.
-        let inside = copy.batches.iter().filter(|batch| (first..=last).contains(&batch.last_offset()));
         left.batches.extend(inside.flat_map(|batch| Batch::new(Bytes::copy_from_slice(batch.bytes()))));
-        let rest = [Gap { last_offset: first - 1, ..gap }, Gap { first_offset: last + 1, ..gap }];
-        left.gaps.extend(rest.into_iter().filter(|gap| gap.first_offset <= gap.last_offset));
     }
 }

@@ -1,6 +1,7 @@
 //! Ends the damage that an audit has found, while the brokers run.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use towpath_env::Problem;
@@ -8,10 +9,10 @@ use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 
 use super::assess::{DamagedObject, content};
 use super::lost_state::{States, states_of};
-use super::refill::Backups;
+use super::refill::Copies;
 use super::salvage::{Salvaged, salvage};
 use super::{Audit, FindingKind, Options, audit};
-use crate::backup::{Location, backup_key};
+use crate::backup::{Location, Restored, backup_key};
 use crate::metadata::entry::{DamageChanged, Entry, Gap, IndexUnsealed, SegmentsMerged};
 use crate::metadata::{Format, Image, Metadata, ObjectId, SegmentRange, Span};
 use crate::partition::log_state::LogState;
@@ -20,21 +21,23 @@ use crate::storage::{Cover, SegmentBuilder, SegmentStore, disagreement, footer_o
 struct Repair<'a> {
     store: &'a Location,
     segments: SegmentStore,
-    backups: Option<Backups<'a>>,
+    destinations: &'a [Location],
+    /// What the backups have of the offsets that the last audit has missed.
+    copies: Copies<'a>,
     options: Options,
     /// The keys of the objects that were copied, rebuilt or replaced without a loss.
     repaired: Vec<String>,
 }
 
 /// Ends the damage that loses no offset, with the help of the backups, and returns the audit of the result.
-pub async fn repair(store: &Location, backups: &Location, options: Options) -> Result<Audit, Problem> {
-    let mut repair = Repair::open(store, Some(backups), options).await?;
+pub async fn repair(store: &Location, destinations: &[Location], options: Options) -> Result<Audit, Problem> {
+    let mut repair = Repair::new(store, destinations, options)?;
     // A repaired index page can reveal damaged segments.
     loop {
         let audit = repair.audit().await?;
         let repaired_before = repair.repaired.len();
         repair.replace_checkpoints(&audit).await?;
-        repair.copy_back(backups, &audit).await?;
+        repair.copy_back(&audit).await?;
         if repair.repaired.len() == repaired_before {
             repair.rebuild(&audit).await?;
         }
@@ -44,26 +47,46 @@ pub async fn repair(store: &Location, backups: &Location, options: Options) -> R
     }
 }
 
+/// Completes the restore of a damaged backup with what can be rebuilt, and with the other backups at its destination.
+pub async fn repair_restored(
+    store: &Location,
+    from: &Location,
+    restored: &mut Restored,
+) -> Result<(), Problem> {
+    let is_record_object = |key: &String| key.starts_with("objects/");
+    if !restored.damaged.iter().any(is_record_object) {
+        return Ok(());
+    }
+    // The restore has copied corrupt segments too, and orphans do not matter here.
+    let options = Options { checksums: true, grace: Duration::from_hours(24) };
+    let audit = repair(store, std::slice::from_ref(from), options).await?;
+    restored.damaged.retain(|key| !is_record_object(key));
+    restored.damaged.extend(audit.assessment.objects.into_keys().map(backup_key));
+    Ok(())
+}
+
 /// Rebuilds index pages, and replaces each damaged segment with its intact batches and those of the backups, if
 /// exactly `count` offsets are lost. Returns the audit of the result.
 pub async fn accept_loss(
     store: &Location,
-    backups: Option<&Location>,
+    destinations: &[Location],
     count: u64,
     options: Options,
 ) -> Result<Audit, Problem> {
-    let mut repair = Repair::open(store, backups, options).await?;
+    let mut repair = Repair::new(store, destinations, options)?;
     let mut audit = repair.audit().await?;
-    if let Some(backups) = backups {
-        repair.copy_back(backups, &audit).await?;
-    }
+    repair.copy_back(&audit).await?;
     if !repair.repaired.is_empty() {
         audit = repair.audit().await?;
     }
     if audit.lost_offsets != count {
+        let instead = destinations.first().map(|first| format!(", but with --repair-from {}", first.url));
         return Err(Problem::new(
             format!("the number of lost offsets is {}, not {count}; none was given up", audit.lost_offsets),
-            "run the audit without --accept-loss, and check the offsets that it lists",
+            format!(
+                "run the audit without --accept-loss{}, and check its result",
+                instead.unwrap_or_default()
+            ),
         ));
     }
     repair.replace_checkpoints(&audit).await?;
@@ -71,7 +94,7 @@ pub async fn accept_loss(
     if assessment.objects.is_empty() && assessment.pages.is_empty() {
         return repair.audit().await;
     }
-    let metadata = repair.open_metadata().await?;
+    let metadata = store.open_metadata().await?;
     if metadata.image().format < Format::V2 {
         return Err(Problem::new(
             "the store's previous format cannot record a loss",
@@ -94,30 +117,25 @@ pub async fn accept_loss(
 }
 
 impl<'a> Repair<'a> {
-    async fn open(
+    fn new(
         store: &'a Location,
-        backups: Option<&'a Location>,
+        destinations: &'a [Location],
         options: Options,
     ) -> Result<Repair<'a>, Problem> {
-        let backups = match backups {
-            Some(location) => Some(Backups::open(location, &store.url).await?),
-            None => None,
-        };
         let segments = SegmentStore::uncached(&store.store, &store.env)?;
-        Ok(Repair { store, segments, backups, options, repaired: Vec::new() })
-    }
-
-    async fn open_metadata(&self) -> Result<Metadata, Problem> {
-        Metadata::open_existing(self.store.store.clone(), self.store.env.clone()).await
+        Ok(Repair { store, segments, destinations, copies: Copies::default(), options, repaired: Vec::new() })
     }
 
     /// An offset that the backups have does not count as lost.
-    async fn audit(&self) -> Result<Audit, Problem> {
+    async fn audit(&mut self) -> Result<Audit, Problem> {
         let audited = audit(self.store.store.clone(), self.store.env.clone(), self.options).await;
         let mut audit = audited.map_err(|error| error.problem())?;
         audit.repaired = self.repaired.clone();
-        if self.backups.is_some() && audit.lost_offsets > 0 {
-            let image = self.open_metadata().await?.image();
+        if !self.destinations.is_empty() && audit.lost_offsets > 0 {
+            let image = self.store.open_metadata().await?.image();
+            self.copies =
+                Copies::search(self.destinations, &self.store.url, &image, &audit.assessment.objects).await?;
+            audit.unsearched = self.copies.unsearched.clone();
             for (id, object) in &mut audit.assessment.objects {
                 let salvaged = self.salvage(&image, *id, &object.ranges).await?;
                 object.gaps = salvaged.into_iter().flat_map(|left| left.gaps).collect();
@@ -135,9 +153,7 @@ impl<'a> Repair<'a> {
     ) -> Result<Vec<Salvaged>, Problem> {
         let mut salvaged =
             salvage(image, ranges, &content(&self.segments, object).await.map_err(interrupted)?);
-        if let Some(backups) = &self.backups {
-            backups.refill(image, &mut salvaged).await?;
-        }
+        self.copies.refill(image, &mut salvaged).await?;
         Ok(salvaged)
     }
 
@@ -154,15 +170,17 @@ impl<'a> Repair<'a> {
         Ok(())
     }
 
-    async fn copy_back(&mut self, backups: &Location, audit: &Audit) -> Result<(), Problem> {
+    async fn copy_back(&mut self, audit: &Audit) -> Result<(), Problem> {
         for (id, object) in &audit.assessment.objects {
             let key = SegmentStore::segment_key(*id);
-            if !self.repaired.contains(&key)
-                && let Some(copy) = backups.get(&backup_key(*id)).await?
-                && object.matches(&copy)
-            {
-                self.store.put_verified(&key, copy).await?;
-                self.repaired.push(key);
+            for destination in self.destinations {
+                if !self.repaired.contains(&key)
+                    && let Some(copy) = destination.get(&backup_key(*id)).await?
+                    && object.matches(&copy)
+                {
+                    self.store.put_verified(&key, copy).await?;
+                    self.repaired.push(key.clone());
+                }
             }
         }
         Ok(())
@@ -175,7 +193,7 @@ impl<'a> Repair<'a> {
         if assessment.objects.is_empty() && assessment.pages.is_empty() {
             return Ok(());
         }
-        let metadata = self.open_metadata().await?;
+        let metadata = self.store.open_metadata().await?;
         for page in assessment.pages.iter().filter(|page| page.placeholders.is_empty()) {
             metadata.propose(Entry::IndexUnsealed(page.entry.clone())).await.map_err(interrupted)?;
             self.repaired.push(SegmentStore::segment_key(page.entry.page.object.id));

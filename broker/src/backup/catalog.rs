@@ -7,25 +7,34 @@
 //! backups/NAME       a summary; it is written last, and deleted first
 //! checkpoints/NAME   the metadata
 //! contents/NAME      the objects and files that the backup needs
+//! spares/…           a second copy of each of these three, because no other object could replace them
 //! objects/ID         a segment or an index object
 //! files/HASH         one version of an object of the linking service
 //! ```
 //! No folder has a name that a broker uses, so a broker that is started here by mistake deletes nothing.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
 use uuid::Uuid;
 
+use super::copy::OBJECTS_IN_FLIGHT;
+use super::location::WriteError;
 use super::{Location, backup_key};
 use crate::metadata::{Image, Incarnation, ObjectId, portable};
 
 const OWNER: &str = "backup-of";
 const RUNNING: &str = "running";
-const FOLDERS: [&str; 4] = ["checkpoints", "contents", "objects", "files"];
+const SUMMARIES: &str = "backups";
+const CHECKPOINTS: &str = "checkpoints";
+const CONTENTS: &str = "contents";
+/// Everything that a summary refers to.
+const FOLDERS: [&str; 6] =
+    [CHECKPOINTS, CONTENTS, "spares/checkpoints", "spares/contents", "objects", "files"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
@@ -42,32 +51,59 @@ pub struct Backup {
     pub topics: usize,
     /// False if the store had missing or corrupt objects, of which no earlier backup had a copy.
     pub is_complete: bool,
+    /// For how long the destination keeps its backups. Version 0.6 has recorded no period, and no spares.
+    pub keep_ms: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Contents {
     pub objects: Vec<ObjectId>,
+    /// The objects without an intact copy. A corrupt copy may still have intact batches.
+    #[serde(default)]
+    pub damaged: Vec<ObjectId>,
     /// The key at the destination, by the key in the store.
     pub files: BTreeMap<String, String>,
 }
 
+/// The key of one of a backup's own objects, and of its spare.
+fn keys(folder: &str, name: &str) -> [String; 2] {
+    [format!("{folder}/{name}"), format!("spares/{folder}/{name}")]
+}
+
+/// Reads the first intact one of two objects that were written [`with_digest`].
+pub(super) async fn read_either(at: &Location, keys: &[String; 2]) -> Result<Option<Bytes>, Problem> {
+    for key in keys {
+        if let Some(content) = at.get(key).await?.as_ref().and_then(without_digest) {
+            return Ok(Some(content));
+        }
+    }
+    Ok(None)
+}
+
 impl Backup {
-    fn key(&self, folder: &str) -> String {
-        format!("{folder}/{}", self.name)
+    /// The keys of the summary, the checkpoint and the contents, each with that of its spare.
+    pub(super) fn own_keys(&self) -> [[String; 2]; 3] {
+        [SUMMARIES, CHECKPOINTS, CONTENTS].map(|folder| keys(folder, &self.name))
     }
 
-    pub(crate) async fn image(&self, at: &Location) -> Result<Image, Problem> {
-        portable::decode_image(self.read(at, &self.key("checkpoints")).await?)
+    /// `None` if the checkpoint and its spare are missing or corrupt.
+    pub(crate) async fn image(&self, at: &Location) -> Result<Option<Image>, Problem> {
+        read_either(at, &keys(CHECKPOINTS, &self.name)).await?.map(portable::decode_image).transpose()
     }
 
-    pub(super) async fn contents(&self, at: &Location) -> Result<Contents, Problem> {
-        from_json(at, &self.key("contents"), &self.read(at, &self.key("contents")).await?)
+    /// `None` if the contents and their spare are missing or corrupt.
+    pub(super) async fn contents(&self, at: &Location) -> Result<Option<Contents>, Problem> {
+        let keys = keys(CONTENTS, &self.name);
+        read_either(at, &keys).await?.map(|content| from_json(at, &keys[0], &content)).transpose()
     }
 
-    /// Reads an object that was written [`with_digest`].
-    async fn read(&self, at: &Location, key: &str) -> Result<Bytes, Problem> {
-        let content = at.get(key).await?;
-        content.as_ref().and_then(without_digest).ok_or_else(|| unusable(at, key, &self.key("backups")))
+    /// All keys that the backup needs, apart from its summary. Fails if they are unknown.
+    pub(super) async fn needed_keys(&self, at: &Location) -> Result<Vec<String>, Problem> {
+        let contents = self.contents(at).await?.ok_or_else(|| blocks_expiry(at, CONTENTS, &self.name))?;
+        let mut needed = Vec::from_iter(contents.objects.into_iter().chain(contents.damaged).map(backup_key));
+        needed.extend(contents.files.into_values());
+        needed.extend([CHECKPOINTS, CONTENTS].into_iter().flat_map(|folder| keys(folder, &self.name)));
+        Ok(needed)
     }
 
     pub(super) async fn write(
@@ -75,15 +111,24 @@ impl Backup {
         at: &Location,
         image: &Image,
         contents: &Contents,
-    ) -> Result<(), Problem> {
-        at.put_verified(&self.key("checkpoints"), with_digest(&portable::encode_image(image))).await?;
-        at.put_verified(&self.key("contents"), with_digest(&to_json(contents)?)).await?;
-        at.put_verified(&self.key("backups"), with_digest(&to_json(self)?)).await
+    ) -> Result<(), WriteError> {
+        let objects = [
+            (CHECKPOINTS, portable::encode_image(image)),
+            (CONTENTS, to_json(contents)?),
+            (SUMMARIES, to_json(self)?),
+        ];
+        for (folder, content) in objects {
+            let content = with_digest(&content);
+            for key in keys(folder, &self.name) {
+                at.put_verified(&key, content.clone()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The next backup deletes the objects.
     pub(super) async fn remove(&self, at: &Location) -> Result<(), Problem> {
-        at.delete(&[self.key("backups")]).await
+        at.delete(&keys(SUMMARIES, &self.name)).await
     }
 }
 
@@ -93,28 +138,20 @@ pub(super) struct Catalog {
     pub backups: Vec<Backup>,
     /// By key.
     pub sizes: HashMap<String, u64>,
+    /// Why not even the command's ID could be written, if the destination is full.
+    pub no_room: Option<Problem>,
     run_id: Bytes,
 }
 
 impl Catalog {
-    /// Reserves the destination for one store. Otherwise the scheduled backups of an empty cluster, which a
-    /// supervisor has started after the loss of the store, would expire the only copy.
     pub async fn open(
         at: &Location,
         store_url: &str,
         image: &Image,
         run_id: Uuid,
     ) -> Result<Catalog, Problem> {
-        let owner = Bytes::from(image.store_id.to_string());
-        let taken =
-            |what| Problem::new(format!("{} has {what}", at.url), "pass an empty folder or prefix to --to");
-        match at.get(OWNER).await? {
-            Some(found) if found == owner => {}
-            Some(_) => return Err(taken("the backups of another store")),
-            None if at.is_empty().await? => at.put_verified(OWNER, owner).await?,
-            None => return Err(taken("objects that are not backups")),
-        }
-        let backups = list_backups(at, "").await?;
+        let backups = list_backups(at, "").await?.backups;
+        reserve(at, backups.last(), image.store_id).await?;
         // A plain copy of the store, or a disk that was rolled back, has the same ID.
         if let Some(newest) = backups.last()
             && (newest.store != store_url || newest.version > image.version)
@@ -125,14 +162,12 @@ impl Catalog {
             ));
         }
         let run_id = Bytes::from(run_id.to_string());
-        at.put(RUNNING, run_id.clone()).await?;
-        let mut sizes = HashMap::new();
-        for folder in FOLDERS {
-            sizes.extend(
-                at.list(folder).await?.into_iter().map(|object| (object.location.into(), object.size)),
-            );
-        }
-        Ok(Catalog { backups, sizes, run_id })
+        let no_room = match at.put(RUNNING, run_id.clone()).await {
+            Ok(()) => None,
+            Err(WriteError::Full(problem)) => Some(problem),
+            Err(WriteError::Other(problem)) => return Err(problem),
+        };
+        Ok(Catalog { backups, sizes: list_sizes(at).await?, no_room, run_id })
     }
 
     /// Fails once another backup has begun. That backup deletes the objects that it has listed, unless it finds a
@@ -147,11 +182,19 @@ impl Catalog {
         ))
     }
 
+    /// Makes every backup in progress fail. Unlike a new ID, this needs no free space.
+    pub async fn cancel_running(&self, at: &Location) -> Result<(), Problem> {
+        at.delete(&[RUNNING.to_owned()]).await
+    }
+
     /// The keys that a backup at `now_ms` need not read again. All backups share an object, so its corruption
     /// would spoil them all. Each key therefore has one moment in every period at which it is due.
     pub async fn verified_keys(&self, at: &Location, now_ms: i64, period_ms: i64) -> HashSet<String> {
         let Some(previous) = self.backups.last() else { return HashSet::new() };
-        let mut keys = needed_keys(at, std::slice::from_ref(previous)).await.unwrap_or_default();
+        let Ok(Some(Contents { objects, files, .. })) = previous.contents(at).await else {
+            return HashSet::new();
+        };
+        let mut keys = HashSet::from_iter(objects.into_iter().map(backup_key).chain(files.into_values()));
         keys.retain(|key| {
             let phase = f64::from(crc32c::crc32c(key.as_bytes())) / f64::from(u32::MAX);
             let period_at = |ms: i64| (ms as f64 / period_ms.max(1) as f64 + phase) as i64;
@@ -159,60 +202,112 @@ impl Catalog {
         });
         keys
     }
-
-    /// Deletes the backups that began before `oldest_ms`, and returns the others. It deletes only objects that
-    /// were listed before the newest backup began, so it cannot harm a backup that begins meanwhile.
-    pub async fn expire(&self, at: &Location, oldest_ms: i64) -> Result<Vec<Backup>, Problem> {
-        let mut kept = list_backups(at, "").await?;
-        for expired in kept.extract_if(.., |backup| backup.began_ms < oldest_ms) {
-            expired.remove(at).await?;
-        }
-        let needed = needed_keys(at, &kept).await?;
-        let unneeded: Vec<_> = self.sizes.keys().filter(|key| !needed.contains(*key)).cloned().collect();
-        at.delete(&unneeded).await?;
-        Ok(kept)
-    }
 }
 
-fn unusable(at: &Location, key: &str, summary_key: &str) -> Problem {
+/// Reserves the destination for one store. Otherwise the scheduled backups of an empty cluster, which a
+/// supervisor has started after the loss of the store, would expire the only copy.
+async fn reserve(at: &Location, newest: Option<&Backup>, store_id: Uuid) -> Result<(), Problem> {
+    let owner = Bytes::from(store_id.to_string());
+    let found = at.get(OWNER).await?;
+    if found.as_ref() == Some(&owner) {
+        return Ok(());
+    }
+    // The reservation itself may be missing or corrupt.
+    let is_available = match newest {
+        Some(backup) => backup.image(at).await?.is_some_and(|image| image.store_id == store_id),
+        None => at.is_empty().await?,
+    };
+    if is_available {
+        return Ok(at.put_verified(OWNER, owner).await?);
+    }
+    let what = if found.is_some() || newest.is_some() {
+        "the backups of another store"
+    } else {
+        "objects that are not backups"
+    };
+    Err(Problem::new(format!("{} has {what}", at.url), "pass an empty folder or prefix to --to"))
+}
+
+/// The size of each object that a summary can refer to, by key.
+pub(super) async fn list_sizes(at: &Location) -> Result<HashMap<String, u64>, Problem> {
+    let mut sizes = HashMap::new();
+    for folder in FOLDERS {
+        sizes.extend(at.list(folder).await?.into_iter().map(|object| (object.location.into(), object.size)));
+    }
+    Ok(sizes)
+}
+
+/// Nothing shows which objects that backup needs, so none may be deleted.
+fn blocks_expiry(at: &Location, folder: &str, name: &str) -> Problem {
+    let [summary, spare] = keys(SUMMARIES, name);
     Problem::new(
-        format!("{}/{key} is missing or corrupt", at.url),
-        format!("that backup is unusable; delete {summary_key}, and run the command again"),
+        format!("{}/{folder}/{name} is missing or corrupt, and has no intact spare", at.url),
+        format!("give up that backup: delete {summary} and any {spare}, and run the command again"),
     )
 }
 
-async fn needed_keys(at: &Location, backups: &[Backup]) -> Result<HashSet<String>, Problem> {
-    let mut keys = HashSet::new();
-    for backup in backups {
-        let Contents { objects, files } = backup.contents(at).await?;
-        keys.extend(objects.into_iter().map(backup_key).chain(files.into_values()));
-        keys.extend([backup.key("checkpoints"), backup.key("contents")]);
-    }
-    Ok(keys)
+#[derive(Default)]
+pub(crate) struct Listed {
+    /// Oldest first.
+    pub backups: Vec<Backup>,
+    /// The names of the backups without an intact summary, in ascending order.
+    pub unreadable: Vec<String>,
 }
 
-/// The backups whose names begin with `prefix`, oldest first.
-pub(crate) async fn list_backups(at: &Location, prefix: &str) -> Result<Vec<Backup>, Problem> {
-    let mut backups = Vec::<Backup>::new();
-    for object in at.list("backups").await? {
-        if object.location.filename().is_some_and(|name| name.starts_with(prefix))
-            && let Some(content) = at.get(object.location.as_ref()).await?
-        {
-            let key = object.location.as_ref();
-            let summary = without_digest(&content).ok_or_else(|| unusable(at, key, key))?;
-            backups.push(from_json(at, key, &summary)?);
+impl Listed {
+    pub(super) fn require_readable(self, at: &Location) -> Result<Vec<Backup>, Problem> {
+        match self.unreadable.first() {
+            Some(name) => Err(blocks_expiry(at, SUMMARIES, name)),
+            None => Ok(self.backups),
         }
     }
-    backups.sort_by_key(|backup| (backup.version, backup.began_ms));
-    Ok(backups)
+}
+
+/// The backups whose names begin with `prefix`.
+pub(crate) async fn list_backups(at: &Location, prefix: &str) -> Result<Listed, Problem> {
+    let mut names = BTreeSet::new();
+    for folder in [SUMMARIES, "spares/backups"] {
+        let objects = at.list(folder).await?;
+        names.extend(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned));
+    }
+    names.retain(|name| name.starts_with(prefix));
+    let mut reads =
+        stream::iter(names)
+            .map(|name| async move {
+                read_either(at, &keys(SUMMARIES, &name)).await.map(|summary| (name, summary))
+            })
+            .buffered(OBJECTS_IN_FLIGHT);
+    let mut listed = Listed::default();
+    while let Some((name, summary)) = reads.try_next().await? {
+        let [key, spare] = keys(SUMMARIES, &name);
+        if let Some(summary) = summary {
+            listed.backups.push(from_json(at, &key, &summary)?);
+        } else if at.get(&key).await?.is_some() || at.get(&spare).await?.is_some() {
+            // Otherwise the backup has expired since the listing.
+            listed.unreadable.push(name);
+        }
+    }
+    listed.backups.sort_by_key(|backup| (backup.version, backup.began_ms));
+    Ok(listed)
+}
+
+/// Whether this is a destination of backups, and not a broker's store.
+pub async fn has_backups(at: &Location) -> Result<bool, Problem> {
+    Ok(at.get(OWNER).await?.is_some() || !at.list(SUMMARIES).await?.is_empty())
 }
 
 /// The newest backup whose name begins with `prefix`.
 pub async fn find_backup(at: &Location, prefix: &str) -> Result<Backup, Problem> {
-    if let Some(backup) = list_backups(at, prefix).await?.pop() {
+    let Listed { mut backups, mut unreadable } = list_backups(at, prefix).await?;
+    let found = backups.pop();
+    if let Some(name) = unreadable.pop().filter(|name| found.as_ref().is_none_or(|found| found.name < *name))
+    {
+        return Err(cannot_restore(at, SUMMARIES, &name).await);
+    }
+    if let Some(backup) = found {
         return Ok(backup);
     }
-    let backups = list_backups(at, "").await?;
+    let backups = list_backups(at, "").await?.backups;
     let (Some(oldest), Some(newest)) = (backups.first(), backups.last()) else {
         let fix = "pass the URL that `towpath broker backup --to` had";
         return Err(Problem::new(format!("{} has no finished backup", at.url), fix));
@@ -221,6 +316,26 @@ pub async fn find_backup(at: &Location, prefix: &str) -> Result<Backup, Problem>
         format!("{} has no backup whose name begins with {prefix}", at.url),
         format!("choose a name in its folder `backups`, from {} to {}", oldest.name, newest.name),
     ))
+}
+
+/// The metadata of a backup that is about to be restored.
+pub(super) async fn require_image(at: &Location, backup: &Backup) -> Result<Image, Problem> {
+    match backup.image(at).await? {
+        Some(image) => Ok(image),
+        None => Err(cannot_restore(at, CHECKPOINTS, &backup.name).await),
+    }
+}
+
+/// Another backup lacks some records, so only the operator may choose it.
+async fn cannot_restore(at: &Location, folder: &str, name: &str) -> Problem {
+    let backups = list_backups(at, "").await.unwrap_or_default().backups;
+    let earlier = backups.iter().rfind(|other| *other.name < *name);
+    let fix = match earlier.or(backups.iter().find(|other| other.name != name)) {
+        Some(other) => format!("restore the nearest backup with --backup {}", other.name),
+        None => "restore that object from a version of the bucket, or pass another destination to --from"
+            .to_owned(),
+    };
+    Problem::new(format!("{}/{folder}/{name} is missing or corrupt, and has no intact spare", at.url), fix)
 }
 
 pub(super) fn with_digest(content: &[u8]) -> Bytes {

@@ -1,5 +1,5 @@
 //! The controller's work for commands: it takes the cut that a backup has requested, ends a backup whose command
-//! has disappeared, and confirms the restore of a topic.
+//! has disappeared, confirms the restore of a topic, and limits the pause of expiry in a restored cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::cut;
 use crate::metadata::Entry;
-use crate::metadata::entry::{BackupChanged, BackupStep};
+use crate::metadata::entry::{BackupChanged, BackupStep, Origin};
 use crate::shared::Shared;
 
 /// A backup that is not renewed for this long stops pinning objects.
@@ -44,7 +44,10 @@ pub async fn serve(broker: Arc<Shared>) {
                 continue;
             };
             let recorded = async {
-                let entry = BackupChanged { destination: destination.clone(), id: backup.id, step: step? };
+                let mut entry = BackupChanged::new(destination, backup.id, step?);
+                if entry.step == BackupStep::Abandoned {
+                    entry.failed_ms = Some(broker.env.now_ms() - ABANDONED_AFTER.as_millis() as i64);
+                }
                 broker.metadata.propose(Entry::BackupChanged(entry)).await.map_err(|error| error.problem())
             };
             if let Err(problem) = recorded.await {
@@ -57,6 +60,16 @@ pub async fn serve(broker: Arc<Shared>) {
             && let Err(error) = crate::trash::confirm_restores(&broker, &image).await
         {
             tracing::warn!(%error, "cannot confirm the restore of a topic yet; retrying");
+        }
+        if let Some(origin) =
+            image.backups.origin.as_ref().filter(|origin| origin.expiry_resumes_ms.is_none())
+            && image.is_controller(broker.config.node_id)
+        {
+            let step =
+                BackupStep::Served { expiry_resumes_ms: broker.env.now_ms() + Origin::EXPIRY_PAUSE_MS };
+            // The pause continues until a later round has succeeded.
+            let entry = BackupChanged::new(&origin.destination, Uuid::nil(), step);
+            let _ = broker.metadata.propose(Entry::BackupChanged(entry)).await;
         }
         drop(image);
         // Nothing else makes an idle single broker read the entries of a command.

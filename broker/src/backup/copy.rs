@@ -14,8 +14,9 @@ use towpath_env::Problem;
 
 use super::Location;
 use super::catalog::{with_digest, without_digest};
-use crate::metadata::{IndexObject, PartitionId};
-use crate::storage::is_intact;
+use super::location::WriteError;
+use crate::metadata::{IndexObject, IndexPage, PartitionId};
+use crate::storage::{footer_of, is_intact};
 
 pub(super) const OBJECTS_IN_FLIGHT: usize = 32;
 /// Reading the objects back doubles this memory.
@@ -31,6 +32,7 @@ pub struct Progress {
     pub reused_bytes: u64,
 }
 
+#[derive(Clone)]
 pub(super) struct Item {
     pub from_key: String,
     pub to_key: String,
@@ -38,18 +40,21 @@ pub(super) struct Item {
     pub kind: Kind,
 }
 
+#[derive(Clone)]
 pub(super) enum Kind {
     /// `live` is `None` if the segment has no dead ranges. Damage in a dead range does not matter.
     Segment {
         live: Option<HashSet<PartitionId>>,
     },
     Index(IndexObject),
+    /// An object that may be a segment of these unreadable pages. It is copied only if its footer allows that.
+    Candidate(Arc<[IndexPage]>),
     /// An object without a checksum of its own. Its copy gets a digest.
     File,
 }
 
 impl Item {
-    fn is_intact(&self, content: &Bytes) -> bool {
+    pub fn is_intact(&self, content: &Bytes) -> bool {
         match &self.kind {
             Kind::File => without_digest(content).is_some(),
             _ if content.len() as u64 != self.size_bytes => false,
@@ -57,8 +62,34 @@ impl Item {
                 is_intact(content, |id| live.as_ref().is_none_or(|live| live.contains(id)))
             }
             Kind::Index(index) => index.is_in(content),
+            Kind::Candidate(_) => is_intact(content, |_| true),
         }
     }
+
+    /// `content` is the original's, or `None` if that is missing.
+    fn is_needed(&self, content: Option<&Bytes>) -> bool {
+        let Kind::Candidate(lost) = &self.kind else { return true };
+        let Some(footer) = content.and_then(|content| footer_of(content)) else { return false };
+        lost.iter().any(|page| {
+            let mut stored = footer.get(&page.partition).into_iter().flat_map(|pages| pages.iter());
+            stored.any(|stored| (page.base_offset..=page.last_offset).contains(&stored.last_offset))
+        })
+    }
+}
+
+/// The keys at the origin of the objects that have no intact copy.
+#[derive(Default)]
+pub(super) struct Uncopied {
+    /// Missing or corrupt.
+    pub damaged: Vec<String>,
+    /// The candidates that belong to no unreadable page.
+    pub unneeded: Vec<String>,
+}
+
+enum Outcome {
+    Intact,
+    Damaged,
+    Unneeded,
 }
 
 pub(super) struct Copier {
@@ -74,11 +105,14 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    /// Returns the keys of the objects that are missing or corrupt in `from`. The others are copied anyway.
-    pub async fn copy_all(self: &Arc<Self>, items: Vec<Item>) -> Result<Vec<String>, Problem> {
+    /// A damaged object does not keep the others from being copied.
+    pub async fn copy_all(self: &Arc<Self>, items: Vec<Item>) -> Result<Uncopied, WriteError> {
         let bytes = |items: &[Item]| items.iter().map(|item| item.size_bytes).sum::<u64>();
         let (known, new): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| {
-            self.verified.contains(&item.to_key) && self.existing.get(&item.to_key) == Some(&item.size_bytes)
+            // The segments are found through the copies of the index objects, so those are always verified.
+            !matches!(item.kind, Kind::Index(_))
+                && self.verified.contains(&item.to_key)
+                && self.existing.get(&item.to_key) == Some(&item.size_bytes)
         });
         self.progress.send_modify(|progress| {
             progress.total_bytes += bytes(&known) + bytes(&new);
@@ -90,38 +124,52 @@ impl Copier {
             let (copier, memory) = (Arc::clone(self), Arc::clone(&memory));
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let _memory = memory.acquire_many(item.size_bytes.min(BYTES_IN_FLIGHT.into()) as u32).await;
-                copier.copy(item).await
+                copier.copy(&item).await.map(|outcome| (item.from_key, outcome))
             }))
         });
         let mut running = FuturesUnordered::new();
-        let mut damaged = Vec::new();
+        let mut uncopied = Uncopied::default();
         loop {
             let room = self.window.load(Ordering::Relaxed).saturating_sub(running.len());
             running.extend(waiting.by_ref().take(room));
-            let Some(result) = running.next().await else { return Ok(damaged) };
-            damaged.extend(result.map_err(|error| Problem::without_fix(format!("bug: {error}")))??);
+            let Some(result) = running.next().await else { return Ok(uncopied) };
+            match result.map_err(|error| Problem::without_fix(format!("bug: {error}")))?? {
+                (_, Outcome::Intact) => {}
+                (key, Outcome::Damaged) => uncopied.damaged.push(key),
+                (key, Outcome::Unneeded) => uncopied.unneeded.push(key),
+            }
         }
     }
 
-    /// Returns the key if the object is missing or corrupt.
-    async fn copy(&self, item: Item) -> Result<Option<String>, Problem> {
+    async fn copy(&self, item: &Item) -> Result<Outcome, WriteError> {
+        let has_copy = self.existing.contains_key(&item.to_key);
         // An interrupted command may have written the object without reading it back.
-        if self.existing.contains_key(&item.to_key)
-            && self.to.get(&item.to_key).await?.is_some_and(|content| item.is_intact(&content))
+        if has_copy
+            && let Some(copy) = self.to.get(&item.to_key).await?
+            && item.is_intact(&copy)
+            && item.is_needed(Some(&copy))
         {
             self.progress.send_modify(|progress| progress.reused_bytes += item.size_bytes);
-            return Ok(None);
+            return Ok(Outcome::Intact);
         }
-        let content = match self.from.get(&item.from_key).await? {
-            Some(content) if matches!(item.kind, Kind::File) => with_digest(&content),
-            Some(content) if item.is_intact(&content) => content,
-            _ => {
-                self.progress.send_modify(|progress| progress.total_bytes -= item.size_bytes);
-                return Ok(Some(item.from_key));
-            }
-        };
-        self.to.put_verified(&item.to_key, content).await?;
-        self.progress.send_modify(|progress| progress.copied_bytes += item.size_bytes);
-        Ok(None)
+        let mut content = self.from.get(&item.from_key).await?;
+        if matches!(item.kind, Kind::File) {
+            content = content.map(|content| with_digest(&content));
+        }
+        let is_needed = item.is_needed(content.as_ref());
+        if is_needed && let Some(content) = content.take_if(|content| item.is_intact(content)) {
+            self.to.put_verified(&item.to_key, content).await?;
+            self.progress.send_modify(|progress| progress.copied_bytes += item.size_bytes);
+            return Ok(Outcome::Intact);
+        }
+        self.progress.send_modify(|progress| progress.total_bytes -= item.size_bytes);
+        if !is_needed {
+            return Ok(Outcome::Unneeded);
+        }
+        // Most batches of a corrupt segment are usually intact.
+        if !has_copy && let Some(content) = content {
+            self.to.put_verified(&item.to_key, content).await?;
+        }
+        Ok(Outcome::Damaged)
     }
 }

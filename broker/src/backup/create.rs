@@ -13,8 +13,9 @@ use uuid::Uuid;
 use super::catalog::{Catalog, Contents, list_backups};
 use super::controller::ABANDONED_AFTER;
 use super::copy::{Copier, OBJECTS_IN_FLIGHT};
+use super::location::WriteError;
 use super::pacing::pace;
-use super::segments::{self, Direction};
+use super::segments::{self, Copied, Direction};
 use super::{Backup, Location, Progress, cut, service_files};
 use crate::metadata::entry::{BackupChanged, BackupStep, KeptBackups, RunningBackup};
 use crate::metadata::{Entry, Format, Image, Incarnation, Metadata, ProposeError, portable};
@@ -30,8 +31,8 @@ pub(crate) const COMMAND_POLLING: Polling = Polling::Adaptive { first: POLL_INTE
 pub struct BackupOptions {
     /// Unique at the destination.
     pub name: String,
-    /// Older backups are deleted once this one has finished.
-    pub keep: Duration,
+    /// Older backups are deleted once this one has finished. `None` continues the destination's period.
+    pub keep: Option<Duration>,
     /// Both are folders of one file system, so the loss of a disk destroys the backups too.
     pub shares_disk: bool,
     pub progress: watch::Sender<Progress>,
@@ -61,10 +62,25 @@ struct Cut {
 struct Run<'a> {
     store: &'a Location,
     destination: &'a Location,
-    metadata: Metadata,
+    metadata: &'a Metadata,
+    options: &'a BackupOptions,
+    began_ms: i64,
     id: Uuid,
     /// False for a stopped store of the previous format, whose brokers could not read the backup's entries.
     is_recorded: bool,
+}
+
+/// Why a run has made no backup.
+enum RunError {
+    /// The destination was full, and the run has deleted what it could.
+    MadeRoom(Problem),
+    Failed(Problem),
+}
+
+impl From<Problem> for RunError {
+    fn from(problem: Problem) -> RunError {
+        RunError::Failed(problem)
+    }
 }
 
 pub async fn create(
@@ -73,7 +89,7 @@ pub async fn create(
     options: BackupOptions,
 ) -> Result<Created, Problem> {
     let began_ms = store.env.now_ms();
-    let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
+    let metadata = store.open_metadata().await?;
     let image = metadata.image();
     let is_recorded = image.format >= Format::V2;
     if !is_recorded && stopped_brokers(&image).is_none() {
@@ -82,27 +98,49 @@ pub async fn create(
             "stop the brokers with SIGTERM, or upgrade all of them and wait a minute",
         ));
     }
-    let run = Run { store, destination, metadata, id: store.env.uuid(), is_recorded };
-    let catalog = Catalog::open(destination, &store.url, &image, run.id).await?;
-    run.record(BackupStep::Begun).await.map_err(|error| error.problem())?;
-    let result = tokio::select! {
-        biased;
-        result = Box::pin(run.copy(&catalog, began_ms, options)) => result,
-        problem = run.renew() => Err(problem),
-    };
+    let options = &options;
+    let mut run =
+        Run { store, destination, metadata: &metadata, options, began_ms, id: store.env.uuid(), is_recorded };
+    let mut result = Box::pin(run.run()).await;
+    if let Err(RunError::MadeRoom(_)) = result {
+        run.id = store.env.uuid();
+        result = Box::pin(run.run()).await;
+    }
     if result.is_err() {
         // The controller does this later if the store is unavailable now.
-        let _ = run.record(BackupStep::Abandoned).await;
+        let _ = run.record_with(BackupStep::Abandoned, Some(began_ms)).await;
     }
-    result
+    if is_recorded {
+        metadata.checkpoint_if_stopped().await;
+    }
+    result.map_err(|(RunError::MadeRoom(problem) | RunError::Failed(problem))| problem)
+}
+
+/// Lets the brokers report a backup whose destination could not even be opened.
+pub async fn record_failure(store: &Location, destination: &str) -> Result<(), Problem> {
+    let metadata = store.open_metadata().await?;
+    if metadata.image().format >= Format::V2 {
+        let abandoned = BackupChanged::new(destination, Uuid::nil(), BackupStep::Abandoned);
+        let entry = BackupChanged { failed_ms: Some(store.env.now_ms()), ..abandoned };
+        metadata.propose(Entry::BackupChanged(entry)).await.map_err(|error| error.problem())?;
+    }
+    Ok(())
+}
+
+/// The URLs at which this store, or a store from which it was restored, has backups.
+pub async fn destinations(store: &Location) -> Result<Vec<String>, Problem> {
+    let image =
+        Metadata::replay(store.store.clone(), store.env.clone()).await.map_err(|error| error.problem())?;
+    Ok(image.backups.kept.keys().cloned().collect())
 }
 
 /// Records that an operator has deleted the backups at this URL. `opened` is `None` if it cannot be opened any more.
 /// Returns whether a listing has confirmed the deletion.
 pub async fn forget(store: &Location, destination: &str, opened: Option<&Location>) -> Result<bool, Problem> {
-    let metadata = Metadata::open_existing(store.store.clone(), store.env.clone()).await?;
+    let metadata = store.open_metadata().await?;
     let mut others = metadata.image().backups.kept.clone();
-    if others.remove(destination).is_none() {
+    let was_kept = others.remove(destination).is_some();
+    if !was_kept && !metadata.image().backups.failed.contains_key(destination) {
         let known = Vec::from_iter(others.into_keys());
         let fix = if known.is_empty() {
             "check --store".to_owned()
@@ -113,11 +151,12 @@ pub async fn forget(store: &Location, destination: &str, opened: Option<&Locatio
     }
     // A deleted bucket cannot be listed.
     let listed = match opened {
-        Some(opened) => list_backups(opened, "").await.ok(),
+        Some(opened) => list_backups(opened, "").await.ok().map(|listed| listed.backups),
         None => None,
     };
     // The same backups may also be recorded under another URL.
     if let Some(oldest_ms) = listed.iter().flatten().map(|backup| backup.began_ms).min()
+        && was_kept
         && others.values().all(|other| other.oldest_ms != oldest_ms)
     {
         return Err(Problem::new(
@@ -125,22 +164,38 @@ pub async fn forget(store: &Location, destination: &str, opened: Option<&Locatio
             "delete all of its objects first",
         ));
     }
-    let entry =
-        BackupChanged { destination: destination.to_owned(), id: Uuid::nil(), step: BackupStep::Forgotten };
+    let entry = BackupChanged::new(destination, Uuid::nil(), BackupStep::Forgotten);
     metadata.propose(Entry::BackupChanged(entry)).await.map_err(|error| error.problem())?;
     Ok(listed.is_some())
 }
 
 /// `None` if a broker runs or has crashed, so that its WAL may have records.
-pub(crate) fn stopped_brokers(image: &Image) -> Option<Vec<Incarnation>> {
-    let is_sealed = image.wals.values().all(|wal| wal.wal_id.is_nil() || wal.sealed_by.is_some());
-    is_sealed.then(|| image.brokers.keys().map(|node_id| image.incarnation(*node_id)).collect())
+pub(super) fn stopped_brokers(image: &Image) -> Option<Vec<Incarnation>> {
+    image
+        .has_only_sealed_wals()
+        .then(|| image.brokers.keys().map(|node_id| image.incarnation(*node_id)).collect())
 }
 
 impl Run<'_> {
+    async fn run(&self) -> Result<Created, RunError> {
+        let catalog =
+            Catalog::open(self.destination, &self.store.url, &self.metadata.image(), self.id).await?;
+        self.record(BackupStep::Begun).await.map_err(|error| error.problem())?;
+        tokio::select! {
+            biased;
+            result = Box::pin(self.cut_and_copy(&catalog)) => result,
+            problem = self.renew() => Err(problem.into()),
+        }
+    }
+
     async fn record(&self, step: BackupStep) -> Result<(), ProposeError> {
+        self.record_with(step, None).await
+    }
+
+    async fn record_with(&self, step: BackupStep, failed_ms: Option<i64>) -> Result<(), ProposeError> {
         if self.is_recorded {
-            let entry = BackupChanged { destination: self.destination.url.clone(), id: self.id, step };
+            let entry =
+                BackupChanged { failed_ms, ..BackupChanged::new(&self.destination.url, self.id, step) };
             self.metadata.propose(Entry::BackupChanged(entry)).await?;
         }
         Ok(())
@@ -162,67 +217,98 @@ impl Run<'_> {
         catalog.require_latest(self.destination).await
     }
 
+    async fn cut_and_copy(&self, catalog: &Catalog) -> Result<Created, RunError> {
+        let cut = self.cut().await?;
+        let keep_ms = catalog.period_ms(self.options.keep, self.began_ms);
+        // One fast clock must not expire every earlier backup, so a stopped cluster's backup expires none.
+        let now_ms = cut.time_ms.map_or(self.began_ms, |time_ms| time_ms.min(self.began_ms));
+        let expiry_ms = if cut.time_ms.is_some() { now_ms.saturating_sub(keep_ms) } else { i64::MIN };
+        let (backup, damaged) = match self.copy(catalog, &cut, keep_ms).await {
+            Ok(copied) => copied,
+            Err(WriteError::Other(problem)) => return Err(problem.into()),
+            Err(WriteError::Full(problem)) => {
+                let fix = "enlarge the destination, or run the backup with a shorter --keep, which first deletes the \
+                           older backups except the newest complete one";
+                let problem = Problem::new(problem.message, fix);
+                if catalog.make_room(self.destination, expiry_ms, self.store, &cut.image).await? {
+                    return Err(RunError::MadeRoom(problem));
+                }
+                return Err(problem.into());
+            }
+        };
+        // An earlier backup may have the only intact copy of damaged records.
+        let kept =
+            catalog.expire(self.destination, if backup.is_complete { expiry_ms } else { i64::MIN }).await;
+        let kept =
+            kept.map_err(|problem| problem.within("the backup is complete, but old ones could not expire"))?;
+        let finished = KeptBackups {
+            oldest_ms: kept.iter().map(|kept| kept.began_ms).fold(self.began_ms, i64::min),
+            newest_ms: kept.iter().rfind(|kept| kept.is_complete).map(|newest| newest.began_ms.min(now_ms)),
+            shares_disk: self.options.shares_disk,
+        };
+        let failed_ms = (!backup.is_complete).then_some(self.began_ms);
+        self.record_with(BackupStep::Finished(finished), failed_ms).await.map_err(|error| error.problem())?;
+        Ok(Created {
+            backup,
+            progress: *self.options.progress.borrow(),
+            expired: catalog.backups.iter().filter(|old| !kept.contains(old)).count(),
+            kept: kept.into_iter().map(|backup| backup.name).collect(),
+            damaged,
+        })
+    }
+
+    /// Returns the finished backup, and the keys of the store's damaged objects.
     async fn copy(
         &self,
         catalog: &Catalog,
-        began_ms: i64,
-        options: BackupOptions,
-    ) -> Result<Created, Problem> {
-        let Cut { image, stopped_brokers, time_ms } = self.cut().await?;
-        let keep_ms = i64::try_from(options.keep.as_millis()).unwrap_or(i64::MAX);
+        cut: &Cut,
+        keep_ms: i64,
+    ) -> Result<(Backup, Vec<String>), WriteError> {
+        if let Some(problem) = catalog.no_room.clone() {
+            return Err(WriteError::Full(problem));
+        }
+        let Cut { image, stopped_brokers, .. } = cut;
+        self.options.progress.send_replace(Progress::default());
         let copier = Arc::new(Copier {
             from: self.store.clone(),
             to: self.destination.clone(),
             existing: catalog.sizes.clone(),
-            verified: catalog.verified_keys(self.destination, began_ms, keep_ms).await,
+            verified: catalog.verified_keys(self.destination, self.began_ms, keep_ms).await,
             window: OBJECTS_IN_FLIGHT.into(),
-            progress: options.progress,
+            progress: self.options.progress.clone(),
         });
         // First and at full speed, so that the journal is only seconds newer than the cut.
         let files = service_files::back_up(&copier).await?;
-        let copied = tokio::select! {
+        let Copied { intact, damaged } = tokio::select! {
             biased;
             never = pace(self.store, &copier.window), if stopped_brokers.is_none() => match never {},
-            copied = segments::copy(&copier, &image, Direction::Backup) => copied?,
+            copied = segments::copy(&copier, image, Direction::Backup, None) => copied?,
         };
         self.renew_once(catalog).await?;
         let backup = Backup {
-            name: options.name,
-            began_ms,
+            name: self.options.name.clone(),
+            began_ms: self.began_ms,
             version: image.version,
             cluster_id: image.cluster_id.clone(),
             store: self.store.url.clone(),
-            stopped_brokers,
+            stopped_brokers: stopped_brokers.clone(),
             topics: image.topics_by_name.values().filter(|topic| !topic.internal).count(),
-            is_complete: copied.damaged.is_empty(),
+            is_complete: damaged.is_empty(),
+            keep_ms: Some(keep_ms),
         };
-        backup.write(self.destination, &image, &Contents { objects: copied.intact, files }).await?;
-        // A backup that has replaced this one may have found no summary, and deleted this one's objects.
-        if let Err(problem) = self.renew_once(catalog).await {
-            backup.remove(self.destination).await?;
-            return Err(problem);
+        let damaged_keys = damaged.iter().copied().map(SegmentStore::segment_key).collect();
+        let mut finished =
+            backup.write(self.destination, image, &Contents { objects: intact, damaged, files }).await;
+        if finished.is_ok() {
+            // A backup that has replaced this one may have found no summary, and deleted this one's objects.
+            finished = self.renew_once(catalog).await.map_err(WriteError::Other);
         }
-        // One fast clock must not expire every earlier backup, so a stopped cluster's backup expires none.
-        let now_ms = time_ms.map_or(began_ms, |time_ms| time_ms.min(began_ms));
-        // An earlier backup may have the only intact copy of damaged records.
-        let expires = time_ms.is_some() && backup.is_complete;
-        let expiry_ms = if expires { now_ms.saturating_sub(keep_ms) } else { i64::MIN };
-        let kept = catalog.expire(self.destination, expiry_ms).await;
-        let kept =
-            kept.map_err(|problem| problem.within("the backup is complete, but old ones could not expire"))?;
-        let finished = KeptBackups {
-            oldest_ms: kept.iter().map(|kept| kept.began_ms).fold(began_ms, i64::min),
-            newest_ms: kept.iter().rfind(|kept| kept.is_complete).map(|newest| newest.began_ms.min(now_ms)),
-            shares_disk: options.shares_disk,
-        };
-        self.record(BackupStep::Finished(finished)).await.map_err(|error| error.problem())?;
-        Ok(Created {
-            backup,
-            progress: *copier.progress.borrow(),
-            expired: catalog.backups.iter().filter(|old| !kept.contains(old)).count(),
-            kept: kept.into_iter().map(|backup| backup.name).collect(),
-            damaged: copied.damaged,
-        })
+        if let Err(error) = finished {
+            // The error that has caused this matters more.
+            let _ = backup.remove(self.destination).await;
+            return Err(error);
+        }
+        Ok((backup, damaged_keys))
     }
 
     async fn cut(&self) -> Result<Cut, Problem> {

@@ -9,7 +9,9 @@ use object_store::path::Path;
 use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt};
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::advice;
+use towpath_shared_log::{CheckedStore, advice};
+
+use crate::metadata::Metadata;
 
 const RETRIES: RetryPolicy = RetryPolicy::within(Duration::from_secs(60));
 
@@ -21,7 +23,35 @@ pub struct Location {
     pub env: Env,
 }
 
+/// Why a command could not write all objects.
+#[derive(Debug)]
+pub(crate) enum WriteError {
+    /// A disk or a quota has no room.
+    Full(Problem),
+    Other(Problem),
+}
+
+impl From<Problem> for WriteError {
+    fn from(problem: Problem) -> WriteError {
+        WriteError::Other(problem)
+    }
+}
+
+impl From<WriteError> for Problem {
+    fn from(error: WriteError) -> Problem {
+        let (WriteError::Full(problem) | WriteError::Other(problem)) = error;
+        problem
+    }
+}
+
 impl Location {
+    /// For a command that appends to the metadata log beside the brokers.
+    pub(crate) async fn open_metadata(&self) -> Result<Metadata, Problem> {
+        let checked =
+            CheckedStore::new(self.store.clone(), &self.url, "command", Duration::ZERO, self.env.clone());
+        Metadata::open_existing(checked, self.env.clone()).await
+    }
+
     pub(crate) async fn get(&self, key: &str) -> Result<Option<Bytes>, Problem> {
         self.request(|| async {
             match self.store.get(&path(key)).await {
@@ -32,18 +62,32 @@ impl Location {
         .await
     }
 
-    pub(super) async fn put(&self, key: &str, content: Bytes) -> Result<(), Problem> {
-        self.request(|| async { self.store.put(&path(key), content.clone().into()).await }).await.map(drop)
+    pub(super) async fn head(&self, key: &str) -> Result<Option<ObjectMeta>, Problem> {
+        self.request(|| async {
+            match self.store.head(&path(key)).await {
+                Err(StoreError::NotFound { .. }) => Ok(None),
+                found => found.map(Some),
+            }
+        })
+        .await
+    }
+
+    pub(super) async fn put(&self, key: &str, content: Bytes) -> Result<(), WriteError> {
+        match self.retry(|| async { self.store.put(&path(key), content.clone().into()).await }).await {
+            Ok(_) => Ok(()),
+            Err(error) if advice::is_full(&error) => Err(WriteError::Full(self.problem(&error))),
+            Err(error) => Err(self.problem(&error).into()),
+        }
     }
 
     /// Puts an object, and reads it back.
-    pub(crate) async fn put_verified(&self, key: &str, content: Bytes) -> Result<(), Problem> {
+    pub(crate) async fn put_verified(&self, key: &str, content: Bytes) -> Result<(), WriteError> {
         self.put(key, content.clone()).await?;
         if self.get(key).await? == Some(content) {
             return Ok(());
         }
         let message = format!("{}/{key} differs from what was just written", self.url);
-        Err(Problem::new(message, "check that store and its disks, and run the command again"))
+        Err(Problem::new(message, "check that store and its disks, and run the command again").into())
     }
 
     pub(super) async fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>, Problem> {
@@ -78,16 +122,27 @@ impl Location {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let result = retry(&self.env, RETRIES, || async {
+        self.retry(send).await.map_err(|error| self.problem(&error))
+    }
+
+    async fn retry<T, F>(&self, send: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        retry(&self.env, RETRIES, || async {
             send().await.map_err(|error| match error {
                 // Waiting does not help against a full disk or a folder's permissions.
-                StoreError::Generic { .. } if !self.url.starts_with("file:") => Failure::Transient(error),
+                StoreError::Generic { .. } if !self.url.starts_with("file:") && !advice::is_full(&error) => {
+                    Failure::Transient(error)
+                }
                 _ => Failure::Permanent(error),
             })
-        });
-        result
-            .await
-            .map_err(|error| Problem::new(advice::message(&error), advice::fix(&error)).within(&self.url))
+        })
+        .await
+    }
+
+    fn problem(&self, error: &StoreError) -> Problem {
+        Problem::new(advice::message(error), advice::fix(error)).within(&self.url)
     }
 }
 

@@ -9,13 +9,16 @@ use serde::Serialize;
 use tokio::sync::watch;
 use towpath_env::Problem;
 
+use super::catalog::require_image;
 use super::copy::{Copier, OBJECTS_IN_FLIGHT};
 use super::create::stopped_brokers;
 use super::segments::{self, Direction};
-use super::{Backup, Location, Progress};
-use crate::metadata::entry::{FormatRaised, KeptBackups};
-use crate::metadata::portable::RestoringLog;
-use crate::metadata::{Entry, Format, Metadata};
+use super::{Backup, Location, Progress, backup_key};
+use crate::metadata::config::{BrokerDefaults, TopicSettings};
+use crate::metadata::entry::{FormatRaised, KeptBackups, Origin};
+use crate::metadata::portable::{NO_BROKER, RestoringLog};
+use crate::metadata::{Entry, Format, Image, Metadata, Span};
+use crate::trash;
 
 const MOVED: &str = "moved";
 
@@ -30,6 +33,15 @@ pub struct Restored {
     pub links: BTreeSet<String>,
     /// The objects that are missing or corrupt in the backup, and that the restored store therefore lacks.
     pub damaged: Vec<String>,
+    pub expiring: Expiring,
+}
+
+/// What will have expired when the pause of expiry ends, if the brokers start now.
+#[derive(Debug, Serialize)]
+pub struct Expiring {
+    /// The topics that lose records.
+    pub topics: Vec<String>,
+    pub deleted_topics: Vec<String>,
 }
 
 /// `original` is the store that was backed up, if it can still be opened. It is only read.
@@ -40,8 +52,8 @@ pub async fn restore(
     original: Option<&Location>,
     progress: watch::Sender<Progress>,
 ) -> Result<Restored, Problem> {
-    let mut image = backup.image(from).await?;
-    let files = backup.contents(from).await?.files;
+    let mut image = require_image(from, &backup).await?;
+    let contents = backup.contents(from).await?;
     let log = reserve(store, &backup).await?;
     let existing =
         store.list("segments").await?.into_iter().map(|object| (object.location.into(), object.size));
@@ -53,11 +65,18 @@ pub async fn restore(
         window: OBJECTS_IN_FLIGHT.into(),
         progress,
     });
-    let mut damaged = segments::copy(&copier, &image, Direction::Restore).await?.damaged;
+    let listed = contents.as_ref().map(|it| it.objects.iter().chain(&it.damaged).copied().collect());
+    let copied = segments::copy(&copier, &image, Direction::Restore, listed).await?;
+    let mut damaged = Vec::from_iter(copied.damaged.into_iter().map(backup_key));
+    // The records do not depend on the contents, but the linking service's files do.
+    damaged.extend(contents.is_none().then(|| format!("contents/{}", backup.name)));
+    let files = contents.map(|contents| contents.files).unwrap_or_default();
     let mut copies = stream::iter(files)
         .map(|(key, copy)| async move {
             match from.get(&copy).await?.as_ref().and_then(super::catalog::without_digest) {
-                Some(content) => store.put_verified(&key, content).await.map(|()| None),
+                Some(content) => {
+                    store.put_verified(&key, content).await.map(|()| None).map_err(Problem::from)
+                }
                 None => Ok(Some(key)),
             }
         })
@@ -69,10 +88,18 @@ pub async fn restore(
     let raised =
         FormatRaised { format: Format::STANDARD, readers: Vec::new(), upgraded_ms: Some(store.env.now_ms()) };
     image.apply(&Entry::FormatRaised(raised)).map_err(|rejection| rejection.problem())?;
-    image.store_id = store.env.uuid();
+    let parent = std::mem::replace(&mut image.store_id, store.env.uuid());
+    let backups = Arc::make_mut(&mut image.backups);
+    backups.ancestors.insert(parent, image.version);
+    backups.origin = Some(Origin {
+        destination: from.url.clone(),
+        began_ms: backup.began_ms,
+        expiry_clock_ms: backups.expiry_clock_ms(backup.began_ms),
+        expiry_resumes_ms: None,
+    });
     // These backups keep erased records until an operator deletes them, and `erasure check` must know that.
     let kept = KeptBackups { oldest_ms: backup.began_ms, newest_ms: None, shares_disk: false };
-    Arc::make_mut(&mut image.backups).kept.entry(from.url.clone()).or_insert(kept);
+    backups.kept.entry(from.url.clone()).or_insert(kept);
     let is_move =
         damaged.is_empty() && is_last_state(&backup, original).await && claim_move(from, &backup).await;
     if !is_move {
@@ -81,7 +108,34 @@ pub async fn restore(
     log.finish(&image).await.map_err(|error| error.problem())?;
     let links =
         image.topics_by_name.values().filter_map(|topic| topic.active_link().map(str::to_owned)).collect();
-    Ok(Restored { backup, cluster_id: image.cluster_id, progress: *copier.progress.borrow(), links, damaged })
+    let expiring = expiring(&image, store.env.now_ms() + Origin::EXPIRY_PAUSE_MS);
+    let progress = *copier.progress.borrow();
+    Ok(Restored { backup, cluster_id: image.cluster_id, progress, links, damaged, expiring })
+}
+
+fn expiring(image: &Image, until_ms: i64) -> Expiring {
+    let mut topics = Vec::new();
+    for topic in image.topics_by_name.values().filter(|topic| !topic.internal) {
+        let settings =
+            TopicSettings::of(&topic.configs, BrokerDefaults::of(&image.broker_configs, NO_BROKER));
+        let Some(retention_ms) = settings.retention_ms.filter(|_| settings.cleanup.delete) else { continue };
+        let partitions = (0..).map_while(|index| image.segments(topic.id, index));
+        let mut oldest = partitions.filter_map(|stored| stored.spans().find(|span| span.totals().bytes > 0));
+        let expires = |span: Span<'_>| {
+            let timestamp_ms = match span {
+                Span::Range(range) => range.max_timestamp_ms,
+                Span::Page(page) => page.first_timestamp_ms,
+            };
+            timestamp_ms < until_ms.saturating_sub(retention_ms)
+        };
+        if topic.mirror.as_ref().is_none_or(|mirror| topic.link().is_none() || mirror.has_own_retention)
+            && oldest.any(expires)
+        {
+            topics.push(topic.name.clone());
+        }
+    }
+    let deleted = trash::list(image).into_iter().filter(|topic| topic.expires_ms <= until_ms);
+    Expiring { topics, deleted_topics: deleted.map(|topic| topic.name).collect() }
 }
 
 async fn reserve(store: &Location, backup: &Backup) -> Result<RestoringLog, Problem> {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use towpath_env::Problem;
 
-use super::copy::{Copier, Item, Kind, OBJECTS_IN_FLIGHT};
-use crate::metadata::{Contents, Image, IndexPage, ObjectId, SealedRange, SegmentRange};
+use super::Location;
+use super::copy::{Copier, Item, Kind, OBJECTS_IN_FLIGHT, Uncopied};
+use super::location::WriteError;
+use crate::metadata::{Contents, Image, IndexPage, ObjectId, SegmentRange};
 use crate::storage::SegmentStore;
 
 /// The key of a segment or an index object at the destination of backups.
@@ -36,26 +38,32 @@ impl Direction {
     }
 }
 
-pub(super) struct Copied {
-    /// The objects that have an intact copy now.
-    pub intact: Vec<ObjectId>,
-    /// The keys of the objects that are missing or corrupt at the origin.
-    pub damaged: Vec<String>,
+/// The objects that an image needs.
+pub(super) struct Needed {
+    /// The segments that the image or a readable page lists.
+    pub segments: BTreeMap<ObjectId, Item>,
+    pub unreadable_pages: Vec<IndexPage>,
 }
 
-pub(super) async fn copy(
-    copier: &Arc<Copier>,
+pub(super) fn index_objects(image: &Image, direction: Direction) -> BTreeMap<ObjectId, Item> {
+    let item = |page: &IndexPage| {
+        let id = page.object.id;
+        (id, direction.item(id, size_of(image, id), Kind::Index(page.object)))
+    };
+    image.index_pages().iter().map(item).collect()
+}
+
+fn size_of(image: &Image, object: ObjectId) -> u64 {
+    image.objects.get(&object).map_or(0, |row| row.size_bytes)
+}
+
+/// Reads the index pages at `at`, under the keys that `key_of` returns.
+pub(super) async fn find_needed(
     image: &Image,
     direction: Direction,
-) -> Result<Copied, Problem> {
-    let size_of = |object| image.objects.get(&object).map_or(0, |row| row.size_bytes);
-    let index_item =
-        |page: &IndexPage| direction.item(page.object.id, size_of(page.object.id), Kind::Index(page.object));
-    let indexes: BTreeMap<_, _> =
-        image.index_pages().iter().map(|page| (page.object.id, index_item(page))).collect();
-    let mut intact: Vec<_> = indexes.keys().copied().collect();
-    let mut damaged = copier.copy_all(indexes.into_values().collect()).await?;
-
+    at: &Location,
+    key_of: fn(ObjectId) -> String,
+) -> Result<Needed, Problem> {
     let mut segments = BTreeMap::new();
     let mut add = |range: &SegmentRange, size_bytes| {
         let item = segments.entry(range.object).or_insert_with(|| {
@@ -72,29 +80,82 @@ pub(super) async fn copy(
             live.insert((range.topic_id, range.partition));
         }
     };
-    let mut reads = Vec::new();
+    let mut pages = Vec::new();
     for (_, _, partition) in image.partitions_in_order() {
-        partition.ranges().iter().for_each(|range| add(range, size_of(range.object)));
-        let pages = partition.pages().iter().map(|page| (*page, index_item(page)));
-        reads.extend(pages.filter(|(_, item)| !damaged.contains(&item.from_key)));
+        partition.ranges().iter().for_each(|range| add(range, size_of(image, range.object)));
+        pages.extend_from_slice(partition.pages());
     }
-    let mut pages =
-        stream::iter(reads).map(|(page, item)| read_page(copier, page, item)).buffered(OBJECTS_IN_FLIGHT);
-    while let Some(ranges) = pages.try_next().await? {
-        ranges.iter().for_each(|sealed| add(&sealed.range, sealed.object.size_bytes));
+    let mut reads = stream::iter(pages)
+        .map(|page| async move { at.get(&key_of(page.object.id)).await.map(|content| (page, content)) })
+        .buffered(OBJECTS_IN_FLIGHT);
+    let mut unreadable_pages = Vec::new();
+    while let Some((page, content)) = reads.try_next().await? {
+        match page.decode_whole(content.unwrap_or_default()) {
+            Ok(ranges) => ranges.iter().for_each(|sealed| add(&sealed.range, sealed.object.size_bytes)),
+            Err(_) => unreadable_pages.push(page),
+        }
     }
-    intact.extend(segments.keys());
-    damaged.extend(copier.copy_all(segments.into_values().collect()).await?);
-    let damaged_keys: HashSet<_> = damaged.iter().collect();
-    intact.retain(|object| !damaged_keys.contains(&direction.keys(*object).0));
-    Ok(Copied { intact, damaged })
+    Ok(Needed { segments, unreadable_pages })
 }
 
-/// Reads the copy, because the original may have been lost since an earlier backup.
-async fn read_page(copier: &Copier, page: IndexPage, item: Item) -> Result<Vec<SealedRange>, Problem> {
-    let content = copier.to.get(&item.to_key).await?.unwrap_or_default();
-    page.decode_whole(content).map_err(|_| {
-        let message = format!("{}/{} is corrupt", copier.to.url, item.to_key);
-        Problem::new(message, "delete that object, and run the command again")
-    })
+/// The keys that a backup of this image needs at its destination. `None` if the store is known to have damage.
+pub(super) async fn keys_of_intact_store(
+    store: &Location,
+    image: &Image,
+) -> Result<Option<HashSet<String>>, Problem> {
+    let needed = find_needed(image, Direction::Backup, store, SegmentStore::segment_key).await?;
+    if !needed.unreadable_pages.is_empty() || !image.damage.found.is_empty() {
+        return Ok(None);
+    }
+    let objects = needed.segments.into_keys().chain(index_objects(image, Direction::Backup).into_keys());
+    Ok(Some(objects.map(backup_key).collect()))
+}
+
+pub(super) struct Copied {
+    /// The objects that have an intact copy now.
+    pub intact: Vec<ObjectId>,
+    /// The objects that are missing or corrupt at the origin.
+    pub damaged: Vec<ObjectId>,
+}
+
+/// `listed` has all objects of the origin that can belong to the image, if that is known.
+pub(super) async fn copy(
+    copier: &Arc<Copier>,
+    image: &Image,
+    direction: Direction,
+    listed: Option<HashSet<ObjectId>>,
+) -> Result<Copied, WriteError> {
+    let indexes = index_objects(image, direction);
+    let mut objects = Vec::from_iter(indexes.keys().copied());
+    let mut damaged = copier.copy_all(indexes.into_values().collect()).await?.damaged;
+    // Reads the copies, because an original may have been lost since an earlier backup.
+    let (origin_folder, copy_key): (_, fn(ObjectId) -> String) = match direction {
+        Direction::Backup => ("segments", backup_key),
+        Direction::Restore => ("objects", SegmentStore::segment_key),
+    };
+    let Needed { mut segments, unreadable_pages } =
+        find_needed(image, direction, &copier.to, copy_key).await?;
+    // The audit rebuilds an unreadable page from the footers of its segments, so those must be copied too.
+    if !unreadable_pages.is_empty() {
+        let lost: Arc<[IndexPage]> = unreadable_pages.into();
+        for found in copier.from.list(origin_folder).await? {
+            if let Some(id) = found.location.filename().and_then(|name| name.parse().ok()).map(ObjectId)
+                && listed.as_ref().is_none_or(|listed| listed.contains(&id))
+                && image.objects.get(&id).is_none_or(|row| row.sealed_ranges > 0)
+            {
+                segments
+                    .entry(id)
+                    .or_insert_with(|| direction.item(id, found.size, Kind::Candidate(lost.clone())));
+            }
+        }
+    }
+    objects.extend(segments.keys());
+    let Uncopied { damaged: damaged_segments, unneeded } =
+        copier.copy_all(segments.into_values().collect()).await?;
+    damaged.extend(damaged_segments);
+    let (damaged_keys, unneeded_keys) = (HashSet::<_>::from_iter(damaged), HashSet::<_>::from_iter(unneeded));
+    objects.retain(|object| !unneeded_keys.contains(&direction.keys(*object).0));
+    let (damaged, intact) =
+        objects.into_iter().partition(|object| damaged_keys.contains(&direction.keys(*object).0));
+    Ok(Copied { intact, damaged })
 }

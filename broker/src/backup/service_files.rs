@@ -4,11 +4,14 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use object_store::ObjectMeta;
 use towpath_env::Problem;
 
 use super::Location;
+use super::catalog::with_digest;
 use super::copy::{Copier, Item, Kind};
+use super::location::WriteError;
 use crate::storage::attributes_of;
 
 const FOLDERS: [&str; 5] = ["linker", "evidence", "evidence-secrets", "sources", "topic-use"];
@@ -18,7 +21,7 @@ const ATTEMPTS_MAX: usize = 10;
 const INDEX_DIGITS: usize = 20;
 
 /// Returns the key of each copy, by the key of its original.
-pub(super) async fn back_up(copier: &Arc<Copier>) -> Result<BTreeMap<String, String>, Problem> {
+pub(super) async fn back_up(copier: &Arc<Copier>) -> Result<BTreeMap<String, String>, WriteError> {
     let mut attempted = HashSet::new();
     let mut earlier = list(&copier.from).await?;
     for _ in 0..ATTEMPTS_MAX {
@@ -26,7 +29,7 @@ pub(super) async fn back_up(copier: &Arc<Copier>) -> Result<BTreeMap<String, Str
         let mut items: Vec<_> = without_holes(&earlier, &listed).map(item).collect();
         let files = items.iter().map(|item| (item.from_key.clone(), item.to_key.clone())).collect();
         items.retain(|item| attempted.insert(item.to_key.clone()));
-        let deleted = copier.copy_all(items).await?;
+        let deleted = copier.copy_all(items).await?.damaged;
         if deleted.is_empty() {
             return Ok(files);
         }
@@ -39,7 +42,8 @@ pub(super) async fn back_up(copier: &Arc<Copier>) -> Result<BTreeMap<String, Str
     Err(Problem::new(
         "the linking service's objects were deleted faster than they were copied",
         "run the backup again",
-    ))
+    )
+    .into())
 }
 
 async fn list(store: &Location) -> Result<Vec<ObjectMeta>, Problem> {
@@ -71,6 +75,13 @@ fn log_index(object: &ObjectMeta) -> Option<(&str, u64)> {
     let (folder, name) =
         object.location.as_ref().rsplit_once('/').filter(|(_, name)| name.len() == INDEX_DIGITS)?;
     Some((folder, name.parse().ok()?))
+}
+
+/// The content for the copy, if the store still has that version of the object.
+pub(super) async fn read_version(store: &Location, copy: &Item) -> Result<Option<Bytes>, Problem> {
+    let content = store.get(&copy.from_key).await?;
+    let is_same = store.head(&copy.from_key).await?.is_some_and(|object| item(&object).to_key == copy.to_key);
+    Ok(content.filter(|_| is_same).map(|content| with_digest(&content)))
 }
 
 /// The service overwrites some objects, so each version has its own copy.

@@ -34,12 +34,15 @@ pub(super) async fn expire_periodically(inner: Arc<Inner>) {
 
 pub(super) fn expire_all(inner: &Inner) {
     let mut outcome = Ok(());
+    let backups =
+        inner.backing.metadata().map(|metadata| metadata.image().backups.clone()).unwrap_or_default();
     for group in inner.all() {
         inner.change(&group, |group, now, effects| {
             if group.is_dead() {
                 return;
             }
-            let to_delete = expired(group, inner.config.offsets_retention_ms, now.wall_ms);
+            let to_delete =
+                expired(group, inner.config.offsets_retention_ms, backups.expiry_clock_ms(now.wall_ms));
             if let Err(error) = remove(group, inner, &to_delete) {
                 tracing::info!(group = group.name, %error, "cannot remove expired offsets; retrying later");
                 outcome = Err(error);

@@ -11,6 +11,7 @@ mod dead_bytes;
 pub(crate) mod expiry;
 mod index;
 pub(crate) mod merge;
+mod orphans;
 pub(crate) mod replace;
 mod retention;
 mod rewrite_locks;

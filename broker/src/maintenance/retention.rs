@@ -130,6 +130,7 @@ impl Partition {
         let Some(partition) = view.topic.partitions.get(self.name.index as usize) else { return Ok(None) };
         let mut from = self.offsets().log_start;
         if view.settings.cleanup.delete && view.mirror().is_none_or(|mirror| mirror.has_own_retention) {
+            let now_ms = self.shared.metadata.image().backups.expiry_clock_ms(now_ms);
             from = self.first_retained(from, &view.settings, now_ms, decodes_until).await?;
             if view.topic.is_written_back() {
                 from = from.min(*self.written_back.borrow());

@@ -25,6 +25,10 @@ pub(crate) enum JobError {
     #[error("the store did not delete all objects")]
     NotDeleted,
     #[error(
+        "the sweep deletes no segment, because {0}; fix: run `towpath broker audit`, and follow its fix for orphans"
+    )]
+    UnusualOrphans(String),
+    #[error(
         "the store still has its previous format, in which dead bytes are not removed; fix: upgrade every \
          broker, or restart the brokers one at a time if all have this version"
     )]

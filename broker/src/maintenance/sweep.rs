@@ -76,7 +76,12 @@ impl Sweeper {
         if self.shared.metadata.image().cluster.is_some() {
             results.push(self.sweep_temporary(staging::FOLDER, oldest_ms).await);
         }
-        results.push(self.sweep_segments(oldest_ms).await);
+        let segments = self.sweep_segments(oldest_ms).await;
+        // Newer metadata would also need its snapshots.
+        if let Err(JobError::UnusualOrphans(_)) = segments {
+            return segments;
+        }
+        results.push(segments);
         results.push(self.sweep_snapshots(oldest_ms).await);
         results.into_iter().collect()
     }
@@ -172,6 +177,7 @@ impl Sweeper {
         }
         let candidates = super::damage::unrelated(&self.shared.segments, candidates, &unreadable).await;
         if !candidates.is_empty() {
+            super::orphans::require_usual(&self.shared.segments, &image, &candidates).await?;
             tombstone(&self.shared, candidates.clone(), image.version).await?;
             tracing::info!(
                 count = candidates.len(),

@@ -10,8 +10,10 @@ use towpath_wire::scram::Hash;
 use uuid::Uuid;
 
 use super::cluster::{ClusterImage, Placement};
+use super::config::{BrokerDefaults, TopicSettings};
 use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
 use super::entry::{Backups, ClientQuotas, Damage, Entry, Rejection, ScramCredential, Trash};
+use super::portable::NO_BROKER;
 use super::{Format, IndexPage, ObjectId, Objects, PRODUCER_ID_FIRST, PartitionId, PartitionSegments};
 use crate::address::address;
 use crate::safeguard::Safeguard;
@@ -342,6 +344,19 @@ impl Image {
     pub fn index_pages(&self) -> Vec<IndexPage> {
         let live = self.partitions_in_order().into_iter().flat_map(|(_, _, segments)| segments.pages());
         live.chain(self.dropped_pages()).copied().collect()
+    }
+
+    /// Whether compaction may have rewritten the batches at this offset. A pass rewrites ranges before it advances
+    /// `compacted_to`.
+    pub fn may_be_compacted(&self, (topic_id, index): PartitionId, offset: i64) -> bool {
+        let Some(topic) = self.topic_by_id(topic_id) else { return true };
+        let compacts = |node_id: &i32| {
+            TopicSettings::of(&topic.configs, BrokerDefaults::of(&self.broker_configs, *node_id))
+                .cleanup
+                .compact
+        };
+        self.brokers.keys().chain([&NO_BROKER]).any(compacts)
+            || self.partition(topic_id, index).is_some_and(|partition| partition.compacted_to > offset)
     }
 
     /// The WAL that this broker is bound to.

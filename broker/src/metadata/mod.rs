@@ -15,6 +15,7 @@ pub mod entry;
 mod format;
 mod image;
 mod index_page;
+mod integrity;
 mod links;
 mod objects;
 pub(crate) mod portable;
@@ -44,6 +45,7 @@ pub use image::{
     WalPosition,
 };
 pub use index_page::{IndexObject, IndexPage, SealedRange};
+pub(crate) use integrity::LogWatch;
 pub use links::{LinkProgress, ProducerHold, SourceProducer};
 pub use objects::{Contents, ObjectId, ObjectImage, Objects, SealedObject, Totals};
 pub use producer_id_range::PRODUCER_ID_FIRST;

@@ -16,7 +16,7 @@ use super::varint::Unreadable;
 use super::{Entry, Image, SnapshotAt, TopicImage, WalImage, checkpoint};
 
 /// The node ID of a command, and of the state that no broker has claimed yet.
-pub(super) const NO_BROKER: i32 = -1;
+pub(crate) const NO_BROKER: i32 = -1;
 /// The start of the log's first entry in a restored store. Only a broker that finds no checkpoint reads it.
 pub(super) const RESTORING: &str = "restoring ";
 /// These are more than the original cluster can have used since the backup.
@@ -37,6 +37,7 @@ impl Image {
         };
         let backups = Arc::make_mut(&mut image.backups);
         backups.running.clear();
+        backups.failed.clear();
         backups.kept.values_mut().for_each(|kept| kept.newest_ms = None);
         image.change_topics(|topic| {
             topic.partitions.iter_mut().for_each(|partition| partition.placement = None)

@@ -33,6 +33,8 @@ pub struct Metadata {
     requests: mpsc::Sender<Request>,
     batcher: Arc<OnceLock<Batcher>>,
     tasks: Background,
+    pub(super) log: SharedLog,
+    pub(super) env: Env,
 }
 
 /// Passes encoded entries to [`Metadata::propose_batch`] on some broker, or returns `None` if the caller
@@ -62,18 +64,28 @@ pub enum OpenError {
         reason: String,
     },
     Restoring,
+    /// The log is empty, but the store has this object of a cluster.
+    NoMetadata {
+        key: String,
+    },
 }
 
 impl OpenError {
     /// What failed, and what to do about it.
     pub fn problem(&self) -> Problem {
         match self {
-            OpenError::Log(
-                error @ (LogError::Corrupt { .. } | LogError::Hole { .. } | LogError::Trimmed { .. }),
-            ) => Problem::new(
-                error.problem().message,
-                "restore the object from a version or a plain copy of the bucket, or make a new cluster from a backup with \
-                 `towpath broker restore`",
+            OpenError::Log(error) if error.is_damage() || matches!(error, LogError::Trimmed { .. }) => {
+                Problem::new(
+                    error.problem().message,
+                    "if brokers still run, wait a minute for their checkpoint, or stop them with SIGTERM; \
+                 otherwise restore the object from a version or a copy of the bucket, or make a new cluster \
+                 from a backup with `towpath broker restore`",
+                )
+            }
+            OpenError::NoMetadata { key } => Problem::new(
+                format!("this store has objects of a cluster, such as {key}, but no metadata"),
+                "copy or restore its folder `metadata` too; without that folder, restore a backup or start a new \
+                 cluster under another prefix",
             ),
             OpenError::Log(error) => error.problem(),
             OpenError::Restoring => Problem::new(
@@ -145,13 +157,13 @@ impl Metadata {
         node_id: i32,
         options: LogOptions,
     ) -> Result<Metadata, OpenError> {
-        let log = SharedLog::open_with(store, LOG_PREFIX, env.clone(), options).await?;
+        let log = SharedLog::open_with(store.clone(), LOG_PREFIX, env.clone(), options).await?;
         let published = Arc::new(Published::new(&env));
-        let writer = Writer::start(log, env, node_id, published.clone()).await?;
+        let writer = Writer::start(&*store, log.clone(), env.clone(), node_id, published.clone()).await?;
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         let tasks = Background::new();
         tasks.spawn("the writer of the metadata", writer.run(queue));
-        Ok(Metadata { published, requests, batcher: Arc::default(), tasks })
+        Ok(Metadata { published, requests, batcher: Arc::default(), tasks, log, env })
     }
 
     /// The image at the end of the log; empty if there is no log. Writes nothing.

@@ -10,7 +10,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use futures::TryStreamExt;
 use futures::future::OptionFuture;
+use object_store::ObjectStore;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use towpath_env::Env;
@@ -78,6 +80,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Replays the log to its end and creates the cluster's id if there is none.
     pub(super) async fn start(
+        store: &dyn ObjectStore,
         log: SharedLog,
         env: Env,
         node_id: i32,
@@ -86,6 +89,14 @@ impl Writer {
         let mut writer = Writer::at_the_end(log, env, node_id, published).await?;
         writer.log.check_no_hole(writer.image.version).await?;
         while writer.image.cluster_id.is_empty() && node_id != NO_BROKER {
+            if let Some(key) = object_of_a_cluster(store).await? {
+                // Another broker may have created the cluster since the replay.
+                writer.catch_up().await?;
+                if writer.image.cluster_id.is_empty() {
+                    return Err(OpenError::NoMetadata { key });
+                }
+                break;
+            }
             let cluster_id = URL_SAFE_NO_PAD.encode(writer.env.uuid().as_bytes());
             let created = ClusterCreated { cluster_id, store_id: writer.env.uuid() };
             let raised =
@@ -258,11 +269,13 @@ impl Writer {
         match result {
             Ok(()) => Ok(self.image.version != before),
             Err(OpenError::Log(error)) => Err(error),
-            Err(OpenError::Unreadable { .. } | OpenError::Restoring) => Err(LogError::Corrupt {
-                index: self.image.version,
-                path: self.log.prefix().to_owned(),
-                reason: "it cannot be decoded: a newer version may have written it",
-            }),
+            Err(OpenError::Unreadable { .. } | OpenError::Restoring | OpenError::NoMetadata { .. }) => {
+                Err(LogError::Corrupt {
+                    index: self.image.version,
+                    path: self.log.prefix().to_owned(),
+                    reason: "it cannot be decoded: a newer version may have written it",
+                })
+            }
         }
     }
 
@@ -350,7 +363,7 @@ impl Writer {
             self.log_bytes = 0;
             self.checkpoint_retry_at = None;
             let jobs = self.published.jobs.clone();
-            let writing = write_checkpoint(self.log.clone(), self.image.clone(), self.checkpointed, jobs);
+            let writing = write_checkpoint(self.log.clone(), self.image.clone(), jobs);
             self.checkpointing = Some(tokio::spawn(writing));
         }
     }
@@ -372,20 +385,32 @@ impl Writer {
     }
 }
 
-/// Writes a checkpoint, then trims the log up to the previous one: readers that lag a little still find their
-/// entries. Returns `None` if the checkpoint was not written.
-async fn write_checkpoint(
-    log: SharedLog,
-    image: Arc<Image>,
-    previous: Checkpointed,
-    jobs: JobHealth,
-) -> Option<Checkpointed> {
-    let upto = image.version;
-    let body = match crate::background::compute(move || checkpoint::encode(&image)).await {
-        Ok(body) => body,
+/// The key of any object that only the broker of an existing cluster can have written. A new cluster would take the
+/// segments for orphans, and would reuse the names of the WAL's slots.
+async fn object_of_a_cluster(store: &dyn ObjectStore) -> Result<Option<String>, LogError> {
+    for folder in ["segments", "wal", "snapshots"] {
+        let listed = store.list(Some(&folder.into())).try_next().await;
+        let failed = |source| LogError::Store { action: "list", path: folder.to_owned(), source };
+        if let Some(object) = listed.map_err(failed)? {
+            return Ok(Some(object.location.into()));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns `None` while the runtime shuts down.
+pub(super) async fn encode_checkpoint(image: Arc<Image>) -> Option<Bytes> {
+    match crate::background::compute(move || checkpoint::encode(&image)).await {
+        Ok(body) => Some(body),
         Err(ended) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
-        Err(_) => return None, // the runtime is going down
-    };
+        Err(_) => None,
+    }
+}
+
+/// Returns `None` if the checkpoint was not written.
+async fn write_checkpoint(log: SharedLog, image: Arc<Image>, jobs: JobHealth) -> Option<Checkpointed> {
+    let upto = image.version;
+    let body = encode_checkpoint(image).await?;
     let size_bytes = body.len();
     let written = log.checkpoint(upto, body).await;
     jobs.record(Job::Checkpoint, &written);
@@ -393,7 +418,7 @@ async fn write_checkpoint(
         tracing::warn!(%error, upto, "cannot write a checkpoint of the metadata; retrying in a minute");
         return None;
     }
-    let trimmed = log.trim(previous.upto).await;
+    let trimmed = log.trim_before(upto).await;
     jobs.record(Job::MetadataTrim, &trimmed);
     if let Err(error) = trimmed {
         tracing::warn!(%error, "cannot trim the metadata log; retrying after the next checkpoint");

@@ -61,7 +61,8 @@ pub const AUDIT: &str = "\
 The audit can run while the broker is running. Exit code 0: no findings; 5: findings.
 
   towpath broker audit --store file:///var/lib/towpath/store --checksums
-  towpath broker audit --store s3://shop/towpath --repair-from s3://shop-backups/towpath";
+  towpath broker audit --store s3://shop/towpath --repair-from s3://shop-backups/towpath
+  towpath broker audit --store s3://shop-backups/towpath --checksums";
 
 pub const BROKER_BACKUP: &str = "\
 The backup has everything that was acknowledged before the command began. Only new objects are

@@ -96,7 +96,7 @@ impl Site {
     async fn back_up_to_disk(&self, name: &str, shares_disk: bool) {
         let options = BackupOptions {
             name: name.into(),
-            keep: Duration::ZERO,
+            keep: Some(Duration::ZERO),
             shares_disk,
             progress: watch::Sender::default(),
         };

@@ -1,10 +1,13 @@
 //! Whole brokers of a cluster on a simulated clock, network and store.
 
+mod backup_destinations;
 mod backup_workload;
 mod backups;
 mod client;
 mod copies;
 mod damage;
+mod damage_by_kind;
+mod damaged_backups;
 mod deleted_topics;
 mod failures;
 mod faults;
@@ -20,6 +23,7 @@ mod safeguards;
 mod scale;
 mod seeds;
 mod stalls;
+mod store_changes;
 mod store_client;
 mod transactions;
 mod usage;

@@ -46,7 +46,7 @@ mod wal_stores_set;
 
 pub use acls_created::AclsCreated;
 pub use acls_deleted::AclsDeleted;
-pub use backup_changed::{BackupChanged, BackupStep, Backups, KeptBackups, RunningBackup};
+pub use backup_changed::{BackupChanged, BackupStep, Backups, KeptBackups, Origin, RunningBackup};
 pub use broker_joined::BrokerJoined;
 pub use broker_registered::BrokerRegistered;
 pub use broker_state_changed::{BrokerStateChanged, StateChange};

@@ -89,7 +89,7 @@ async fn a_rebuild_needs_an_available_store_and_every_segment_whose_loss_is_not_
     let location =
         crate::backup::Location { url: String::new(), store: world.store.clone(), env: world.env.clone() };
     let options = crate::audit::Options { checksums: true, grace: Duration::ZERO };
-    crate::audit::accept_loss(&location, None, 2, options).await.unwrap();
+    crate::audit::accept_loss(&location, &[], 2, options).await.unwrap();
     world.metadata.refresh().await.unwrap();
     world.crash(|_| true).await;
     assert_eq!(world.partition().offsets().last_stable, 5);

@@ -56,12 +56,14 @@ fn cards(name: &str, observed: &ObservedBrokers, now_ms: i64) -> Vec<Card> {
         .store
         .as_ref()
         .map(|store| Notice::new(Tone::Plain, capitalized(&brokers::last_backup(store))));
+    let expiry_pause = status.store.as_ref().and_then(brokers::expiry_pause);
     let card = card
         .badge(badge)
         .note(format!("Reported by broker {} {}.", status.reported_by, age(now_ms, *at_ms)))
         .maybe(notices)
         .with(table)
         .maybe(last_backup)
+        .maybe(expiry_pause.map(|text| Notice::new(Tone::Plain, capitalized(&text))))
         .maybe(status.is_cluster.then_some(facts));
     [card].into_iter().chain((!status.transfers.is_empty()).then(|| transfers(name, status))).collect()
 }

@@ -7,17 +7,20 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, TopicName};
 use towpath_env::Problem;
 use towpath_plans::Side;
+use towpath_plans::gates::shell_word;
 use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{
-    BrokerState, BrokersStatus, DESCRIBE_BROKERS, DamagedOffsets, MIRROR_APPEND, PartitionOnBroker,
-    StoreStatus, WalStatus,
+    BackupDestination, BrokerState, BrokersStatus, DESCRIBE_BROKERS, DamagedOffsets, MIRROR_APPEND,
+    PartitionOnBroker, StoreStatus, WalStatus,
 };
 
 use crate::error::LinkerError;
 
 /// The maximum number of partitions that a message lists.
 const NAMED_MAX: usize = 5;
+/// A daily schedule stays below this age, even if a backup takes hours.
+pub const BACKUP_AGE_MAX_MS: u64 = 2 * 24 * 3_600_000;
 
 /// # Errors
 /// The cluster does not respond, denies the request, or does not have the API.
@@ -102,10 +105,43 @@ pub fn summary(status: &BrokersStatus) -> String {
 }
 
 pub fn last_backup(store: &StoreStatus) -> String {
-    match store.backup_age_ms {
-        Some(age_ms) => format!("last backup: {} ago", format_rounded(age_ms)),
-        None => "last backup: none; `towpath broker backup` makes one".to_owned(),
+    let age = |destination: &BackupDestination| {
+        Some(format!("{} ago in {}", format_rounded(destination.age_ms?), destination.url))
+    };
+    let mut ages = Vec::from_iter(store.destinations.iter().filter_map(age));
+    if ages.is_empty() {
+        // An older broker reports only the newest backup.
+        ages.extend(store.backup_age_ms.map(|age_ms| format!("{} ago", format_rounded(age_ms))));
     }
+    if ages.is_empty() {
+        return "last backup: none; `towpath broker backup` makes one".to_owned();
+    }
+    format!("last backup: {}", ages.join(", "))
+}
+
+pub fn expiry_pause(store: &StoreStatus) -> Option<String> {
+    let remaining = format_rounded(store.expiry_paused_ms?);
+    Some(format!(
+        "this cluster was restored, so no record, committed offset or deleted topic expires for {remaining}"
+    ))
+}
+
+fn backup_finding(BackupDestination { url, age_ms, failing_ms }: &BackupDestination) -> Option<Problem> {
+    let message = match (failing_ms, age_ms) {
+        (Some(failing_ms), _) => {
+            format!("no backup to {url} has succeeded for {}", format_rounded(*failing_ms))
+        }
+        (None, Some(age_ms)) if *age_ms > BACKUP_AGE_MAX_MS => {
+            format!("the last backup in {url} is {} old", format_rounded(*age_ms))
+        }
+        _ => return None,
+    };
+    let fix = format!(
+        "run `towpath broker backup --store URL --to {}`, and check its schedule; if you have deleted that destination, \
+         add --forget",
+        shell_word(url)
+    );
+    Some(Problem::new(message, fix))
 }
 
 /// What needs an operator's attention, the most urgent first.
@@ -135,6 +171,7 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         .chain(brokers)
         .chain(wal_findings(status))
         .chain(job_findings(status))
+        .chain(status.store.iter().flat_map(|store| &store.destinations).filter_map(backup_finding))
         .collect()
 }
 

@@ -1,5 +1,7 @@
 //! `towpath broker audit`: accounts for every object in a broker's store, and repairs damage.
 
+mod backups;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use towpath_api::exit;
 use towpath_broker::audit::{Audit, AuditError, Finding, FindingKind, Options, accept_loss, audit, repair};
+use towpath_env::Env;
 use towpath_linker_base::cluster::brokers::offsets_text;
 
 use super::status::dead_bytes_text;
@@ -22,13 +25,14 @@ const SHOWN_MAX: usize = 50;
 #[derive(Args)]
 pub struct Arguments {
     /// The broker's object store: file:///DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
-    /// az://CONTAINER/PREFIX
+    /// az://CONTAINER/PREFIX; or a destination of backups, to verify all of them
     #[arg(long, value_name = "URL", value_parser = stores::parse_url)]
     store: String,
     /// Also read every segment in full and verify its checksums
     #[arg(long)]
     checksums: bool,
-    /// Repair missing and corrupt objects with the records at this destination of `broker backup`
+    /// Repair missing and corrupt objects from this destination of `broker backup`, and from the store's other
+    /// destinations; when auditing backups, from this store
     #[arg(long, value_name = "URL", value_parser = stores::parse_url)]
     repair_from: Option<String>,
     /// Give up the lost offsets for good, so that consumers continue after them; COUNT is their number, as
@@ -47,28 +51,52 @@ pub struct Arguments {
 /// Audits the store; findings end with the exit code of differences.
 pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     stores::require_existing(&arguments.store)?;
-    let store = stores::open_broker_store(&arguments.store).await?;
-    let grace = Duration::from_millis(arguments.grace_ms);
-    let options = Options { checksums: arguments.checksums, grace };
-    let mut backups = None;
-    if let Some(url) = &arguments.repair_from {
-        stores::require_existing(url)?;
-        backups = Some(stores::open_backups(url).await?);
-    }
-    let audited = if let Some(count) = arguments.accept_loss {
-        accept_loss(&store, backups.as_ref(), count, options).await.map_err(stores::failed)?
-    } else if let Some(backups) = &backups {
-        repair(&store, backups, options).await.map_err(stores::failed)?
-    } else {
-        audit(store.store, store.env.clone(), options).await.map_err(|error| {
-            let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
-            Failure::new(kind, error.problem(), exit::FAILED)
-        })?
+    let audited = match audit_store(&arguments).await {
+        Ok(audited) => audited,
+        Err(failure) => match backups::open_destination(&arguments.store).await {
+            Some(destination) => return backups::run(&destination, &arguments, output).await,
+            None => return Err(failure),
+        },
     };
     let text =
-        text_of(&audited, store.env.now_ms(), output.has_colours()) + &damage_text(&audited, &arguments);
+        text_of(&audited, Env::real().now_ms(), output.has_colours()) + &damage_text(&audited, &arguments);
     output.result(&text, &audited)?;
     Ok(if audited.findings.is_empty() { exit::DONE } else { exit::DIFFERENCES })
+}
+
+async fn audit_store(arguments: &Arguments) -> Result<Audit, Failure> {
+    let store = stores::open_broker_store(&arguments.store).await?;
+    let options =
+        Options { checksums: arguments.checksums, grace: Duration::from_millis(arguments.grace_ms) };
+    if arguments.repair_from.is_none() && arguments.accept_loss.is_none() {
+        return audit(store.store, store.env, options).await.map_err(|error| {
+            let kind = if matches!(error, AuditError::NoCluster) { "caller" } else { "store" };
+            Failure::new(kind, error.problem(), exit::FAILED)
+        });
+    }
+    let mut destinations = Vec::new();
+    if let Some(url) = &arguments.repair_from {
+        stores::require_existing(url)?;
+        destinations.push(stores::open_backups(url).await?);
+    }
+    let mut unreachable = Vec::new();
+    for url in towpath_broker::backup::destinations(&store).await.map_err(stores::failed)? {
+        if Some(&url) != arguments.repair_from.as_ref() {
+            match backups::open_destination(&url).await {
+                Some(destination) => destinations.push(destination),
+                None => unreachable.push(format!("{url}, which cannot be read or has no backups")),
+            }
+        }
+    }
+    let audited = match arguments.accept_loss {
+        Some(count) => accept_loss(&store, &destinations, count, options).await,
+        None => repair(&store, &destinations, options).await,
+    };
+    let mut audited = audited.map_err(stores::failed)?;
+    if audited.lost_offsets > 0 {
+        audited.unsearched.extend(unreachable);
+    }
+    Ok(audited)
 }
 
 fn text_of(audit: &Audit, now_ms: i64, colours: bool) -> String {
@@ -134,14 +162,23 @@ fn damage_text(audit: &Audit, arguments: &Arguments) -> String {
     }
     let count = audit.lost_offsets;
     let lost = show::counted(count, "offset");
-    let advice = match &arguments.repair_from {
-        Some(url) => format!(
-            "{url} has no intact copy of {lost}\n  fix: try other backups, or accept the loss: {command} --repair-from {url}"
+    let advice = match (&arguments.repair_from, audit.destinations.first()) {
+        (Some(url), _) if audit.unsearched.is_empty() => format!(
+            "no backup has an intact copy of {lost}\n  fix: try destinations that this store does not know, or accept \
+             the loss: {command} --repair-from {url}"
         ),
-        None if count == 0 => {
+        (Some(url), _) => format!(
+            "the searched backups have no intact copy of {lost}; not searched: {}\n  fix: get access to them, and \
+             run the command again\n  to do without them: {command} --repair-from {url}",
+            audit.unsearched.join("; ")
+        ),
+        (None, _) if count == 0 => {
             format!("no record is lost, and the damaged objects can be rebuilt\n  fix: {command}")
         }
-        None => format!(
+        (None, Some(url)) => {
+            return format!("{text}\n\n{lost} cannot be read\n  fix: {command} --repair-from {url}");
+        }
+        (None, None) => format!(
             "{lost} cannot be read\n  fix: {command} --repair-from BACKUPS\n  without a backup: {command}"
         ),
     };
@@ -156,8 +193,15 @@ fn fix_of(finding: &Finding, command: &str) -> Option<String> {
         ))
     } else if finding.kind == FindingKind::LogHole {
         Some(
-            "no broker can start while the metadata log has a hole\n  fix: keep the running brokers up until their next \
-             checkpoint, restore the entry from a version of the bucket, or use `towpath broker restore`"
+            "no broker can start while the metadata log has a hole\n  fix: a running broker ends this within a minute; \
+             otherwise restore the entry from a version of the bucket, or use `towpath broker restore`"
+                .to_owned(),
+        )
+    } else if finding.kind == FindingKind::Orphan {
+        Some(
+            "the daily sweep deletes orphans, unless they are very many or have records that the metadata lacks\n  fix: if \
+             `towpath broker status` shows that the sweep fails, and this store is a partial or old copy, stop the \
+             brokers and copy it again; if it is not, move the orphans out of the store"
                 .to_owned(),
         )
     } else if finding.object.starts_with("snapshots/")
@@ -190,7 +234,6 @@ fn finding_text(finding: &Finding) -> String {
 
 #[cfg(test)]
 mod tests {
-    use towpath_env::Env;
     use towpath_shared_log::open_store;
 
     use super::*;

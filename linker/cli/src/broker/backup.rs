@@ -9,8 +9,8 @@ use time::OffsetDateTime;
 use time::macros::format_description;
 use tokio::sync::watch;
 use towpath_api::exit;
-use towpath_broker::backup::{BackupOptions, Created, Progress, create, forget};
-use towpath_plans::model::{format_count, format_size, parse_duration};
+use towpath_broker::backup::{BackupOptions, Created, Progress, create, forget, record_failure};
+use towpath_plans::model::{format_count, format_rounded, format_size, parse_duration};
 
 use super::stores::{self, parse_url};
 use crate::failure::{ExitResult, Failure};
@@ -29,9 +29,9 @@ pub struct Arguments {
     /// Where the backups of this store are kept, as a URL or a folder
     #[arg(long, value_name = "URL", value_parser = parse_url)]
     to: String,
-    /// Delete the backups that are older than this, once the new one is complete
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "7d")]
-    keep: u64,
+    /// Delete the backups that are older than this, now and in later runs [default: as before at this destination, or 7d]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    keep: Option<u64>,
     /// Make no backup, but record that you have deleted those at --to, so that `erasure check` no longer waits for them
     #[arg(long, conflicts_with = "keep")]
     forget: bool,
@@ -62,11 +62,16 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         output.result(&text, &json!({ "forgotten": arguments.to, "confirmed": is_confirmed }))?;
         return Ok(exit::DONE);
     }
-    let destination = stores::open_backups(&arguments.to).await?;
+    let destination = stores::open_backups(&arguments.to).await;
+    if destination.is_err() {
+        // The destination's error matters more.
+        let _ = record_failure(&store, &arguments.to).await;
+    }
+    let destination = destination?;
     let (progress, observed) = watch::channel(Progress::default());
     let options = BackupOptions {
         name: name_at(store.env.now_ms())?,
-        keep: Duration::from_millis(arguments.keep),
+        keep: arguments.keep.map(Duration::from_millis),
         shares_disk: stores::share_a_disk(&url, &arguments.to),
         progress,
     };
@@ -99,7 +104,7 @@ fn text_of(Created { backup, progress, kept, expired, damaged }: &Created, desti
     format!(
         "{verdict} {} of cluster {} as {}\n\n\
          copied and verified {}; {} were already there\n\
-         kept {}, and deleted {expired}\n\n\
+         kept {}, and deleted {expired}; backups here expire after {}\n\n\
          {next}",
         format_count(backup.topics, "topic"),
         backup.cluster_id,
@@ -107,5 +112,6 @@ fn text_of(Created { backup, progress, kept, expired, damaged }: &Created, desti
         format_size(progress.copied_bytes),
         format_size(progress.reused_bytes),
         format_count(kept.len(), "backup"),
+        format_rounded(backup.keep_ms.unwrap_or_default().unsigned_abs()),
     )
 }

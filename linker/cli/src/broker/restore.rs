@@ -5,14 +5,17 @@ mod topic;
 use clap::Args;
 use tokio::sync::watch;
 use towpath_api::exit;
-use towpath_broker::backup::{Progress, Restored, find_backup, restore};
+use towpath_broker::audit::repair_restored;
+use towpath_broker::backup::{Expiring, Progress, Restored, find_backup, restore};
 use towpath_env::Problem;
 use towpath_plans::model::{format_count, format_size};
 
 use super::stores::{self, parse_url};
 use crate::failure::ExitResult;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::rendered::sanitized;
+
+const NAMED_MAX: usize = 10;
 
 /// Arguments of `towpath broker restore`.
 #[derive(Args)]
@@ -53,12 +56,19 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let (progress, observed) = watch::channel(Progress::default());
     let waiting = sanitized(&format!("restoring {}", backup.name));
     let restoring = restore(&from, backup, &store, original.as_ref(), progress);
-    let restored = stores::with_progress(restoring, observed, &waiting).await.map_err(stores::failed)?;
-    output.result(&text_of(&restored, &store.url), &restored)?;
+    let mut restored = stores::with_progress(restoring, observed, &waiting).await.map_err(stores::failed)?;
+    if !restored.damaged.is_empty() {
+        note("the backup is damaged; rebuilding its index, and searching the other backups");
+    }
+    if let Err(problem) = repair_restored(&store, &from, &mut restored).await {
+        note(&sanitized(&format!("the repair has failed: {}", problem.message)));
+    }
+    output.result(&text_of(&restored, &store.url, &from.url), &restored)?;
     Ok(if restored.damaged.is_empty() { exit::DONE } else { exit::DIFFERENCES })
 }
 
-fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored, store: &str) -> String {
+fn text_of(restored: &Restored, store: &str, from: &str) -> String {
+    let Restored { backup, cluster_id, progress, links, damaged, expiring } = restored;
     let verdict = if damaged.is_empty() { "restored" } else { "partly restored" };
     let (topics, size) = (format_count(backup.topics, "topic"), format_size(progress.total_bytes));
     let mut paragraphs =
@@ -84,19 +94,63 @@ fn text_of(Restored { backup, cluster_id, progress, links, damaged }: &Restored,
             )
         }));
     }
-    problems.extend(damaged.first().map(|first| {
+    let (records, files): (Vec<_>, Vec<_>) = damaged.iter().partition(|key| key.starts_with("objects/"));
+    problems.extend(records.first().map(|first| {
         Problem::new(
+            format!("the backups lack an intact copy of {}, such as {first}", format_count(records.len(), "object")),
             format!(
-                "the backup lacks an intact copy of {}, such as {first}",
-                format_count(damaged.len(), "object")
-            ),
-            format!(
-                "if the original store exists, back it up to a new destination; or run `towpath broker audit --store {store}` for the lost offsets"
+                "if the original store exists, back it up to a new destination; or run `towpath broker audit --store \
+                 {store} --checksums --repair-from {from}` for the lost offsets"
             ),
         )
     }));
+    problems.extend(files.first().map(|first| {
+        Problem::new(
+            format!("the linking service's data lacks {}, such as {first}", format_count(files.len(), "object")),
+            "copy that data from the original store, or restore another backup with --backup; no record depends on it",
+        )
+    }));
+    problems.extend(expiry_problems(expiring, store));
     paragraphs.extend(problems.iter().map(|problem| format!("{problem:#}")));
-    paragraphs.push("if the linking service shared the old store, change its `store` too".into());
+    paragraphs.push(
+        "give the brokers a new `wal_store` if they had one, and the backup schedule a new destination; if the linking \
+         service shared the old store, change its `store` too"
+            .into(),
+    );
     paragraphs.push(format!("next: start the brokers with empty data folders and --store {store}"));
     paragraphs.iter().map(|text| sanitized(text)).collect::<Vec<_>>().join("\n\n")
+}
+
+fn expiry_problems(Expiring { topics, deleted_topics }: &Expiring, store: &str) -> Vec<Problem> {
+    let problem = |what: String, fix: String| {
+        Problem::new(
+            format!("nothing expires for 24 hours after the brokers start; they then delete {what}"),
+            fix,
+        )
+    };
+    let records = topics.first().map(|first| {
+        problem(
+            format!("records of {}", named(topics)),
+            format!(
+                "to keep them, run `kafka-configs.sh --bootstrap-server BROKER --alter --topic {first} --add-config \
+                 retention.ms=-1` within that time"
+            ),
+        )
+    });
+    let deleted = deleted_topics.first().map(|first| {
+        problem(
+            format!("the deleted topics {} for good", named(deleted_topics)),
+            format!("to keep one, run `towpath broker restore --store {store} --topic {first}`"),
+        )
+    });
+    records.into_iter().chain(deleted).collect()
+}
+
+fn named(topics: &[String]) -> String {
+    match topics.split_at_checked(NAMED_MAX) {
+        Some((shown, rest)) if !rest.is_empty() => {
+            format!("{} and {} more (see --json)", shown.join(", "), rest.len())
+        }
+        _ => topics.join(", "),
+    }
 }

@@ -46,7 +46,8 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     paragraphs.extend(brokers::zone_traffic(status));
     if let Some(store) = &status.store {
         paragraphs.push(dead_bytes_text(store.dead_bytes, store.dead_bytes_age_ms));
-        paragraphs.push(brokers::last_backup(store));
+        paragraphs.push(sanitized(&brokers::last_backup(store)));
+        paragraphs.extend(brokers::expiry_pause(store));
         if store.has_previous_format {
             paragraphs.push("the store keeps its previous format until every broker is upgraded".to_owned());
         }

@@ -1,12 +1,9 @@
 //! Until `complete`, the source has a second copy of the records. A trial's broker keeps its store in a folder,
 //! so that the loss of one disk could then lose everything.
 
-use towpath_linker_base::cluster::Cluster;
+use towpath_linker_base::cluster::{Cluster, brokers};
 use towpath_wire::client::To;
 use towpath_wire::private::{INSPECT_STORE, InspectStoreRequest};
-
-/// A daily schedule stays below this age, even if a backup takes hours.
-const BACKUP_AGE_MAX_MS: u64 = 2 * 24 * 3_600_000;
 
 /// A failed query also gives only a warning, because this check must never block the command.
 pub(super) async fn single_disk_warning(target: &Cluster) -> Option<String> {
@@ -26,7 +23,7 @@ pub(super) async fn single_disk_warning(target: &Cluster) -> Option<String> {
     }
     let described = target.client.describe_brokers().await.ok();
     let backup_age_ms = described.and_then(|response| response.status?.store?.separate_backup_age_ms);
-    if backup_age_ms.is_some_and(|age_ms| age_ms <= BACKUP_AGE_MAX_MS) {
+    if backup_age_ms.is_some_and(|age_ms| age_ms <= brokers::BACKUP_AGE_MAX_MS) {
         return None;
     }
     Some(format!(

@@ -54,8 +54,22 @@ pub struct StoreStatus {
     pub backup_age_ms: Option<u64>,
     /// The same without the backups that are on the store's own disk.
     pub separate_backup_age_ms: Option<u64>,
+    /// Empty from an older broker.
+    pub destinations: Vec<BackupDestination>,
+    /// For how much longer nothing expires, because the cluster was restored from a backup.
+    pub expiry_paused_ms: Option<u64>,
     /// What the brokers have failed to read. Only an audit finds all damage.
     pub damaged: Vec<DamagedOffsets>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupDestination {
+    pub url: String,
+    /// The time since its newest complete backup began.
+    pub age_ms: Option<u64>,
+    /// For how long all of its backups have failed, or have been partial.
+    pub failing_ms: Option<u64>,
 }
 
 /// Offsets whose segment or index object is missing or corrupt.

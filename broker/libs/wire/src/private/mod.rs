@@ -14,8 +14,8 @@ mod mirror_append;
 mod topic_use;
 
 pub use describe_brokers::{
-    BrokerState, BrokerStatus, BrokersStatus, DamagedOffsets, DescribeBrokersResponse, FailingJob,
-    PartitionOnBroker, PutBudgetStatus, RecordBytes, StoreStatus, TransferStatus, WalStatus,
+    BackupDestination, BrokerState, BrokerStatus, BrokersStatus, DamagedOffsets, DescribeBrokersResponse,
+    FailingJob, PartitionOnBroker, PutBudgetStatus, RecordBytes, StoreStatus, TransferStatus, WalStatus,
 };
 pub use forwarded_id::{cluster_bits, is_forwarded_by};
 pub use group_forwarding::{

@@ -1,6 +1,7 @@
 //! Takes backups of a simulated cluster, restores each one, and compares it with what the clients have seen.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use towpath_shared_log::fault::FaultyStore;
 use super::client::{Client, To};
 use super::workloads::{History, PARTITIONS, SUBJECTS};
 use super::world::{HEALTHY, World, ms};
-use crate::audit::{Options, audit};
+use crate::audit::{Options, audit, repair_restored};
 use crate::backup::{self, BackupOptions, Created, Location, Restored};
 use crate::partition::tests::NOW_MS;
 
@@ -37,11 +38,19 @@ pub fn location(client: &Client, now: Duration, objects: Arc<dyn ObjectStore>) -
 }
 
 pub async fn create(store: &Location, destination: &Location) -> Result<Created, Problem> {
+    create_keeping(store, destination, Some(KEEP)).await
+}
+
+pub async fn create_keeping(
+    store: &Location,
+    destination: &Location,
+    keep: Option<Duration>,
+) -> Result<Created, Problem> {
     let name = store.env.now_ms().to_string();
     backup::create(
         store,
         destination,
-        BackupOptions { name, keep: KEEP, shares_disk: false, progress: watch::Sender::default() },
+        BackupOptions { name, keep, shares_disk: false, progress: watch::Sender::default() },
     )
     .await
 }
@@ -65,12 +74,19 @@ impl Backups {
         world.run(async move |client| {
             let [from, original, store] = stores.map(|objects| location(&client, now, objects));
             let found = backup::find_backup(&from, &name).await?;
-            backup::restore(&from, found, &store, Some(&original), watch::Sender::default()).await
+            let mut restored =
+                backup::restore(&from, found, &store, Some(&original), watch::Sender::default()).await?;
+            repair_restored(&store, &from, &mut restored).await?;
+            Ok(restored)
         })
     }
 
     /// Starts brokers on the newest backup whose name begins with `name`. One broker runs without a cluster.
     pub fn restore(&self, world: &mut World, name: &str, brokers: i32) -> World {
+        self.restore_as(world, name, 7..7 + brokers)
+    }
+
+    pub fn restore_as(&self, world: &mut World, name: &str, nodes: Range<i32>) -> World {
         let mut restored = World::new(world.network.below(u64::MAX));
         assert_eq!(self.restore_into(world, name, restored.objects.clone()).unwrap().damaged, [""; 0]);
         let objects = restored.objects.clone();
@@ -81,8 +97,8 @@ impl Backups {
         );
         restored.now = world.now;
         restored.tick = world.tick;
-        restored.config.cluster.take_if(|_| brokers == 1);
-        restored.start_all(7..7 + brokers);
+        restored.config.cluster.take_if(|_| nodes.len() == 1);
+        restored.start_all(nodes);
         restored
     }
 

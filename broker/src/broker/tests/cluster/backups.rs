@@ -18,9 +18,10 @@ use super::client::text;
 use super::workloads::write_transaction;
 use super::world::{World, ms};
 use crate::backup::{Location, forget};
+use crate::storage::SegmentStore;
 
 /// Uploads, merges, seals and deletes within seconds.
-fn single_broker() -> World {
+pub fn single_broker() -> World {
     let mut world = World::new(1);
     world.tick = ms(50);
     world.config.cluster = None;
@@ -35,7 +36,7 @@ fn single_broker() -> World {
     world
 }
 
-fn produce(world: &mut World, values: Range<i64>) {
+pub fn produce(world: &mut World, values: Range<i64>) {
     world.run(async move |mut client| {
         for value in values {
             assert_eq!(client.produce("events", 0, BatchBuilder::new(0), value).await, value);
@@ -43,7 +44,7 @@ fn produce(world: &mut World, values: Range<i64>) {
     });
 }
 
-fn assert_has(world: &mut World, values: Range<i64>) {
+pub fn assert_has(world: &mut World, values: Range<i64>) {
     assert_eq!(world.run(async |mut client| client.read_all("events", 0).await), Vec::from_iter(values));
 }
 
@@ -52,17 +53,22 @@ pub fn keys(store: &InMemory, folder: &str) -> Vec<String> {
     listed.try_collect().now_or_never().unwrap().unwrap()
 }
 
-fn get(store: &InMemory, key: &str) -> Bytes {
+pub fn get(store: &InMemory, key: &str) -> Bytes {
     async { store.get(&key.into()).await?.bytes().await }.now_or_never().unwrap().unwrap()
 }
 
-fn put(store: &InMemory, key: &str, content: impl Into<Bytes>) {
+pub fn put(store: &InMemory, key: &str, content: impl Into<Bytes>) {
     store.put(&key.into(), content.into().into()).now_or_never().unwrap().unwrap();
+}
+
+pub fn remove(store: &InMemory, key: &str) {
+    store.delete(&key.into()).now_or_never().unwrap().unwrap();
 }
 
 pub fn corrupt(store: &InMemory, key: &str) {
     let mut content = get(store, key).to_vec();
-    content[30] ^= 1;
+    let at = 30.min(content.len() - 1);
+    content[at] ^= 1;
     put(store, key, content);
 }
 
@@ -288,16 +294,20 @@ fn a_corrupt_summary_is_not_believed() {
     let at = summary.windows(11).position(|bytes| bytes == b"\"began_ms\":").unwrap();
     summary[at + 12] ^= 1;
     put(&backups.objects, &key, summary);
+    world.run_for(ms(2_000));
+    assert_eq!(backups.take(&mut world).unwrap().kept.len(), 2, "the spare has the time");
+    remove(&backups.objects, &format!("spares/{key}"));
     assert!(backups.take(&mut world).unwrap_err().fix().unwrap().contains(&key));
+    assert_eq!(keys(&backups.objects, "checkpoints").len(), 3, "the backup is made, and nothing is deleted");
 }
 
 #[test]
 fn a_damaged_store_is_still_backed_up_and_expires_no_backup() {
     let (mut world, backups) = (single_broker(), Backups::default());
     let complete = backups.take(&mut world).unwrap().backup;
-    produce(&mut world, 0..1);
+    let segment = super::damage::write(&mut world, 0..1, &[]);
     world.stop(1);
-    let damaged = keys(&world.objects, "segments").remove(0);
+    let damaged = SegmentStore::segment_key(segment);
     corrupt(&world.objects, &damaged);
     world.now += ms(120_000);
     world.start_all(1..=1);

@@ -26,7 +26,7 @@ use crate::storage::SegmentStore;
 const OPTIONS: Options = Options { checksums: false, grace: std::time::Duration::from_secs(1 << 32) };
 
 /// Each restart writes one segment, and all groups share a partition.
-fn start(configure: impl FnOnce(&mut crate::BrokerConfig)) -> World {
+pub fn start(configure: impl FnOnce(&mut crate::BrokerConfig)) -> World {
     let mut world = World::new(1);
     world.tick = ms(50);
     world.config.cluster = None;
@@ -41,13 +41,13 @@ fn start(configure: impl FnOnce(&mut crate::BrokerConfig)) -> World {
     world
 }
 
-fn restart(world: &mut World) {
+pub fn restart(world: &mut World) {
     world.stop(1);
     world.start_all(1..=1);
 }
 
 /// Writes one segment with these records, and with a commit of their end by each group.
-fn write(world: &mut World, values: Range<i64>, groups: &'static [&'static str]) -> ObjectId {
+pub fn write(world: &mut World, values: Range<i64>, groups: &'static [&'static str]) -> ObjectId {
     world.run(async move |mut client| {
         for value in values.clone() {
             client.produce("events", 0, BatchBuilder::new(0), value).await;
@@ -66,7 +66,7 @@ pub fn delete(world: &World, object: ObjectId) {
 }
 
 /// The error code and the values of one fetch.
-fn fetch(world: &mut World, offset: i64) -> (i16, Vec<i64>) {
+pub fn fetch(world: &mut World, offset: i64) -> (i16, Vec<i64>) {
     let request = fetch_request("events", 0, offset);
     let response = world.run(async move |mut client| client.send(1, 12, &request).await).unwrap();
     let data = &response.responses[0].partitions[0];
@@ -88,7 +88,7 @@ fn change(store: &InMemory, key: String, change: impl FnOnce(&mut Vec<u8>)) {
 pub fn repair(world: &mut World, backups: &Backups) -> Audit {
     let (now, store, backups) = (world.now, world.objects.clone(), backups.objects.clone());
     world.run(async move |client| {
-        audit::repair(&location(&client, now, store), &location(&client, now, backups), OPTIONS)
+        audit::repair(&location(&client, now, store), &[location(&client, now, backups)], OPTIONS)
             .await
             .unwrap()
     })
@@ -102,7 +102,7 @@ fn accept_with(world: &mut World, backups: &Backups, count: u64) -> Result<Audit
     let (now, stores) = (world.now, [world.objects.clone(), backups.objects.clone()]);
     world.run(async move |client| {
         let [store, backups] = stores.map(|objects| location(&client, now, objects));
-        audit::accept_loss(&store, Some(&backups), count, OPTIONS).await
+        audit::accept_loss(&store, &[backups], count, OPTIONS).await
     })
 }
 
@@ -147,8 +147,8 @@ fn a_lost_segment_affects_only_its_own_offsets_until_it_is_repaired() {
     let unrepaired = repair(&mut world, &backups);
     assert_eq!(
         (unrepaired.repaired.len(), unrepaired.lost_offsets),
-        (0, 3),
-        "one range of the copy is intact"
+        (0, 1),
+        "the other batches of the copy are intact"
     );
     change(&backups.objects, backup_key(lost), |bytes| bytes[30] ^= 1);
     assert_eq!(repair(&mut world, &backups).findings, []);

@@ -205,7 +205,8 @@ fn a_hot_spot_is_relieved_around_a_pinned_partition() {
 fn an_idle_broker_makes_fewer_than_800_requests_an_hour() {
     let mut world = World::with_brokers(3, 3);
     world.tick = ms(100);
-    world.run_for(ms(5_000));
+    // The controller's first check of the metadata log reads each entry.
+    world.run_for(ms(65_000));
     let requests = |world: &World| -> u64 {
         let all = world.processes.values().map(|process| process.store.requests());
         all.map(|requests| requests.puts + requests.gets + requests.lists + requests.deletes).sum()

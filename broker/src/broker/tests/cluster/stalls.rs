@@ -134,15 +134,13 @@ fn after_a_kill_of_all_brokers_each_serves_without_waiting_for_the_others() {
 fn a_process_that_was_replaced_during_its_stall_does_not_join_again() {
     let mut world = cluster();
     world.pause(1, ms(8_000));
-    let first = world.processes.remove(&1).unwrap();
-    world.processes.insert(-1, first);
     world.run_for(ms(4_000));
     let epoch = world.image().broker_epoch(1);
-    world.start(1);
+    world.start_at(11, 1);
     world.until("the first process exits", |world| !world.exits.is_empty());
     let (process, exit) = world.exits.remove(0);
     assert!(exit.unwrap_err().message.contains("has taken over from this broker"));
-    assert_eq!((process, world.image().broker_epoch(1)), (-1, epoch + 1));
+    assert_eq!((process, world.image().broker_epoch(1)), (1, epoch + 1));
 }
 
 #[test]

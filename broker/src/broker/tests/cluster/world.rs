@@ -12,17 +12,19 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
 use towpath_shared_log::fault::{Faults, FaultyStore};
+use towpath_wire::private::StoreStatus;
 
 use super::client::Client;
 use super::network::{Network, Peers, extend_trace};
 use super::store_client::StoreClient;
+use crate::api::describe_brokers;
 use crate::background::Background;
 use crate::broker::tests::distant::{NEAR, ROUND_TRIP, opening};
 use crate::broker::{OpenStore, process};
 use crate::cluster::Transport;
 use crate::metadata::Image;
 use crate::partition::tests::NOW_MS;
-use crate::server::Endpoint;
+use crate::server::{ClientContext, Endpoint};
 use crate::shared::Shared;
 use crate::storage::WalError;
 use crate::{BrokerConfig, Failed};
@@ -249,6 +251,23 @@ impl World {
             .map(|(_, broker)| broker.metadata.image())
             .max_by_key(|image| image.version)
             .unwrap()
+    }
+
+    /// What `towpath broker status` learns about the store.
+    pub fn store_status(&mut self, node_id: i32) -> StoreStatus {
+        let (runtime, broker) = self.network.hosts.lock()[&node_id].clone();
+        let described = runtime.spawn(async move {
+            let client = ClientContext::new(0, ([127, 0, 0, 1], 1).into(), CancellationToken::new());
+            describe_brokers::handle(&broker, &client).await
+        });
+        self.run(|_| described).unwrap().status.unwrap().store.unwrap()
+    }
+
+    /// Stops the single broker, and starts it again this much later.
+    pub fn skip(&mut self, time: Duration) {
+        self.stop(1);
+        self.now += time;
+        self.start_all(1..=1);
     }
 
     pub fn owner(&self, topic: &str, index: i32) -> i32 {

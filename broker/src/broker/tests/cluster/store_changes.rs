@@ -1,0 +1,170 @@
+//! Stores that lose objects or guarantees while their brokers run or are stopped.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use object_store::memory::InMemory;
+use towpath_shared_log::fault::Faults;
+use towpath_wire::batch::BatchBuilder;
+
+use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
+use super::damage::{start, write};
+use super::world::{HEALTHY, World, ms};
+
+/// The store dates its objects by the real clock, so the sweep finds them old only after this time.
+const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
+/// Longer than the interval of the controller's check of the metadata log.
+const CHECK_TIME: Duration = Duration::from_secs(70);
+
+fn remove_all(store: &InMemory, folder: &str) {
+    keys(store, folder).iter().for_each(|key| remove(store, key));
+}
+
+fn start_error(world: &mut World) -> String {
+    world.exits.clear();
+    world.start(1);
+    world.until("the broker exits", |world| !world.exits.is_empty());
+    format!("{:?}", world.exits)
+}
+
+#[test]
+fn no_cluster_is_created_over_the_objects_of_another() {
+    let mut world = start(|_| {});
+    write(&mut world, 0..3, &[]);
+    world.stop(1);
+    let whole = world.objects.fork();
+    remove_all(&world.objects, "metadata");
+    remove_all(&world.objects, "wal");
+    world.now += CENTURY;
+    assert!(start_error(&mut world).contains("but no metadata"), "{:?}", world.exits);
+    assert_eq!(keys(&world.objects, "segments"), keys(&whole, "segments"));
+    for key in [keys(&whole, "metadata"), keys(&whole, "wal")].concat() {
+        put(&world.objects, &key, get(&whole, &key));
+    }
+    world.start_all(1..=1);
+    assert_has(&mut world, 0..3);
+}
+
+#[test]
+fn the_sweep_stops_at_segments_that_are_newer_than_the_metadata() {
+    let mut world = start(|config| config.storage.delete_grace = ms(2_000));
+    world.skip(CENTURY);
+    write(&mut world, 0..3, &[]);
+    world.stop(1);
+    let partial = Arc::new(world.objects.fork());
+    world.start_all(1..=1);
+    write(&mut world, 3..6, &[]);
+    world.stop(1);
+    let segments = keys(&world.objects, "segments");
+    segments.iter().for_each(|key| put(&partial, key, get(&world.objects, key)));
+    world.objects = partial;
+    world.start_all(1..=1);
+    world.tick = ms(1_000);
+    world.run_for(ms(400_000));
+    assert_eq!(keys(&world.objects, "segments"), segments);
+    assert_eq!(world.broker(1).metadata.jobs().failing()[0].name, "sweep");
+}
+
+#[test]
+fn the_sweep_stops_at_many_more_orphans_than_crashes_leave() {
+    for (orphans, is_deleted) in [(5, true), (500, false)] {
+        let mut world = start(|config| config.storage.delete_grace = ms(2_000));
+        for number in 0..orphans {
+            put(&world.objects, &format!("segments/{}", uuid::Uuid::from_u128(number)), "unreadable");
+        }
+        world.skip(CENTURY);
+        world.run_for(ms(10_000));
+        assert_eq!(keys(&world.objects, "segments").is_empty(), is_deleted, "{orphans} orphans");
+    }
+}
+
+#[test]
+fn no_acknowledged_record_is_lost_when_the_store_begins_to_ignore_put_if_absent() {
+    let mut world = World::new(1);
+    world.config.storage.segment_age_max = ms(100);
+    world.start_all(1..=3);
+    world.run_for(ms(1_000));
+    world.run(async |mut client| client.create_topic("events", 3, &[]).await);
+    let acknowledged: Arc<[AtomicI64; 3]> = Arc::default();
+    let stop = tokio_util::sync::CancellationToken::new();
+    for index in 0..3 {
+        let (acknowledged, stop) = (acknowledged.clone(), stop.clone());
+        world.spawn(async move |mut client| {
+            let producing = async {
+                for value in 0.. {
+                    client.produce("events", index, BatchBuilder::new(0), value).await;
+                    acknowledged[index as usize].store(value + 1, Ordering::Relaxed);
+                }
+            };
+            stop.run_until_cancelled(producing).await;
+        });
+    }
+    world.run_for(ms(2_000));
+    for process in world.processes.values() {
+        process.store.set_faults(Faults { ignores_conditions: true, ..HEALTHY });
+    }
+    let deadline = world.now + ms(30_000);
+    while world.now < deadline && !world.processes.is_empty() {
+        if world.network.hosts.lock().is_empty() {
+            stop.cancel();
+        }
+        world.step();
+    }
+    stop.cancel();
+    assert_eq!(format!("{:?}", world.exits).matches("no longer enforces put-if-absent").count(), 3);
+    world.start_all(1..=3);
+    for index in 0..3 {
+        let mut values = world.run(async move |mut client| client.read_all("events", index).await);
+        // The producers are not idempotent.
+        values.dedup();
+        let count = acknowledged[index as usize].load(Ordering::Relaxed);
+        assert!(count > 10 && values.starts_with(&Vec::from_iter(0..count)), "{count} of {values:?}");
+    }
+}
+
+#[test]
+fn a_broker_replaces_a_lost_or_corrupt_entry_of_the_metadata_log_with_a_checkpoint() {
+    type Damage = fn(&InMemory, &str);
+    for (damage, stops_cleanly) in [(remove as Damage, true), (remove, false), (corrupt, false)] {
+        let mut world = start(|config| config.storage.segment_age_max = ms(100));
+        produce(&mut world, 0..9);
+        world.run_for(ms(1_000));
+        damage(&world.objects, &format!("metadata/{:020}", world.image().version - 2));
+        if stops_cleanly {
+            world.stop(1);
+        } else {
+            world.run_for(CHECK_TIME);
+            world.kill(1);
+        }
+        world.start_all(1..=1);
+        assert_has(&mut world, 0..9);
+    }
+}
+
+#[test]
+fn a_broker_writes_no_checkpoint_into_the_log_of_another_cluster() {
+    let mut world = start(|config| config.storage.segment_age_max = ms(100));
+    produce(&mut world, 0..9);
+    world.run_for(ms(1_000));
+    let mut other = World::new(2);
+    other.start_all(1..=1);
+    remove_all(&world.objects, "metadata");
+    let entries = keys(&other.objects, "metadata");
+    entries.iter().for_each(|key| put(&world.objects, key, get(&other.objects, key)));
+    world.run_for(CHECK_TIME);
+    assert_eq!(keys(&world.objects, "metadata"), entries);
+}
+
+#[test]
+fn a_broker_starts_late_if_each_listing_takes_twelve_seconds() {
+    for is_cluster in [false, true] {
+        let mut world = start(|config| config.cluster = is_cluster.then(Default::default));
+        produce(&mut world, 0..3);
+        world.kill(1);
+        world.start(1);
+        world.processes[&1].store.set_faults(Faults { listing: ms(12_000), ..HEALTHY });
+        world.until("the broker serves", |world| world.network.hosts.lock().contains_key(&1));
+        assert_has(&mut world, 0..3);
+    }
+}
