@@ -7,6 +7,7 @@ declare -A package_of=(
     [curl]=curl [git]=git [ip]=iproute2 [java]=default-jdk-headless [javac]=default-jdk-headless [kcat]=kcat [mvn]=maven
     [promtool]=prometheus [python3]=python3 [python3-venv]=python3-venv [unshare]=util-linux
     [Burrow]=burrow [chromium]=chromium [nft]=nftables [node]=nodejs [npm]=npm [openssl]=openssl [pgrep]=procps [prlimit]=util-linux [redis-server]=redis-server
+    [ceph-mon]=ceph-mon [ceph-osd]=ceph-osd [radosgw]=radosgw
     [kadmin.local]=krb5-admin-server [kinit]=krb5-user
     [libclang-dev]=libclang-dev [libcurl4-openssl-dev]=libcurl4-openssl-dev [libkrb5-dev]=libkrb5-dev
     [libsasl2-dev]=libsasl2-dev [libsasl2-modules-gssapi-mit]=libsasl2-modules-gssapi-mit
@@ -15,7 +16,7 @@ build_tools=(cc c++ make pkg-config libssl-dev)
 jvm_tools=(java javac mvn)
 test_tools=()
 [ "$tier" = fast ] || test_tools+=(clippy rustfmt "${jvm_tools[@]}" curl git ip kcat node npm promtool python3 python3-venv unshare)
-! includes_full || test_tools+=(Burrow chromium go kadmin.local kinit nft openssl pgrep prlimit redis-server)
+! includes_full || test_tools+=(Burrow ceph-mon ceph-osd chromium go kadmin.local kinit nft openssl pgrep prlimit radosgw redis-server)
 # What the optional cargo features need. Only --all builds them.
 feature_tools=(libclang-dev libcurl4-openssl-dev libkrb5-dev libsasl2-dev libsasl2-modules-gssapi-mit)
 [ "$tier" != all ] || test_tools+=("${feature_tools[@]}")

@@ -1,4 +1,4 @@
-//! Object stores for tests: a folder, memory, Azurite, and four servers that speak S3: MinIO, Moto,
+//! Object stores for tests: a folder, memory, Azurite, and five servers that speak S3: Ceph, MinIO, Moto,
 //! SeaweedFS, and s3rver, which ignores put-if-absent. A server runs on free ports, with a bucket made, until
 //! its [`Store`] is dropped.
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use object_store::ObjectStore;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
 use object_store::client::{HttpClient, HttpRequest, HttpRequestBody};
 use object_store::path::Path as Key;
@@ -39,6 +39,8 @@ pub enum StoreKind {
     SeaweedFs,
     /// MinIO with one drive.
     Minio,
+    /// Ceph's gateway, on one monitor and one OSD in memory.
+    Ceph,
     /// s3rver, which answers success to every put, whatever its condition.
     S3rver,
     /// Microsoft's emulator of Azure Blob Storage.
@@ -55,9 +57,12 @@ impl FromStr for StoreKind {
             "moto" => Ok(StoreKind::Moto),
             "seaweedfs" => Ok(StoreKind::SeaweedFs),
             "minio" => Ok(StoreKind::Minio),
+            "ceph" => Ok(StoreKind::Ceph),
             "s3rver" => Ok(StoreKind::S3rver),
             "azurite" => Ok(StoreKind::Azurite),
-            _ => bail!("no store {name:?}; fix: file, memory, minio, moto, seaweedfs, s3rver or azurite"),
+            _ => {
+                bail!("no store {name:?}; fix: file, memory, ceph, minio, moto, seaweedfs, s3rver or azurite")
+            }
         }
     }
 }
@@ -71,6 +76,7 @@ impl StoreKind {
             StoreKind::Moto => "moto",
             StoreKind::SeaweedFs => "seaweedfs",
             StoreKind::Minio => "minio",
+            StoreKind::Ceph => "ceph",
             StoreKind::S3rver => "s3rver",
             StoreKind::Azurite => "azurite",
         }
@@ -82,6 +88,7 @@ impl StoreKind {
             StoreKind::File | StoreKind::Memory => &[],
             StoreKind::Moto | StoreKind::SeaweedFs => &[crate::prerequisites::PYTHON_VENV],
             StoreKind::Minio => &["micromamba"],
+            StoreKind::Ceph => &["ceph-mon", "ceph-osd", "radosgw"],
             StoreKind::S3rver | StoreKind::Azurite => &["node", "npm"],
         }
     }
@@ -112,6 +119,7 @@ impl Store {
             StoreKind::Moto => (servers::moto(folder).await?, ("moto", "moto")),
             StoreKind::SeaweedFs => (servers::seaweedfs(folder).await?, servers::KEYS),
             StoreKind::Minio => (servers::minio(folder).await?, servers::KEYS),
+            StoreKind::Ceph => (servers::ceph(folder).await?, servers::KEYS),
             StoreKind::S3rver => (servers::s3rver(folder).await?, ("S3RVER", "S3RVER")),
         };
         let environment = [
@@ -182,6 +190,24 @@ impl Store {
     /// As for [`open_store_in`].
     pub async fn open(&self) -> Result<Arc<dyn ObjectStore>> {
         Ok(open_store_in(&self.url, &self.environment).await?)
+    }
+
+    /// Turns on the versioning of an S3 bucket.
+    ///
+    /// # Errors
+    /// The server rejects the request.
+    pub async fn enable_versioning(&self) -> Result<()> {
+        let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let mut request = HttpRequest::new(body.to_owned().into());
+        *request.method_mut() = reqwest::Method::PUT;
+        *request.uri_mut() =
+            format!("http://{}/{BUCKET}?versioning", self.address().unwrap_or_default()).parse()?;
+        let (key_id, secret_key) = (servers::KEYS.0.to_owned(), servers::KEYS.1.to_owned());
+        AwsAuthorizer::new(&AwsCredential { key_id, secret_key, token: None }, "s3", "us-east-1")
+            .try_authorize(&mut request, None)?;
+        let status = HttpClient::new(reqwest::Client::new()).execute(request).await?.status();
+        anyhow::ensure!(status.is_success(), "enable versioning: {status}");
+        Ok(())
     }
 
     /// With a signed URL for an empty object name, which is the bucket's own.

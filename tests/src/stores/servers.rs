@@ -17,7 +17,7 @@ use crate::wait;
 /// A server on busy cores.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
-/// Name and secret of the one user of SeaweedFS or MinIO, which check signatures.
+/// Name and secret of the one user of Ceph, MinIO or SeaweedFS, which check signatures.
 pub(super) const KEYS: (&str, &str) = ("towpath-key", "towpath-secret");
 
 /// Name and key of the one account of Azurite; it checks signatures.
@@ -74,6 +74,16 @@ pub(super) async fn minio(folder: &Path) -> Result<Server> {
     // MinIO would otherwise query its vendor for updates, and open a console on all interfaces.
     command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
     started("minio", command, vec![port], folder).await
+}
+
+pub(super) async fn ceph(folder: &Path) -> Result<Server> {
+    let ports = vec![Port::reserve()?, Port::reserve()?];
+    let mut command = Command::new(cache::repository().join("tests/src/stores/ceph.sh"));
+    command
+        .arg(folder.join("ceph"))
+        .args(ports.iter().map(|port| port.number().to_string()))
+        .args([KEYS.0, KEYS.1]);
+    started("ceph", command, ports, folder).await
 }
 
 pub(super) async fn s3rver(folder: &Path) -> Result<Server> {

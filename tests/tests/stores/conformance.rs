@@ -56,6 +56,11 @@ async fn minio_conforms() {
 }
 
 #[tokio::test]
+async fn ceph_conforms() {
+    conforms(StoreKind::Ceph).await;
+}
+
+#[tokio::test]
 async fn azurite_conforms() {
     conforms(StoreKind::Azurite).await;
 }

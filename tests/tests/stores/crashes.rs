@@ -77,6 +77,22 @@ async fn kills_on_minio_lose_duplicate_and_alter_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn kills_on_ceph_lose_duplicate_and_alter_nothing() {
+    holds(CrashSettings { store: StoreKind::Ceph, kills: 4, ..ten_kills("object") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_on_azurite_lose_duplicate_and_alter_nothing() {
+    holds(CrashSettings { store: StoreKind::Azurite, kills: 4, ..ten_kills("object") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn transactions_stay_atomic_through_kills_on_azurite() {
+    transactions_hold(CrashSettings { store: StoreKind::Azurite, kills: 4, ..ten_kills("object") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes two minutes"]
 async fn records_and_transactions_survive_kills_between_faults_of_minio() {
     let settings = |wal| CrashSettings { store: StoreKind::Minio, faults: true, kills: 4, ..ten_kills(wal) };

@@ -11,6 +11,7 @@ mod lifecycle;
 mod lost_coordinator;
 mod start;
 mod two_brokers;
+mod versioning;
 
 use towpath_tests::prerequisites::{report_skipped, skip_reason};
 use towpath_tests::stores::StoreKind;
